@@ -147,7 +147,7 @@ class SimDisk:
             kept = 0
             if not self._rule.lose_unsynced and self._rng.random() < 0.5:
                 kept = int(self._rng.random() * (unsynced + 1))
-            del self._records[self._durable_count + kept :]
+            self.cut(self._durable_count + kept)
         self._durable_count = len(self._records)
 
     def damage(self, damage: Damage) -> str:
