@@ -24,6 +24,7 @@ import hashlib
 import os
 import random
 import re
+import struct
 from collections.abc import Sequence
 from typing import Protocol, TypeVar
 
@@ -52,47 +53,101 @@ class HasTime(Protocol):
     now_us: int
 
 
+def _lanes(*numbers: int) -> int:
+    """Numbers of 64 bits side by side in one integer, with room for their products."""
+    return sum(number << 128 * place for place, number in enumerate(numbers))
+
+
+_MASK, _MOMENT, _STEP = 0xFFFFFFFFFFFFFFFF, 0x9E3779B97F4A7C15, 0xD1B54A32D192ED03
+_MIX_1, _MIX_2 = 0xBF58476D1CE4E5B9, 0x94D049BB133111EB
+_UNIT = 2.0**-53
+_MASK_2, _MOMENT_2, _STEP_2 = (_lanes(one, one) for one in (_MASK, _MOMENT, _STEP))
+_MASK_4, _MOMENT_4, _STEP_4 = (_lanes(one, one, one, one) for one in (_MASK, _MOMENT, _STEP))
+_SELDOM = 1 << 57  # one number of 128 is smaller
+_SELDOM_2 = _lanes(0, _SELDOM)
+_unpack_4 = struct.Struct("<" + "Q8x" * 4).unpack
+
+
 class Dice:
     """Numbers in [0, 1) fixed by a key, the virtual time, and how many were drawn before at that very time.
 
     The mixing is that of SplitMix64 (Steele, Lea, Flood: Fast splittable pseudorandom number generators, 2014).
+    `random` defines the numbers. The other methods mix several of them side by side in one integer, since Python takes
+    hardly longer for a long one.
     """
 
-    __slots__ = ("_at_us", "_clock", "_key", "_state")
+    __slots__ = ("_at_us", "_clock", "_drawn", "_key", "_keys_2", "_keys_4")
 
     def __init__(self, key: int, clock: HasTime) -> None:
-        self._key = key
+        keys = [key + number * _STEP for number in (1, 2, 3, 4)]
+        self._key, self._keys_2, self._keys_4 = keys[0], _lanes(*keys[:2]), _lanes(*keys)
         self._clock = clock
         self._at_us = -1
-        self._state = 0
+        self._drawn = 0  # at that moment
 
     def random(self) -> float:
         """The next number of this moment."""
         now_us = self._clock.now_us
-        if now_us != self._at_us:
-            self._at_us = now_us
-            self._state = self._key + now_us * 0x9E3779B97F4A7C15
-        self._state = x = (self._state + 0xD1B54A32D192ED03) & 0xFFFFFFFFFFFFFFFF
-        x = ((x ^ (x >> 30)) * 0xBF58476D1CE4E5B9) & 0xFFFFFFFFFFFFFFFF
-        x = ((x ^ (x >> 27)) * 0x94D049BB133111EB) & 0xFFFFFFFFFFFFFFFF
-        return ((x ^ (x >> 31)) >> 11) * 1.1102230246251565e-16
+        x = self._key + now_us * _MOMENT
+        if now_us == self._at_us:
+            x += self._drawn * _STEP
+            self._drawn += 1
+        else:
+            self._at_us, self._drawn = now_us, 1
+        x &= _MASK
+        x = (x ^ x >> 30) * _MIX_1 & _MASK
+        x = (x ^ x >> 27) * _MIX_2 & _MASK
+        return ((x ^ x >> 31) >> 11) * _UNIT
 
     def skewed(self, mean: float) -> float:
-        """What `skewed` makes of the next two numbers, in one call: most messages need exactly that."""
+        """What `skewed` makes of the next two numbers."""
         now_us = self._clock.now_us
-        if now_us != self._at_us:
-            self._at_us = now_us
-            self._state = self._key + now_us * 0x9E3779B97F4A7C15
-        y = self._state + 0xD1B54A32D192ED03
-        self._state = z = (y + 0xD1B54A32D192ED03) & 0xFFFFFFFFFFFFFFFF
-        y &= 0xFFFFFFFFFFFFFFFF
-        y = ((y ^ (y >> 30)) * 0xBF58476D1CE4E5B9) & 0xFFFFFFFFFFFFFFFF
-        y = ((y ^ (y >> 27)) * 0x94D049BB133111EB) & 0xFFFFFFFFFFFFFFFF
-        r = ((y ^ (y >> 31)) >> 11) * 1.1102230246251565e-16
+        x = self._keys_2 + now_us * _MOMENT_2
+        if now_us == self._at_us:
+            x += self._drawn * _STEP_2
+            self._drawn += 2
+        else:
+            self._at_us, self._drawn = now_us, 2
+        x &= _MASK_2
+        x = ((x ^ x >> 30) & _MASK_2) * _MIX_1 & _MASK_2
+        x = ((x ^ x >> 27) & _MASK_2) * _MIX_2 & _MASK_2
+        r = (((x ^ x >> 31) & _MASK) >> 11) * _UNIT
         delay = 2.78 * mean * r * r
-        z = ((z ^ (z >> 30)) * 0xBF58476D1CE4E5B9) & 0xFFFFFFFFFFFFFFFF
-        z = ((z ^ (z >> 27)) * 0x94D049BB133111EB) & 0xFFFFFFFFFFFFFFFF
-        return delay * 10.0 if ((z ^ (z >> 31)) >> 11) < 0x400000000000 else delay
+        return delay * 10.0 if x < _SELDOM_2 else delay  # the last step of the mixing leaves the high bits
+
+    def passage(self, loss: float, mean: float, duplicate: float) -> float | None:
+        """The next four numbers as a chance of loss, a skewed delay and a chance of a duplicate.
+
+        Returns the delay. If one of the chances comes true, it returns None and has drawn nothing.
+        """
+        lost, share, seldom, twice = self._next_four()
+        if (lost >> 11) * _UNIT < loss or (twice >> 11) * _UNIT < duplicate:
+            return None
+        self._drawn += 4
+        r: float = (share >> 11) * _UNIT
+        delay = 2.78 * mean * r * r
+        return delay * 10.0 if seldom < _SELDOM else delay
+
+    def flight(self, mean: float, loss: float) -> tuple[float, bool]:
+        """The next three numbers as a skewed delay, and whether a chance of loss comes true."""
+        share, seldom, lost, _ = self._next_four()
+        self._drawn += 3
+        r: float = (share >> 11) * _UNIT
+        delay = 2.78 * mean * r * r
+        return delay * 10.0 if seldom < _SELDOM else delay, (lost >> 11) * _UNIT < loss
+
+    def _next_four(self) -> tuple[int, ...]:
+        """With 64 bits each; the caller counts those that it uses."""
+        now_us = self._clock.now_us
+        x = self._keys_4 + now_us * _MOMENT_4
+        if now_us == self._at_us:
+            x += self._drawn * _STEP_4
+        else:
+            self._at_us, self._drawn = now_us, 0
+        x &= _MASK_4
+        x = ((x ^ x >> 30) & _MASK_4) * _MIX_1 & _MASK_4
+        x = ((x ^ x >> 27) & _MASK_4) * _MIX_2 & _MASK_4
+        return _unpack_4((x ^ x >> 31).to_bytes(64, "little"))
 
 
 class Streams:

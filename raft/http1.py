@@ -382,5 +382,7 @@ def _body_length(headers: dict[str, str]) -> int:
 
 def _keeps(version: str, connection: str) -> bool:
     """Whether a connection lives on after a call."""
+    if not connection:
+        return version != "HTTP/1.0"
     wishes = [wish.strip() for wish in connection.lower().split(",")]
     return "keep-alive" in wishes if version == "HTTP/1.0" else "close" not in wishes

@@ -102,7 +102,7 @@ class Invariants:
             self._check_log(core, seen)
         if core.commit_index != seen.commit_index:
             self._check_commit(core, seen)
-        if isinstance(core.role, Leader) and seen.led_term != core.term:
+        if type(core.role) is Leader and seen.led_term != core.term:
             self._check_leader(core)
             seen.led_term = core.term
 

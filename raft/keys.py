@@ -230,7 +230,7 @@ def _as_event(event: StoredRecord) -> Json:
 
 def _size(event: StoredRecord) -> int:
     """What the value of an event counts for."""
-    return len(bytes(event.value)) if event.version else 0
+    return len(event.value) if event.version else 0
 
 
 def _stored(key: str, record: Record) -> StoredRecord:

@@ -152,7 +152,7 @@ class KeyValue:
         logged: Any = _decode_logged(data)
         if logged.clock_us:
             self.advance(logged.clock_us)
-        if isinstance(logged.command, Clock):
+        if type(logged.command) is Clock:
             return Done()
         answer = self._answered(logged)
         if answer is None:
@@ -192,15 +192,13 @@ class KeyValue:
 
     def _execute(self, request: Request) -> Response:
         command = request.command
-        if isinstance(command, Put):
+        if type(command) is Put:
             return self._on_put(command)
-        if isinstance(command, Cas):
+        if type(command) is Cas:
             return self._on_cas(command)
-        if isinstance(command, READS):
-            return self.query(command)
         handler = _HANDLERS.get(type(command))
         if handler is None:
-            return Refused("this is not for the log")
+            return self.query(command) if isinstance(command, READS) else Refused("this is not for the log")
         answer: Response = getattr(self, handler)(command, request.client)
         return answer
 

@@ -54,6 +54,7 @@ from splitbrain.raft.kv import KeyValue, encode_clock, encode_command, needs_clo
 from splitbrain.raft.watches import Watches
 
 DEFAULTS = Options()
+_COMMAND = EntryKind.COMMAND  # a member of an enum is slow to look up
 
 
 class Status(NamedTuple):
@@ -169,7 +170,7 @@ class Node:
     def on_message(self, message: Message) -> None:
         """Takes a message from another node."""
         if not self.stopped:
-            if self.observer and isinstance(message, InstallSnapshot):
+            if type(message) is InstallSnapshot and self.observer:
                 self._trace_chunk(message)
             self.core.step(message, self.host.now_us())
             self._turn()
@@ -314,9 +315,9 @@ class Node:
     def _write(self, records: Sequence[Record]) -> None:
         if self.observer:
             for record in records:
-                if isinstance(record, TruncateFrom):
+                if type(record) is TruncateFrom:
                     self.observer("truncated", index=record.index)
-                elif isinstance(record, SaveSnapshot) and record.snapshot.index <= self.applied_index:
+                elif type(record) is SaveSnapshot and record.snapshot.index <= self.applied_index:
                     self.observer("snapshot", index=record.snapshot.index)
         self.host.storage.write(records)
         self._written += 1
@@ -351,7 +352,7 @@ class Node:
             self.observer("committed", first=entries[0].index, last=entries[-1].index)
         for entry in entries:
             self._log_bytes += len(entry.data)
-            answer = self.machine.apply(entry.data) if entry.kind is EntryKind.COMMAND else None
+            answer = self.machine.apply(entry.data) if entry.kind is _COMMAND else None
             self.applied_index = entry.index
             proposal = self._proposals.pop(entry.index, None) if self._proposals else None
             if proposal is None:
@@ -378,7 +379,7 @@ class Node:
         covered, size = (last.index, len(last.data)) if last is not None else (0, 0)
         if self.applied_index - covered >= self.options.snapshot_entries:
             return True
-        return self._log_bytes >= max(self.options.snapshot_log_bytes, size)
+        return self._log_bytes >= self.options.snapshot_log_bytes and self._log_bytes >= size
 
     def _restore(self, snapshot: Snapshot) -> None:
         """Takes over a snapshot's state; it is never older than what was applied."""
@@ -408,8 +409,7 @@ class Node:
         return isinstance(self.core.role, Leader)
 
     def _arm_end_timer(self) -> None:
-        due_us = self.machine.next_end_us
-        if due_us is None or not self._may_end_things():
+        if not self._may_end_things() or (due_us := self.machine.next_end_us) is None:
             return
         if self._end_timer is not None:
             if self._end_timer_us <= due_us:

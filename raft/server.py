@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import logging
 import random
 import time
@@ -47,7 +48,7 @@ def _in_batches(node_class: type[Node]) -> type[Node]:
         _turn_is_due = False
 
         def on_message(self, message: Message) -> None:
-            self.host.guard(super().on_message, message)
+            self.host.guard(node_class.on_message, self, message)
 
         def _on_synced(self, written: int) -> None:
             self.host.guard(super()._on_synced, written)
@@ -61,7 +62,7 @@ def _in_batches(node_class: type[Node]) -> type[Node]:
         def _turn(self) -> None:
             if not self._turn_is_due:
                 self._turn_is_due = True
-                asyncio.get_running_loop().call_soon(self._late_turn)
+                self.host.loop.call_soon(self._late_turn)
 
         def _late_turn(self) -> None:
             self._turn_is_due = False
@@ -122,6 +123,11 @@ class Server:
 
     # -- the host of the node ----------------------------------------------------------------------
 
+    @functools.cached_property
+    def loop(self) -> asyncio.AbstractEventLoop:
+        """Where it runs; to ask asyncio takes a system call each time."""
+        return asyncio.get_running_loop()
+
     def now_us(self) -> int:
         """Monotonic time in microseconds."""
         return time.monotonic_ns() // 1000
@@ -132,7 +138,7 @@ class Server:
 
     def call_later(self, delay_us: int, callback: Callable[..., None], *args: Any) -> asyncio.TimerHandle:
         """Calls back once."""
-        return asyncio.get_running_loop().call_later(delay_us / 1e6, callback, *args)
+        return self.loop.call_later(delay_us / 1e6, callback, *args)
 
     def send(self, dst: str, message: Message) -> None:
         """Queues a message for a peer; every turn of the node ends with `flush`."""

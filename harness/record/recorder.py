@@ -84,7 +84,7 @@ class Recorder:
                 self.outcomes[f, type_] += 1
                 if type_ == "ok" or error == "mismatch":
                     self.unanswered_ns = op.time_ns if self._under_way else None
-        self._write(encode_op(op))
+        self._save(op)
         if self.online is not None:
             self.online.add(op)
         return op
@@ -93,6 +93,9 @@ class Recorder:
     def is_violated(self) -> bool:
         """Whether the history is known to be wrong already."""
         return self.online is not None and self.online.evidence is not None
+
+    def _save(self, op: Op) -> None:
+        self._write(encode_op(op))
 
     def _write(self, line: bytes) -> None:
         self._digest.update(line)
@@ -125,7 +128,7 @@ class MemoryRecorder(Recorder):
         self.outcomes: Counter[tuple[str, str]] = Counter()
         self._now_ns = now_ns
 
-    def _write(self, line: bytes) -> None:
+    def _save(self, op: Op) -> None:
         """Nothing."""
 
     def close(self) -> None:

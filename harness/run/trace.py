@@ -20,7 +20,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers import encode_op, read_history
+from splitbrain.checkers import Op, encode_op, read_history
 from splitbrain.checkers.formats.unpack import open_lines, stored
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.sim import SimCluster
@@ -127,7 +127,7 @@ class _UpTo(MemoryRecorder):
         self._deadline_s = time.monotonic() + seconds
         self.too_slow = False
 
-    def _write(self, _line: bytes) -> None:
+    def _save(self, _op: Op) -> None:
         self.too_slow = self.too_slow or time.monotonic() > self._deadline_s
         if self.too_slow or self._now_ns() > self.until_ns:
             self._end()

@@ -301,7 +301,7 @@ class SimHost:
         if process is None:
             return
         if self.held:
-            self.hold(lambda: self.guard(process.on_message, src, message))
+            self.hold(functools.partial(self.guard, process.on_message, src, message))
             return
         try:
             process.on_message(src, message)
@@ -317,7 +317,7 @@ class SimHost:
             self.request_observer("request", request=request)
             reply = _told(self.request_observer, reply)
         if self.held:
-            self.hold(lambda: self.guard(process.on_request, request, reply))
+            self.hold(functools.partial(self.guard, process.on_request, request, reply))
             return
         try:
             process.on_request(request, reply)

@@ -331,7 +331,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         context: contextvars.Context | None = None,
     ) -> Any:
         """Run the callback `delay` virtual seconds from now."""
-        return self._call_at_us(self.now_us + _us(delay), callback, args, context)
+        return self._call_at_us(self.now_us + whole_us(delay), callback, args, context)
 
     def call_at(  # type: ignore[override]
         self,
@@ -341,7 +341,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         context: contextvars.Context | None = None,
     ) -> Any:
         """Run the callback at virtual time `when`, in seconds."""
-        return self._call_at_us(_us(when), callback, args, context)
+        return self._call_at_us(whole_us(when), callback, args, context)
 
     def _call_at_us(
         self,
@@ -418,7 +418,7 @@ def _never() -> bool:
     return False
 
 
-def _us(seconds: float) -> int:
+def whole_us(seconds: float) -> int:
     """Microseconds; programs sleep for `math.inf` too, and what comes then is never scheduled."""
     try:
         return round(seconds * US_PER_S)

@@ -60,7 +60,7 @@ class NetLoop(SimLoop):
 
     def get_debug(self) -> bool:
         """Whether the program that runs now has asked for asyncio's debug mode."""
-        return bool(self._debugged) and self._world.current() in self._debugged
+        return self._world.current() in self._debugged if self._debugged else False
 
     def set_debug(self, enabled: bool) -> None:  # noqa: FBT001 - asyncio's signature
         """Of the program that runs now. Tasks and callbacks then know where they were made; none is slow here."""
@@ -104,7 +104,7 @@ class NetLoop(SimLoop):
             if wants_6 and flags & socket.AI_V4MAPPED:
                 return MAPPED + text
             raise socket.gaierror(socket.EAI_ADDRFAMILY, f"Address family for hostname not supported: {text}")
-        if flags & socket.AI_NUMERICHOST:
+        if flags and flags & socket.AI_NUMERICHOST:
             raise socket.gaierror(socket.EAI_NONAME, f"Name or service not known: {text!r} is no address")
         address = self._resolve(text).address
         return address6(address) if wants_6 else address
@@ -392,15 +392,16 @@ class NetLoop(SimLoop):
         network, started_us, again_us = self._world.network, self.now_us, RETRANSMIT_US
         flight_us, is_lost = LOCAL_US, False
         if src is not dst:
-            flight_us, is_lost = network.flight_us(src.name, dst.name), network.loses(src.name, dst.name)
+            flight_us, is_lost = network.launch(src.name, dst.name)
         await asyncio.sleep(flight_us / US_PER_S)
         while is_lost:
             await self._wait_again(src, dst, started_us, again_us)
             is_lost = network.loses(src.name, dst.name)
             again_us *= 2
-        released = asyncio.Event()
-        if network.by_hand.waits(src.name, dst.name, released.set):
-            await released.wait()
+        if network.by_hand.held:
+            released = asyncio.Event()
+            if network.by_hand.waits(src.name, dst.name, released.set):
+                await released.wait()
         if blocked(self._world, src.name, dst.name):
             self._world.saw("network", f"holds up a new connection between {src.name} and {dst.name}")
         while blocked(self._world, src.name, dst.name):

@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Protocol
 
 import msgspec
@@ -66,8 +67,8 @@ class _Link:
     """One direction of one link."""
 
     __slots__ = (
-        "busy_until_us", "delay_mean_us", "delay_min_us", "dst", "duplicate", "healed_us", "last_jitter", "loss",
-        "own_duplicate", "own_loss", "own_rate_kbit", "rate_kbit", "resets", "rng", "rule", "src", "was_lost",
+        "busy_until_us", "delay_mean_us", "delay_min_us", "dst", "duplicate", "healed_us", "is_plain", "last_jitter",
+        "loss", "own_duplicate", "own_loss", "own_rate_kbit", "rate_kbit", "resets", "rng", "rule", "src", "was_lost",
     )  # fmt: skip
 
     def __init__(self, src: str, dst: str, rng: Dice, params: NetworkParams) -> None:
@@ -88,6 +89,7 @@ class _Link:
     def set_rule(self, rule: LinkRule | None) -> None:
         """What is wrong with it, and what follows from that."""
         self.rule = rule
+        self.is_plain = rule is None and not self.own_rate_kbit and self.own_duplicate > 0
         self.loss, self.duplicate, self.rate_kbit = self.own_loss, self.own_duplicate, self.own_rate_kbit
         if rule is not None:
             # A corrupted message fails its checksum: for the receiver it is a lost one.
@@ -114,6 +116,7 @@ class SimNetwork:
         sent, lost, duplicated: counts of messages since the start.
         observer: is told source, destination and message of what is lost.
         wire: is told of every message: when it is sent, and when it arrives.
+        may_reset: whether any link breaks connections.
         by_hand: what a test does to links itself.
     """
 
@@ -122,6 +125,9 @@ class SimNetwork:
         self._streams = streams
         self._params = params
         self._rules = HEALTHY
+        self._blocked: set[tuple[str, str]] = set()
+        self.may_reset = False
+        self._adds_delays = type(self)._delay_us is not SimNetwork._delay_us  # noqa: SLF001 - of a subclass
         self._receivers: dict[str, Callable[[str, Any], None]] = {}
         self._links: dict[tuple[str, str], _Link] = {}
         self._probes: dict[str, _Link] = {}
@@ -140,6 +146,8 @@ class SimNetwork:
     def set_rules(self, rules: Ruleset) -> None:
         """Make the network exactly this."""
         self._rules = rules
+        self._blocked = {ends for ends, rule in rules.links.items() if rule.blocked}
+        self.may_reset = any(rule.reset for rule in rules.links.values())
         for ends, link in self._links.items():
             was_blocked = link.rule is not None and link.rule.blocked
             link.set_rule(rules.links.get(ends))
@@ -148,8 +156,8 @@ class SimNetwork:
 
     def blocked(self, src: str, dst: str) -> bool:
         """Whether nothing passes from src to dst now."""
-        rule = self._rules.links.get((src, dst))
-        return (rule is not None and rule.blocked) or (src, dst) in self.by_hand.cut
+        ends = src, dst
+        return ends in self._blocked or ends in self.by_hand.cut
 
     def _link(self, src: str, dst: str) -> _Link:
         link = self._links.get((src, dst))
@@ -182,6 +190,16 @@ class SimNetwork:
             self._met[src, dst] = self._met.get((src, dst), 0) + 1
         return total_us
 
+    def launch(self, src: str, dst: str, size_bytes: int = 0) -> tuple[int, bool]:
+        """`flight_us` and `loses` of one segment."""
+        link = self._links.get((src, dst))
+        if link is None or not link.is_plain or link.healed_us is not None:
+            return self.flight_us(src, dst, size_bytes), self.loses(src, dst)
+        delay_us, is_lost = link.rng.flight(link.delay_mean_us, link.loss)
+        self.sent += 1
+        self.lost += is_lost
+        return int(link.delay_min_us + delay_us), is_lost
+
     def loses(self, src: str, dst: str) -> bool:
         """Whether a segment is lost, as the link is now. What a partition holds up is not lost by it."""
         link = self._link(src, dst)
@@ -203,7 +221,16 @@ class SimNetwork:
         if self.wire is not None:
             self.wire.sent(src, dst, message)
         link = self._links.get((src, dst)) or self._link(src, dst)
-        random = link.rng.random
+        if link.is_plain and link.healed_us is None and not (self.by_hand.cut or self._adds_delays):
+            delay_us = link.rng.passage(link.loss, link.delay_mean_us, link.duplicate)
+            if delay_us is not None:
+                self._loop.post(int(link.delay_min_us + delay_us), self._arrive, link, message, link.resets)
+                return
+        self._send_by_steps(link, message)
+
+    def _send_by_steps(self, link: _Link, message: Any) -> None:
+        """The way of any message; `send` has a shorter one to the same end for those that nothing happens to."""
+        src, dst, random = link.src, link.dst, link.rng.random
         lost = random() < link.loss
         queued_us = 0
         rule = link.rule
@@ -272,12 +299,12 @@ class SimNetwork:
         if (
             (rule is not None and rule.blocked)
             or resets != link.resets
-            or (link.src, link.dst) in self.by_hand.cut
+            or (self.by_hand.cut and (link.src, link.dst) in self.by_hand.cut)
         ):
             self._lose(link, message)
             return
         if self.by_hand.held and self.by_hand.waits(
-            link.src, link.dst, lambda: self._arrive(link, message, resets)
+            link.src, link.dst, partial(self._arrive, link, message, resets)
         ):
             return
         if self.wire is not None:

@@ -20,15 +20,16 @@ Rules of this module
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import contextvars
 import errno
 import functools
 import socket
 import sys
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from splitbrain.harness.sim.failures import Crashed
 from splitbrain.harness.sim.loop import SimTimer
@@ -71,7 +72,7 @@ EOF = None  # what a pipe carries besides bytes; and `_BROKEN`, with which the c
 _BROKEN = b""
 
 
-class _Segment(NamedTuple):
+class _Segment(msgspec.Struct, gc=False):
     """What is under way: when it arrives, and when it was sent; lost ones are sent again after `again_us`, if any."""
 
     at_us: int
@@ -96,19 +97,19 @@ class Pipe:
     def push(self, item: bytes | None) -> None:
         """Send bytes, or the end of the stream."""
         size_bytes = len(item) if item is not None else 0
-        if self._src != self.dst and self._world.network.resets(self._src, self.dst):
-            item = _BROKEN  # what was written is gone, and only the receiver is told
-        now_us, again_us = self._world.loop.now_us, 0
-        arrives_us = now_us + LOCAL_US
+        loop, network = self._world.loop, self._world.network
+        flight_us, again_us = LOCAL_US, 0
         if self._src != self.dst:
-            network = self._world.network
-            arrives_us = now_us + network.flight_us(self._src, self.dst, size_bytes)
-            if network.loses(self._src, self.dst):
-                arrives_us += RETRANSMIT_US
+            if network.may_reset and network.resets(self._src, self.dst):
+                item = _BROKEN  # what was written is gone, and only the receiver is told
+            flight_us, is_lost = network.launch(self._src, self.dst, size_bytes)
+            if is_lost:
+                flight_us += RETRANSMIT_US
                 again_us = 2 * RETRANSMIT_US
-        self._queue.append(_Segment(arrives_us, item, now_us, again_us))
+        self._queue.append(_Segment(loop.now_us + flight_us, item, loop.now_us, again_us))
         if self._timer is None:
-            self._wait_until(arrives_us)
+            self._timer = timer = SimTimer(self._due, ())
+            loop.post(flight_us, timer.fire)
 
     def cut(self, size_bytes: int) -> None:
         """Keep so many bytes of what has not arrived."""
@@ -145,7 +146,8 @@ class Pipe:
 
     def _due(self) -> None:
         self._timer = None
-        if self._world.network.by_hand.waits(self._src, self.dst, self.kick):
+        by_hand = self._world.network.by_hand
+        if by_hand.held and by_hand.waits(self._src, self.dst, self.kick):
             return
         now_us = self._world.loop.now_us
         handed_on = 0
@@ -159,9 +161,10 @@ class Pipe:
                 self.drop()
                 self._receiver.reset(ConnectionResetError(104, "Connection reset by peer"))
                 return
-            self._sender.delivered(len(item) if item is not None else 0)
+            size_bytes = len(item) if item is not None else 0
+            self._sender.delivered(size_bytes)
             self._receiver.receive(item)
-            handed_on += len(item or b"")
+            handed_on += size_bytes
             if handed_on >= CHUNK_BYTES:  # the receiver may want to pause
                 break
         if self._queue and self._timer is None:
@@ -178,10 +181,9 @@ class Pipe:
             at_us, end_us = first.at_us + first.again_us, first.sent_us + self._sender.patience_us
             if at_us >= end_us:
                 self._give_up_at(max(now_us, end_us))
-            self._queue[0] = first._replace(at_us=at_us, again_us=min(2 * first.again_us, RETRANSMIT_US_MAX))
+            first.at_us, first.again_us = at_us, min(2 * first.again_us, RETRANSMIT_US_MAX)
             return False
-        if first.again_us:  # it is there, though its program may be yet to read it
-            self._queue[0] = first._replace(again_us=0)
+        first.again_us = 0  # it is there, though its program may be yet to read it
         return True
 
     def _stall(self, now_us: int) -> None:
@@ -295,7 +297,7 @@ class Endpoint(asyncio.Transport):
             wire = self._world.network.wire
             if wire is not None and self.host != self.peer.host:
                 wire.arrived(self.peer.host, self.host, item)
-            self._call(self._data_received, item)
+            self._world.loop.call_soon(self._data_received, item, context=self._context)
 
     def delivered(self, count: int) -> None:
         """So many bytes have left the buffer."""
@@ -347,51 +349,43 @@ class Endpoint(asyncio.Transport):
         self._world.loop.call_soon(callback, *args, context=self._context)
 
     def _data_received(self, data: bytes) -> None:
-        what = "buffer_updated" if isinstance(self._protocol, asyncio.BufferedProtocol) else "data_received"
-        with self._guarded(what):
-            self._hand_on(data)
-
-    @contextlib.contextmanager
-    def _guarded(self, what: str) -> Iterator[None]:
-        """What a protocol raises is told to the loop's exception handler, and ends the connection."""
+        protocol, what = self._protocol, "data_received"
         try:
-            yield
-        except (SystemExit, KeyboardInterrupt, Crashed):
-            raise
+            # By what it can do, as asyncio: who derives from `BaseProtocol` alone is called too.
+            if isinstance(protocol, asyncio.BufferedProtocol):
+                what = "buffer_updated"
+                _fill(protocol, data)
+            else:
+                protocol.data_received(data)  # type: ignore[union-attr]
         except BaseException as error:  # noqa: BLE001 - as asyncio
-            self._world.loop.call_exception_handler(
-                {
-                    "message": f"Fatal error: protocol.{what}() call failed.",
-                    "exception": error,
-                    "transport": self,
-                    "protocol": self._protocol,
-                }
-            )
-            self._force_close(error)
-
-    def _hand_on(self, data: bytes) -> None:
-        protocol = self._protocol
-        # By what it can do, as asyncio: who derives from `BaseProtocol` alone is called too.
-        if isinstance(protocol, asyncio.BufferedProtocol):
-            while data:
-                buffer = memoryview(protocol.get_buffer(len(data)))
-                count = min(len(buffer), len(data))
-                buffer[:count] = data[:count]
-                protocol.buffer_updated(count)
-                data = data[count:]
-        else:
-            protocol.data_received(data)  # type: ignore[union-attr]
+            self._failed(what, error)
 
     def _eof_received(self) -> None:
-        with self._guarded("eof_received"):
+        try:
             if self.only_writes or not self._protocol.eof_received():  # type: ignore[union-attr]
                 self.close()
+        except BaseException as error:  # noqa: BLE001 - as asyncio
+            self._failed("eof_received", error)
+
+    def _failed(self, what: str, error: BaseException) -> None:
+        """What a protocol raises is told to the loop's exception handler, and ends the connection."""
+        if isinstance(error, SystemExit | KeyboardInterrupt | Crashed):
+            raise error
+        self._world.loop.call_exception_handler(
+            {
+                "message": f"Fatal error: protocol.{what}() call failed.",
+                "exception": error,
+                "transport": self,
+                "protocol": self._protocol,
+            }
+        )
+        self._force_close(error)
 
     # -- asyncio's interface ----------------------------------------------------------------------------------
 
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
         """Send bytes; on a broken connection they go nowhere, as with asyncio."""
-        if not isinstance(data, bytes | bytearray | memoryview):
+        if not isinstance(data, (bytes, bytearray, memoryview)):
             raise TypeError(f"data argument must be a bytes-like object, not {type(data).__name__!r}")
         if self._open and self._eof_sent:
             raise RuntimeError("Cannot call write() after write_eof()")
@@ -399,8 +393,11 @@ class Endpoint(asyncio.Transport):
             return
         sent = bytes(data)
         self._buffered += len(sent)
-        for begin in range(0, len(sent), CHUNK_BYTES):
-            self._push(sent[begin : begin + CHUNK_BYTES] if len(sent) > CHUNK_BYTES else sent)
+        if len(sent) <= CHUNK_BYTES:
+            self._push(sent)
+        else:
+            for begin in range(0, len(sent), CHUNK_BYTES):
+                self._push(sent[begin : begin + CHUNK_BYTES])
         if self._buffered > self._high and not self._writing_paused and self._protocol is not None:
             self._writing_paused = True
             self._protocol.pause_writing()
@@ -483,6 +480,15 @@ class Endpoint(asyncio.Transport):
     def get_write_buffer_limits(self) -> tuple[int, int]:
         """Low and high."""
         return (self._low, self._high)
+
+
+def _fill(protocol: asyncio.BufferedProtocol, data: bytes) -> None:
+    while data:
+        buffer = memoryview(protocol.get_buffer(len(data)))
+        count = min(len(buffer), len(data))
+        buffer[:count] = data[:count]
+        protocol.buffer_updated(count)
+        data = data[count:]
 
 
 def connected(world: World, a: tuple[str, Any, Any], b: tuple[str, Any, Any]) -> tuple[Endpoint, Endpoint]:
@@ -611,7 +617,7 @@ class DatagramEndpoint(asyncio.DatagramTransport):
 
     def sendto(self, data: bytes | bytearray | memoryview[Any], addr: Any = None) -> None:
         """Send a datagram."""
-        if not isinstance(data, bytes | bytearray | memoryview):
+        if not isinstance(data, (bytes, bytearray, memoryview)):
             raise TypeError(f"data argument must be a bytes-like object, not {type(data).__name__!r}")
         if self._remote is not None and addr not in (None, self._peer, self._remote):
             raise ValueError(f"Invalid address: must be None or {self._peer}")

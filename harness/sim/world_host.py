@@ -138,15 +138,10 @@ class Host:
 
     def free_port(self) -> int:
         """A port that nobody listens on."""
-        free = (
-            port for port in itertools.islice(self._free_ports, EPHEMERAL_PORTS) if port not in self.ports
-        )
-        port = next((port for port in free if port not in self.datagram_ports), None)
-        if port is None:
-            raise OSError(
-                errno.EADDRNOTAVAIL, f"Cannot assign requested address: no port of {self.name} is free"
-            )
-        return port
+        for port in itertools.islice(self._free_ports, EPHEMERAL_PORTS):
+            if port not in self.ports and port not in self.datagram_ports:
+                return port
+        raise OSError(errno.EADDRNOTAVAIL, f"Cannot assign requested address: no port of {self.name} is free")
 
     @property
     def skew_us(self) -> int:

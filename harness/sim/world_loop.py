@@ -26,7 +26,7 @@ from splitbrain.harness.sim import children
 from splitbrain.harness.sim.failures import Crashed
 from splitbrain.harness.sim.files import SimFiles
 from splitbrain.harness.sim.late import LATE_US, Lateness
-from splitbrain.harness.sim.loop import NEVER_US, US_PER_S, SimDeadlock, SimTimer, where
+from splitbrain.harness.sim.loop import NEVER_US, US_PER_S, SimDeadlock, SimTimer, where, whole_us
 from splitbrain.harness.sim.net_loop import NetLoop
 from splitbrain.harness.sim.refusal import SimRefused
 from splitbrain.harness.sim.sockets import SimSocket
@@ -131,12 +131,8 @@ class WorldLoop(NetLoop):
     ) -> asyncio.Handle:
         """Run the callback in this instant, if its process can run."""
         handle = asyncio.Handle(callback, args, self, context)
-        self.again(handle)
-        return handle
-
-    def again(self, handle: asyncio.Handle) -> None:
-        """Run a handle in this instant, if its process can run."""
         self._ready.append((self._run_admitted, (handle,)))
+        return handle
 
     def _call_at_us(
         self,
@@ -165,7 +161,7 @@ class WorldLoop(NetLoop):
         context: contextvars.Context | None = None,
     ) -> Any:
         """Run the callback when so much has passed on the clock of the host that runs now."""
-        return self.call_at(self.time() + delay, callback, *args, context=context)
+        return self._call_at_us(whole_us(self.time() + delay), callback, args, context)
 
     def call_for(
         self, process: SimProcess, delay_us: int, callback: Callable[[], Any]

@@ -117,6 +117,7 @@ class Nemesis:
             (aspect.verb, node): aspect.healthy for aspect in aspects.ALL for node in target.nodes
         }
         self._network: Ruleset | None = HEALTHY
+        self._composed: tuple[list[Ruleset], Ruleset] = [], HEALTHY  # kept, since each probe asks for it
         self._lock = asyncio.Lock()
         self._members: MembershipDriver | None = None
         if isinstance(target, MembershipTarget):
@@ -135,7 +136,10 @@ class Nemesis:
     @property
     def rules(self) -> Ruleset:
         """What the network should be like now."""
-        return compose(impact.rules for _, impact in self._in_force.values())
+        parts = [impact.rules for _, impact in self._in_force.values() if impact.rules.links]
+        if parts != self._composed[0]:
+            self._composed = parts, compose(parts)
+        return self._composed[1]
 
     @property
     def is_network_written(self) -> bool:
@@ -273,7 +277,7 @@ class Nemesis:
         impacts = [impact for _, impact in self._in_force.values()]
         for aspect in aspects.BEFORE_PROCESSES:
             await asyncio.gather(*self._steps(event, aspect, impacts))
-        rules = compose(impact.rules for impact in impacts)
+        rules = self.rules
         steps = [self._settle_network(event, rules)] if self._network != rules else []
         steps += [
             self._settle_node(event, node, verbs, state)

@@ -26,6 +26,8 @@ from splitbrain.raft.core.roles import Follower, Leader, Role
 from splitbrain.raft.core.types import Config, Entry, EntryKind, Index, NodeId, Snapshot, Term
 
 _decode_config = msgspec.json.Decoder(Config).decode
+_REPLICATED = frozenset({AppendEntries, InstallSnapshot})
+_CONFIG = EntryKind.CONFIG  # a member of an enum is slow to look up
 
 
 class ProtocolViolation(AssertionError):
@@ -167,7 +169,7 @@ class Base:
         """A server uses the latest configuration in its log, committed or not (section 6)."""
         found = False
         for entry in entries:
-            if entry.kind is EntryKind.CONFIG:
+            if entry.kind is _CONFIG:
                 self._configs.append((entry.index, _decode_config(entry.data)))
                 found = True
         return found
@@ -235,7 +237,7 @@ class Base:
         leader replicates may overtake its own disk: it counts its own log separately, once that is durable
         (thesis 10.2.1).
         """
-        return not isinstance(message, (AppendEntries, InstallSnapshot))
+        return type(message) not in _REPLICATED
 
     def _reset_election_timer(self) -> None:
         """Draws a new election timeout, afresh each time, so that split votes do not repeat (section 5.2)."""
@@ -260,7 +262,7 @@ class Base:
     def deadline_us(self) -> int:
         """When `tick` must be called next, if nothing happens before."""
         role = self.role
-        if role.__class__ is Follower:
+        if type(role) is Follower:
             return self.election_us
         if isinstance(role, Leader):
             return self.heartbeat_us

@@ -91,7 +91,7 @@ class Core(Membership, Elections, Reads):
         """Takes a message from another node, or a held one from this node once it is durable."""
         self.now_us = now_us
         if message.term == self.term or self._settle_term(message):
-            getattr(self, self._handlers[message.__class__])(message)
+            getattr(self, self._handlers[type(message)])(message)
 
     def _settle_term(self, message: Message) -> bool:
         """What a message of another term means (section 5.1); says whether it is still to be handled."""
@@ -203,17 +203,16 @@ class Core(Membership, Elections, Reads):
     def ready(self) -> Ready | None:
         """Takes what this turn has produced; None when there is nothing to do."""
         role = self.role
-        leader = role if isinstance(role, Leader) else None
-        if leader is not None and (self._unsaved or leader.waiting_reads or leader.sent_us):
-            self._finish_turn_as_leader(leader)
+        if type(role) is Leader and (self._unsaved or role.waiting_reads or role.sent_us):
+            self._finish_turn_as_leader(role)
         records: Sequence[Record] = ()
         if self._unsaved or self._records or self._unsaved_hard_state:
             records = self._take_records()
         committed = self._take_committed() if self.commit_index > self._committed_out else ()
-        if leader is not None:
-            if leader.read_rounds and (leader.rounds_moved or committed):
-                self._finish_rounds(leader)
-        elif isinstance(role, Follower) and role.answered_reads:
+        if type(role) is Leader:
+            if role.read_rounds and (role.rounds_moved or committed):
+                self._finish_rounds(role)
+        elif type(role) is Follower and role.answered_reads:
             self._finish_asked(role)
         if not (self._messages or records or self._held or committed or self._reads):
             return None

@@ -79,7 +79,8 @@ class Progress:
         """Whether entries may be sent now, without waiting for an answer."""
         if self.probing:
             return not self.probe_sent
-        return len(self._inflight) < min(appends_max, self._inflight_max) and self._inflight_bytes < bytes_max
+        count = len(self._inflight)
+        return count < appends_max and count < self._inflight_max and self._inflight_bytes < bytes_max
 
     def sent(self, last_index: Index, size: int) -> None:
         """Entries up to `last_index` are on their way."""
@@ -111,7 +112,7 @@ class Progress:
         if not is_news:
             return False
         self.match_index = index
-        self._inflight_max = min(self._inflight_max + 1, WINDOW_MAX)
+        self._inflight_max += self._inflight_max < WINDOW_MAX
         return True
 
     def rejected(self, prev_index: Index, try_index: Index) -> bool:

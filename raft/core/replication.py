@@ -152,9 +152,9 @@ class Replication(Base):
 
     def _hear_leader(self, message: AppendEntries | InstallSnapshot) -> None:
         """There is a leader of this term: follow it, and do not campaign for a while."""
-        if isinstance(self.role, Leader):
-            self._impossible("another leader of the same term")
-        if self.role.__class__ is not Follower or self.leader != message.src:
+        if type(self.role) is not Follower or self.leader != message.src:
+            if isinstance(self.role, Leader):
+                self._impossible("another leader of the same term")
             self._become_follower(message.term, message.src)
         self.heard_us = self.now_us
         self._reset_election_timer()

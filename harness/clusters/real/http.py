@@ -13,6 +13,7 @@ Rules of this module
 from __future__ import annotations
 
 import asyncio
+import functools
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, NamedTuple
 
@@ -134,14 +135,19 @@ async def exchange(connection: Connection, call: Call, host: str) -> Answer:
     )
     connection.writer.write(head.encode("latin-1") + call.body)
     await connection.writer.drain()
-    head_bytes = await connection.reader.readuntil(b"\r\n\r\n")
-    first, *lines = head_bytes.decode("latin-1").split("\r\n")
+    status, length, keeps = _head(await connection.reader.readuntil(b"\r\n\r\n"))
+    return Answer(status, await connection.reader.readexactly(length), keeps)
+
+
+@functools.lru_cache(maxsize=256)  # most heads differ in the length alone
+def _head(head: bytes) -> tuple[int, int, bool]:
+    """The status, the length of the body, and whether the connection is kept."""
+    first, *lines = head.decode("latin-1").split("\r\n")
     version, _, rest = first.partition(" ")
     if not version.startswith("HTTP/1.") or not rest[:3].isdigit():
         raise BadAnswer(f"{first[:100]!r} is no answer in HTTP/1.1")
     headers = dict(_header(line) for line in lines if line)
-    body = await connection.reader.readexactly(_length(headers))
-    return Answer(int(rest[:3]), body, headers.get("connection", "").lower() != "close")
+    return int(rest[:3]), _length(headers), headers.get("connection", "").lower() != "close"
 
 
 def _header(line: str) -> tuple[str, str]:

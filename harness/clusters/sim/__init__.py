@@ -149,7 +149,9 @@ class SimTransport:
         until_us = loop.now_us + round(timeout_s * 1_000_000)
         exchange = _Exchange(cluster, cluster.hosts[node], until_us)
         loop.post(cluster.client_delay_us(), exchange.arrive, request)
-        if len(self._begun) >= BEGUN_MAX:
+        if self._begun and self._begun[-1].answer.done():
+            self._begun.pop()
+        elif len(self._begun) >= BEGUN_MAX:
             self._forget_answered()
         self._begun.append(exchange)
         if not self._timer_us or until_us < self._timer_us:
@@ -194,7 +196,7 @@ class _Exchange:
         """The request has reached the machine."""
         host = self.host
         if host.process is None:
-            self._later(self._fail, NotSent(f"{host.name} refused the connection"))
+            self._fail_later(NotSent(f"{host.name} refused the connection"))
             return
         if not self.answer.done():
             host.exchanges[self] = None
@@ -202,20 +204,20 @@ class _Exchange:
 
     def reply(self, response: Any) -> None:
         """The process answers."""
-        self._later(self._resolve, response)
+        self.cluster.loop.post(self.cluster.client_delay_us(), self._resolve, response)
 
     def lost(self) -> None:
         """The process has died."""
         if not self.answer.done():
-            self._later(self._fail, Lost(f"{self.host.name} closed the connection"))
+            self._fail_later(Lost(f"{self.host.name} closed the connection"))
 
     def expire(self) -> None:
         """The client waits no longer."""
         if not self.answer.done():
             self._fail(TimeoutError())
 
-    def _later(self, callback: Callable[[Any], None], value: Any) -> None:
-        self.cluster.loop.post(self.cluster.client_delay_us(), callback, value)
+    def _fail_later(self, error: Exception) -> None:
+        self.cluster.loop.post(self.cluster.client_delay_us(), self._fail, error)
 
     def _resolve(self, response: Any) -> None:
         if not self.answer.done():

@@ -14,6 +14,7 @@ of a deposed leader then keeps asking the deposed leader, which is where stale r
 from __future__ import annotations
 
 import asyncio
+import functools
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal
 
@@ -33,7 +34,7 @@ from splitbrain.harness.transport import Lost, NotSent, Transport
 from splitbrain.raft import api
 from splitbrain.raft.bugs import BUGS
 
-UNLOGGED = (*api.READS, api.Watch)  # commands that need no entry of the log
+UNLOGGED = frozenset({*api.READS, api.Watch})  # commands that need no entry of the log
 # Answered with the revision of the store at that moment; a watch may lag behind, and leases are no keys.
 OF_KEYS = (api.Get, api.Range, api.Put, api.Txn, api.If)
 
@@ -107,10 +108,15 @@ class RaftClient:
         self._seq = 0
         self.logged: list[tuple[str, int]] = []
 
+    @functools.cached_property
+    def _now_s(self) -> Callable[[], float]:
+        """The clock of the loop; to ask for the loop takes a system call each time."""
+        return asyncio.get_running_loop().time
+
     async def invoke(self, f: str, key: Any, value: Any) -> Outcome:
         """What the workload's contract says, within the operation's time."""
         self.logged = []
-        self._deadline_s = asyncio.get_running_loop().time() + self._options.op_timeout_ms / 1000
+        self._deadline_s = self._now_s() + self._options.op_timeout_ms / 1000
         self._asking = False
         self._revisions = []
         try:
@@ -122,48 +128,48 @@ class RaftClient:
                 f"the operation {f} of key {key!r} cannot be performed with the value {value!r} "
                 f"({type(error).__name__}: {error}); mend the plan"
             ) from error
-        if outcome.type == "ok" and self._tells_store and self._revisions:
+        if outcome.type == "ok" and self._revisions:
             return msgspec.structs.replace(outcome, revision=self._revisions[-1])
         return outcome
 
     async def ask(self, command: api.Command) -> Outcome:
         """One command of the operation: try until the system answers or the operation's time runs out."""
         self._asking = True  # what is wrong meanwhile is not the plan's value
-        outcome = await self._answer(command)
-        self._asking = False
-        return outcome
-
-    async def _answer(self, command: api.Command) -> Outcome:
-        is_logged = not isinstance(command, UNLOGGED)
+        is_logged = type(command) not in UNLOGGED
         if is_logged and not self._session:
             opened = await self._try(self.client_id, api.OpenSession(self._options.session_ttl_ms))
             if opened.type != "ok":
+                self._asking = False
                 return did_nothing(opened)
             self._session = opened.value["session"]
         outcome = await self._try(self._session or self.client_id, command)
         if outcome.error == "expired" and self._options.session_ttl_ms:
             self._session = ""
+        self._asking = False
         return outcome
 
     async def _try(self, client: str, command: api.Command) -> Outcome:
         self._seq += 1
         request = api.Request(client, self._seq, command)
-        if not isinstance(command, UNLOGGED):
+        if type(command) not in UNLOGGED:
             self.logged.append((client, self._seq))
         only_home = self._options.keeps_home
         attempts = _Attempts(
             (self._nodes[self._home],) if only_home else self._nodes, 0 if only_home else self._home
         )
-        loop = asyncio.get_running_loop()
-        while (left_s := self._deadline_s - loop.time()) > 0:
-            outcome = await self._attempt(
-                request, attempts, min(left_s, self._options.attempt_timeout_ms / 1000)
-            )
-            if outcome is not None:
-                if self._options.follows_leader:
-                    self._home = self._nodes.index(attempts.node)
-                return outcome
-            if attempts.exhausted:
+        now_s, most_s = self._now_s, self._options.attempt_timeout_ms / 1000
+        while (left_s := self._deadline_s - now_s()) > 0:
+            try:
+                response = await self._transport.request(attempts.node, request, min(left_s, most_s))
+            except NotSent:
+                attempts.try_next()
+            except (Lost, TimeoutError):
+                attempts.unsure = True
+                attempts.try_next()
+            else:
+                if (outcome := self._take(response, command, attempts)) is not None:
+                    return outcome
+            if attempts.exhausted():
                 if only_home:
                     break
                 attempts.start_over()
@@ -176,25 +182,18 @@ class RaftClient:
         """Whatever is still answered finds nobody."""
         await self._transport.close()
 
-    async def _attempt(self, request: api.Request, attempts: _Attempts, timeout_s: float) -> Outcome | None:
-        node = attempts.node
-        try:
-            response = await self._transport.request(node, request, timeout_s)
-        except NotSent:
-            attempts.try_next()
-            return None
-        except (Lost, TimeoutError):
-            attempts.unsure = True
-            attempts.try_next()
-            return None
-        decided = _decided(response, node, is_unsure=attempts.unsure)
-        if decided is not None:
-            if isinstance(response, api.Done) and isinstance(request.command, OF_KEYS):
-                self._revisions.append(response.revision)
-            return decided
-        if isinstance(response, api.NotLeader):
+    def _take(self, response: api.Response, command: api.Command, attempts: _Attempts) -> Outcome | None:
+        """The outcome, or None and the node to be asked next."""
+        if type(response) is api.NotLeader:
             attempts.redirect(response.leader)
             return None
+        decided = _decided(response, attempts.node, is_unsure=attempts.unsure)
+        if decided is not None:
+            if self._tells_store and isinstance(response, api.Done) and isinstance(command, OF_KEYS):
+                self._revisions.append(response.revision)
+            if self._options.follows_leader:
+                self._home = self._nodes.index(attempts.node)
+            return decided
         if not isinstance(response, api.Refused):  # Unknown, and whatever else a node may answer one day
             attempts.unsure = True
         attempts.try_next()
@@ -203,8 +202,6 @@ class RaftClient:
 
 def _decided(response: api.Response, node: str, *, is_unsure: bool) -> Outcome | None:
     """How an operation ended, if this answer ends it."""
-    if isinstance(response, api.NotLeader):
-        return None
     if isinstance(response, api.Done):
         return Outcome("ok", response.value, None, node, response.mod_revision or None)
     if isinstance(response, api.Mismatch):
@@ -229,7 +226,6 @@ class _Attempts:
         self.node = nodes[home]
         self.unsure = False
 
-    @property
     def exhausted(self) -> bool:
         """Whether every node was asked since the last pause."""
         return len(self._tried) >= len(self._nodes)

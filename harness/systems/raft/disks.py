@@ -108,7 +108,8 @@ def _of_another_time(core: Core) -> str:
 
 
 def _terms(core: Core, first: int) -> list[int | None]:
-    return [core.log.term(index) for index in range(first, core.log.last_index + 1)]
+    log = core.log
+    return [log.term(first), *[entry.term for entry in log.slice(first + 1, log.last_index)]]
 
 
 def _named(config: Config) -> str:

@@ -20,8 +20,8 @@ Rules of this module
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import Any
 
 from splitbrain.raft.core import Config, Core, Leader, Record, SaveEntries, SaveHardState, SaveSnapshot
@@ -39,7 +39,8 @@ class Promises:
     """
 
     def __init__(self) -> None:
-        self._held: dict[str, dict[int, int]] = {}  # by node: the term of the entry that it has at an index
+        # By node: the term of the entry that it has at an index.
+        self._held: defaultdict[str, dict[int, int]] = defaultdict(dict)
         self._former: set[tuple[str, int, int]] = set()  # node, index and term of those that were replaced
         self._votes: dict[tuple[int, str], set[str]] = {}  # by term and candidate
         self._started: set[str] = set()
@@ -51,27 +52,27 @@ class Promises:
         """A life of a node begins, with this storage."""
         self._started.add(name)
         write, sync = storage.write, storage.sync
-        written: list[Sequence[Record]] = []
+        written: list[Record] = []
 
         def noted_write(records: Sequence[Record]) -> None:
             write(records)
-            written.append(records)
+            written.extend(records)
 
         def noted_sync(done: Callable[[], None]) -> None:
-            batches = written.copy()
-            written.clear()
-            sync(partial(self._synced, name, batches, done))
+            nonlocal written
+            records, written = written, []
+
+            def synced() -> None:
+                self.confirmed(name, records)
+                done()
+
+            sync(synced)
 
         storage.write, storage.sync = noted_write, noted_sync
 
-    def _synced(self, name: str, batches: Sequence[Sequence[Record]], done: Callable[[], None]) -> None:
-        for records in batches:
-            self.confirmed(name, records)
-        done()
-
     def confirmed(self, name: str, records: Sequence[Record]) -> None:
         """These are on the node's disk."""
-        held = self._held.setdefault(name, {})
+        held = self._held[name]
         for record in records:
             if isinstance(record, SaveEntries):
                 for entry in record.entries:
@@ -103,7 +104,7 @@ class Promises:
         return [name for name in names if self._has(name, index, term)]
 
     def _has(self, name: str, index: int, term: int | None) -> bool:
-        return self._held.get(name, {}).get(index) == term or (name, index, term) in self._former
+        return self._held[name].get(index) == term or (name, index, term) in self._former
 
     def voters_for(self, candidate: str, term: int, names: Sequence[str]) -> list[str]:
         """Who of these has written down a vote for it."""
@@ -118,7 +119,7 @@ class Promises:
             self._looks.pop(name, None)
             self._found(core)
         role = core.role
-        return _about_log(core) or (self._about_leader(core, role) if isinstance(role, Leader) else "")
+        return _about_log(core) or (self._about_leader(core, role) if type(role) is Leader else "")
 
     def _about_leader(self, core: Core, role: Leader) -> str:
         name, term, commit_index, config = core.name, core.term, core.commit_index, core.config
