@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from splitbrain.raft.bugs.bug import Bug
-from splitbrain.raft.core import AppendReply, Config, Core, Leader, TimeoutNow
+from splitbrain.raft.core import AppendReply, Core, Leader, TimeoutNow
 from splitbrain.raft.core.types import Index
 
 
@@ -60,9 +60,8 @@ class ChangeBeforeOwnCommit(Core):
 
     __slots__ = ()
 
-    def _refuses_config(self, new: Config) -> str | None:
-        refusal = super()._refuses_config(new)
-        return None if refusal == "the leader has not committed an entry of its own term yet" else refusal
+    def _may_change_config(self) -> bool:
+        return True
 
 
 def _mutant(name: str, summary: str, core: type[Core]) -> Bug:

@@ -58,12 +58,16 @@ class Membership(Snapshots):
             return "a cluster needs voters, and nobody is voter and learner at once"
         if self.config.outgoing or self._configs[-1][0] > self.commit_index:
             return "another change of membership is under way"
-        if self.log.term(self.commit_index) != self.term:
+        if not self._may_change_config():
             return "the leader has not committed an entry of its own term yet"
         for name in new.voters:
             if name in self.config.learners and self._lags(role.progress[name]):
                 return f"{name} has not caught up yet and would hold up every commit"
         return None
+
+    def _may_change_config(self) -> bool:
+        """Whether an entry of the current term is committed."""
+        return self.log.term(self.commit_index) == self.term
 
     def _promote_learners(self, role: Leader) -> None:
         """Makes voters of the learners that have caught up, when no other change is under way (thesis 4.2.1)."""

@@ -51,6 +51,56 @@ def test_what_is_no_bug_survives():
     assert (found.state, found.first) == ("survived", None)
 
 
+@pytest.mark.parametrize(
+    ("seed", "config"),
+    [
+        (
+            17,
+            Config(
+                workload="lock-set",
+                concurrency=20,
+                rate_hz=20.0,
+                time_limit_s=3.5,
+                faults=("moving-majority", "membership-hasty", "split-in-change", "partition-leader"),
+                bug="config-change-before-own-commit",
+                system_options={
+                    "snapshot_entries": 3,
+                    "snapshot_trailing": 0,
+                    "snapshot_chunk_bytes": 64,
+                    "entries_per_append_max": 12,
+                },
+                keys=2,
+                session_ttl_ms=1000,
+                recovery_s=1.0,
+                liveness=True,
+            ),
+        ),
+        (
+            24,
+            Config(
+                workload="lock",
+                time_limit_s=3.5,
+                faults=("duplicate",),
+                bug="snapshot-one-entry-old",
+                system_options={
+                    "snapshot_entries": 3,
+                    "entries_per_append_max": 4,
+                    "committed_per_turn_max": 3,
+                    "election_timeout_ms_max": 600,
+                },
+                keys=2,
+                attempt_timeout_ms=100,
+                recovery_s=1.0,
+                liveness=True,
+            ),
+        ),
+    ],
+    ids=["a learner lags when a new leader is to promote it", "the run ends just after a restore"],
+)
+def test_what_is_no_bug_survives_rare_moments(seed, config):
+    assert run_one(Task(config, seed, keep=False)).valid == "valid"
+
+
 def test_the_summary_counts_bugs_only():
     first = Find(3, 1.5, "linearizable", "register")
     trophies = [

@@ -21,7 +21,7 @@ from splitbrain.harness.systems.raft.promises import Promises, about_transfer
 from splitbrain.harness.systems.raft.requests import answering
 from splitbrain.harness.systems.raft.snapshots import compared
 from splitbrain.harness.systems.raft.sole_leases import lease_beside
-from splitbrain.raft.core import Core, EntryKind
+from splitbrain.raft.core import Core, EntryKind, Snapshot
 from splitbrain.raft.invariants import Invariants, InvariantViolated
 from splitbrain.raft.kv import request_of
 from splitbrain.raft.node import Node
@@ -53,6 +53,7 @@ class InvariantWatch:
         ] = []  # when entry 1, 2, ... was first known to be committed, at the latest
         self._digests: dict[int, tuple[str, str]] = {}  # by entry: of which node, and what it is
         self._nodes: dict[str, Node] = {}  # as they live now
+        self._restored: dict[str, int] = {}  # by node: the entry that its last snapshot named
 
     @property
     def opened_us(self) -> int:
@@ -98,6 +99,13 @@ class InvariantWatch:
         self._nodes[node.name] = node
         self._promises.listen(node.name, node.host.storage)
 
+    def restored(self, name: str, index: int) -> None:
+        """A node has the state of a snapshot; it is compared with others once it has applied an entry.
+
+        A snapshot may hold more than it names, if that does no harm when it is applied again.
+        """
+        self._restored[name] = index
+
     def applied(self, name: str, index: int, digest: str) -> None:
         """A node has applied that entry, and this is the digest of its state."""
         other, expected = self._digests.setdefault(index, (name, digest))
@@ -113,7 +121,8 @@ class InvariantWatch:
         nodes, self._nodes = self._nodes, {}
         at: dict[int, list[Node]] = {}
         for node in nodes.values():
-            at.setdefault(node.applied_index, []).append(node)
+            if node.applied_index != self._restored.get(node.name):
+                at.setdefault(node.applied_index, []).append(node)
         for index, equal in at.items():
             if index in self._digests or len(equal) > 1:
                 for node in equal:
@@ -183,6 +192,10 @@ def watched(node_class: type[Node], watch: InvariantWatch) -> type[Node]:
             self._disk_look = DiskLook(self)
             watch.started(self)
             super().start()
+
+        def _restore(self, snapshot: Snapshot) -> None:
+            super()._restore(snapshot)
+            watch.restored(self.name, snapshot.index)
 
         def _finish_turn(self) -> None:
             finish_turn(self)

@@ -96,6 +96,8 @@ class WholeServer(OperatedNode):
             return
         if event == "started":
             self._watch.started(self.node)
+        elif event == "restored":
+            self._watch.restored(self.node.name, fields["index"])
         self._watch.check(self.node.core)
         if event == "configured" and fields.get("outgoing"):
             self._machine.reached("membership")
