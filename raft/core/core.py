@@ -42,6 +42,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, ClassVar
 
+import msgspec
+
 from splitbrain.raft.core.elections import Elections
 from splitbrain.raft.core.membership import Membership
 from splitbrain.raft.core.messages import (
@@ -111,7 +113,8 @@ class Core(Membership, Elections, Reads):
     def _on_older_term(self, message: Message) -> None:
         """A request from the past is refused, so that its sender learns the term; a reply means nothing."""
         if isinstance(message, AppendEntries):
-            self._reply(message, ok=False, index=message.prev_index)
+            # Without its round: the sender may lead this term too, and numbers its rounds anew in each.
+            self._reply(msgspec.structs.replace(message, read_seq=0), ok=False, index=message.prev_index)
         elif isinstance(message, RequestVote):
             self._send(VoteReply(self.name, message.src, self.term, granted=False, pre=message.pre))
         elif isinstance(message, InstallSnapshot):

@@ -146,6 +146,22 @@ def test_a_read_is_not_handed_out_before_the_entries_it_must_see():
 # -- leases -------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize("lease_reads", [False, True])
+def test_the_refusal_of_a_message_of_an_earlier_term_confirms_no_read(lease_reads):
+    """It bears the term of now, in which the sender may lead again and numbers its rounds anew."""
+    core = lead(core_of(lease_reads=lease_reads))
+    ok(core, "b", 1)
+    settle(core)
+    saved = Saved(HardState(core.term))
+    follower = Core("b", ("a", "b", "c"), saved, random=lambda: 0.5, now_us=0, options=core.options)
+    follower.step(AppendEntries("a", "b", core.term - 1, 0, 0, 0, 50, ()), 0)
+    (refusal,), _ = settle(follower)
+    core.step(refusal, core.now_us)
+    settle(core)
+    core.read("r1", core.now_us + 200_000)
+    assert settle(core)[1] == []
+
+
 def test_a_lease_answers_at_once_and_runs_out():
     core = lead(core_of(lease_reads=True))
     ok(core, "b", 1)
