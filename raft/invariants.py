@@ -12,7 +12,7 @@ Theory of operation
     Figure 3. Monotonic Term, Monotonic Vote and Monotonic Commit are what Figure 2 says of one server: a term never
     falls, a vote stays given in its term, and what is committed stays so. Membership is of section 6: a server uses
     the latest configuration in its log. Durable Log is what Leader Completeness rests on: no server removes an entry
-    that is committed.
+    that was committed in its term or before.
 """
 
 from __future__ import annotations
@@ -153,7 +153,7 @@ class Invariants:
             if seen.led_term == core.term:
                 sentence = f"{name} changed entry {index} of its own log, as leader of term {core.term}"
                 raise self._violated("Leader Append-Only", sentence, name, index=index)
-            self._check_removed(name, seen.entries[same:])
+            self._check_removed(name, core.term, seen.entries[same:])
             self._note(name, "removes entries from", index)
         new = entries[same:]
         prev_term = entries[same - 1].term if same else core.log.offset_term
@@ -169,10 +169,10 @@ class Invariants:
             self._check_membership(core)
         seen.entries[same:] = new
 
-    def _check_removed(self, name: str, entries: Sequence[Entry]) -> None:
-        """Only what conflicts with the leader's log is removed, and nothing that is committed does."""
+    def _check_removed(self, name: str, term: int, entries: Sequence[Entry]) -> None:
+        """Only what conflicts with the leader's log is removed, and that has all that was committed up to its term."""
         for entry in entries:
-            if self.committed.get(entry.index) == entry:
+            if self.committed.get(entry.index) == entry and self._committed_by[entry.index][0] <= term:
                 _, by = self._committed_by[entry.index]
                 raise self._violated(
                     "Durable Log",

@@ -1,5 +1,7 @@
 """Each invariant is violated by a made-up state, and named."""
 
+from contextlib import nullcontext
+
 import pytest
 
 from splitbrain.raft.core import Candidate, Core, Entry, EntryKind, HardState, Leader, Options, Saved
@@ -58,6 +60,22 @@ def test_log_matching_of_predecessors(invariants):
     invariants.check(core_of(1, 2))
     with pytest.raises(InvariantViolated, match="Log Matching: entry 2 of term 2 at b"):
         invariants.check(core_of(2, 2, name="b"))
+
+
+@pytest.mark.parametrize("term", [2, 3])
+def test_a_committed_entry_is_removed_only_for_a_leader_from_before_its_commit(invariants, term):
+    """A leader of term 2 may lack what is committed in term 3, and a node outside that majority may follow it."""
+    one, other = core_of(1, 3), core_of(1, name="b", term=term)
+    one.commit_index = 2
+    invariants.check(one)
+    invariants.check(other)
+    other.log.truncate_from(1)
+    with (
+        pytest.raises(InvariantViolated, match="Durable Log: b removed entry 1")
+        if term == 3
+        else nullcontext()
+    ):
+        invariants.check(other)
 
 
 def test_leader_append_only(invariants):
