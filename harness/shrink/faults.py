@@ -20,7 +20,7 @@ short and exact; this turns it into a sentence, and leaves what it does not know
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 _NODES = re.compile(
     r"^(?P<nodes>\S+(?: \S+)*?)(?P<more>(?: \(\w+\))?(?: [\d+-].*| full.*| sync.*| stalled.*| at .*| torn.*)?)$"
@@ -30,6 +30,10 @@ _ONE_WAY: Mapping[str, str] = {"->": "nothing from {b} reaches {a}", "<-": "noth
 #: By kind: what begins, and what is true again when it ends.
 _PLAIN: Mapping[str, tuple[str, str]] = {
     "kill": ("{nodes}{leads} {are} killed", "{nodes} may start again"),
+    "power-loss": (
+        "{nodes}{leads} {are} without power, and unsynced data is lost{more}",
+        "{nodes} may start again",
+    ),
     "pause": ("{nodes}{leads} {are} paused", "{nodes} {are} resumed"),
     "slow": ("{nodes}{leads} {are} slow:{more}", "{nodes} {are} as fast as before"),
     "crash": ("{nodes}{leads} {are} to die{more}", "{nodes} may start again"),
@@ -55,9 +59,23 @@ def begins(description: str) -> str:
     return _told(description, 0)
 
 
-def heals(description: str) -> str:
-    """What is right again."""
+def heals(description: str, others: Iterable[str] = ()) -> str:
+    """What is right again, while the other faults stay in force."""
+    staying = [other for other in others if _overlap(description, other)]
+    if staying:
+        return f'"{begins(description)}" is over, but {", and ".join(map(begins, staying))}'
     return _told(description, 1)
+
+
+def _overlap(one: str, other: str) -> bool:
+    """Whether they are of one kind and hit the same node; a partition hits all."""
+    kind, other_kind = (re.split("[ :]", text)[0] for text in (one, other))
+    return kind == other_kind and (kind == "partition" or bool(_hit(one) & _hit(other)))
+
+
+def _hit(description: str) -> set[str]:
+    match = _NODES.match(description.partition(": ")[2])
+    return set(match["nodes"].split()) if match else set()
 
 
 def _told(description: str, when: int) -> str:
@@ -95,4 +113,6 @@ def _partition(topology: str, whom: str) -> str:
         return f"{parts[0]} and {parts[2]} cannot reach each other, {parts[1]} reaches both"
     if len(parts) == 1:
         return whom if "hear" in whom else f"in the ring {whom} each hears only its neighbours"
-    return " is cut off from ".join(part.replace(" ", ", ") for part in parts)
+    return f" {'are' if ' ' in parts[0] else 'is'} cut off from ".join(
+        part.replace(" ", ", ") for part in parts
+    )

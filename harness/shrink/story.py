@@ -188,6 +188,7 @@ def _from_history(plan: Plan, told: Attempt) -> list[Event]:
     healed_ns = _healed_ns(plan, told)
     events = _healthy(told, healed_ns) if healed_ns is not None else []
     late: list[Op] = []
+    in_force: Counter[str] = Counter()
     for op in told.ops[: _end_of(told)]:
         if isinstance(op.process, int):
             if healed_ns is not None and op.time_ns >= healed_ns:
@@ -203,10 +204,12 @@ def _from_history(plan: Plan, told: Attempt) -> list[Event]:
                 what = answer(op, asked.pop(op.process, None)) + (WENT_WRONG if op.index in wrong else "")
         elif op.value and "description" in op.value:
             description = str(op.value["description"]).removeprefix("healed ")
-            begins = op.f.startswith("start-")
-            what = (
-                f"begins: {faults.begins(description)}" if begins else f"heals: {faults.heals(description)}"
-            )
+            if op.f.startswith("start-"):
+                in_force[description] += 1
+                what = f"begins: {faults.begins(description)}"
+            else:
+                in_force[description] -= 1
+                what = f"heals: {faults.heals(description, +in_force)}"
             who, often = "FAULT", None
         else:
             continue

@@ -44,6 +44,30 @@ def test_a_fault_is_told_in_words_that_need_no_manual(fault, begins, heals):
     assert (faults.begins(described), faults.heals(described)) == (begins, heals)
 
 
+@pytest.mark.parametrize(
+    ("first", "second", "heals"),
+    [
+        (
+            Partition(topology="one", nodes=("n1",)), Partition(topology="halves", nodes=("n2", "n3")),
+            ['"n1 is cut off from n2, n3, n4, n5" is over, but n2, n3 are cut off from n1, n4, n5', WHOLE],
+        ),
+        (
+            Pause(aim="one", nodes=("n1",)), Pause(aim="one", nodes=("n1", "n2")),
+            ['"n1 is paused" is over, but n1 n2 are paused', "n1 n2 are resumed"],
+        ),
+        (Pause(aim="one", nodes=("n1",)), Pause(aim="one", nodes=("n2",)), ["n1 is resumed", "n2 is resumed"]),
+    ],
+)  # fmt: skip
+def test_nothing_is_called_healed_that_another_fault_keeps_broken(first, second, heals):
+    events = tuple(
+        FaultEvent(id=str(at_ms), start_ms=at_ms, stop_ms=at_ms + 20, fault=fault)
+        for at_ms, fault in ((10, first), (20, second))
+    )
+    plan = plans.draw(Config(time_limit_s=0.1, faults=()), 1)
+    lines = story.tell(msgspec.structs.replace(plan, faults=events)).splitlines()
+    assert [line.partition("heals: ")[2] for line in lines if "heals: " in line] == heals
+
+
 def history(*lines):
     """Of lines (process, type, f, value), a millisecond apart, all on one key."""
     return [
