@@ -129,7 +129,7 @@ def _refuse_idle_faults(config: Config) -> None:
     except FaultError as error:
         raise ConfigError(str(error)) from None
     for name, other in wanted.items():
-        if other is not None and other not in kinds:
+        if other is not None and not any(one.startswith(other) for one in kinds):
             raise ConfigError(
                 f"fault {name!r} is set off by what the fault {other!r} does, and the run has none; add --fault {other}"
             )

@@ -4,6 +4,7 @@ Rules of this module
     1. What the cluster does comes in as `ClusterEvent`s, in order. Every armed fault with that trigger is set off,
        as long as it may be, each time as an event of its own, named after the planned one: `kill-in-snapshot-2.1`.
     2. A fault that was set off holds for as long as its trigger says, but is healed when the planned one ends.
+       One that the next event ends is left out if that event comes within its delay.
     3. In the simulator events come at the very moment in the order of the run, so the same seed sets off the same
        faults at the same times. Real clusters tell of what happened a moment later.
 """
@@ -29,7 +30,9 @@ Leader = Callable[[], Awaitable[str | None]]
 class _Armed:
     event: FaultEvent
     when: Trigger
+    seen: int = 0
     count: int = 0
+    next_came: asyncio.Future[None] | None = None  # for a fault that the next event ends
     tasks: list[asyncio.Task[None]] = field(default_factory=list)
 
 
@@ -78,14 +81,22 @@ class Reactor:
                 self._set_off(armed, happened.node)
 
     def _set_off(self, armed: _Armed, node: str) -> None:
-        if armed.count < armed.when.times:
+        if armed.next_came is not None and not armed.next_came.done():
+            armed.next_came.set_result(None)
+        armed.seen += 1
+        if armed.seen > armed.when.skip and armed.count < armed.when.times:
             armed.count += 1
-            task = asyncio.get_running_loop().create_task(self._hold(armed, armed.count, node))
-            armed.tasks.append(task)
+            loop = asyncio.get_running_loop()
+            armed.next_came = loop.create_future() if armed.when.until_next else None
+            armed.tasks.append(loop.create_task(self._hold(armed, armed.count, node, armed.next_came)))
 
-    async def _hold(self, armed: _Armed, number: int, node: str) -> None:
+    async def _hold(
+        self, armed: _Armed, number: int, node: str, next_came: asyncio.Future[None] | None
+    ) -> None:
         when = armed.when
         await asyncio.sleep(when.delay_ms / 1000)
+        if next_came is not None and next_came.done():
+            return
         start_ms = int(self._now_ms())
         event = msgspec.structs.replace(
             armed.event,
@@ -97,6 +108,9 @@ class Reactor:
         # From here on it is healed on every way out, also when it is disarmed in the middle of the injection.
         try:
             await self._inject(event, node)
-            await asyncio.sleep(when.hold_ms / 1000)
+            if next_came is None:
+                await asyncio.sleep(when.hold_ms / 1000)
+            else:
+                await asyncio.wait([next_came], timeout=when.hold_ms / 1000)
         finally:
             await asyncio.shield(self._heal(event))

@@ -13,8 +13,8 @@ from typing import Any, Literal
 import msgspec
 
 Aim = Literal[
-    "named", "one", "minority-third", "minority", "majority", "all", "leader", "primaries", "trigger"
-]
+    "named", "one", "minority-third", "minority", "majority", "all", "leader", "primaries", "trigger", "others",
+]  # fmt: skip
 
 
 DAY_MS = 86_400_000
@@ -35,6 +35,7 @@ class Aimed(AnyFault, frozen=True, kw_only=True):
     Attributes:
         aim: how the nodes were drawn. `leader` puts the leader of the moment in the place of the first,
             `trigger` the node that set the fault off, and `primaries` takes all nodes that think they lead.
+            `others` takes all nodes but the one that set the fault off.
         nodes: the names of all that are hit.
     """
 

@@ -328,6 +328,8 @@ def _hit(aim: str, drawn: tuple[str, ...], cluster: Sequence[str], now: Now) -> 
     if aim == "primaries":
         found = tuple(node for node in now.primaries or (now.leader,) if node is not None and node in cluster)
         return found or drawn
+    if aim == "others" and now.trigger is not None:
+        return tuple(node for node in cluster if node != now.trigger) or drawn
     first = {"leader": now.leader, "trigger": now.trigger}.get(aim)
     if first is None or first in drawn or first not in cluster:
         return drawn
@@ -339,7 +341,7 @@ def _who(aim: str, now: Now) -> dict[str, Any]:
     match aim:
         case "leader":
             return {"leader": now.leader}
-        case "trigger":
+        case "trigger" | "others":
             return {"trigger": now.trigger}
         case "primaries":
             return {"leader": now.leader, "primaries": now.primaries}

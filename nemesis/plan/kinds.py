@@ -22,6 +22,7 @@ from random import Random
 from typing import Literal, NamedTuple
 
 from splitbrain.nemesis.draws import chance, integer, log_uniform, pick, uniform
+from splitbrain.nemesis.plan import succession
 from splitbrain.nemesis.plan.fault_base import FaultError
 from splitbrain.nemesis.plan.faults import Topology
 from splitbrain.nemesis.plan.trigger import Trigger
@@ -61,6 +62,7 @@ from splitbrain.nemesis.plan.variants import (
     draw_resets,
     draw_slow,
     draw_stalls,
+    draw_stragglers,
     draw_strobes,
     draw_timer_drifts,
     draw_troubled_transfers,
@@ -120,6 +122,8 @@ STEPS = Series(counts=(2, 2), lengths_ms=(400.0, 1200.0), gaps_ms=(0.0, 0.0), ne
 AT_ONCE = Series(counts=(2, 2), lengths_ms=(150.0, 600.0), gaps_ms=(0.0, 0.0), nested=(1.0, 1.0))
 # A hunt cuts off a leader for about as long as it takes to elect the next one, and then at once that one.
 HUNT = Series(counts=(8, 16), lengths_ms=(130.0, 260.0), gaps_ms=(1.0, 1.0))
+# Leadership goes round, so that clients get answers from the state of every node.
+HANDOVERS = Series(counts=(5, 8), lengths_ms=(30.0, 60.0), gaps_ms=(40.0, 120.0))
 # Most majorities last as long as it takes to elect a leader and to write something. Who dies is back for the next one.
 MAJORITIES = Moves(counts=(4, 8), shares=(0.12, 0.45), deaths_ms=(1.0, 60.0))
 
@@ -148,6 +152,7 @@ class FaultKind:
         is_lasting: an episode takes most of a short run: others happen in the middle of it.
         draw_trigger: for a reactive kind: what sets its faults off, while it is armed.
         only_with: the kind without which nothing ever sets them off.
+        draw_script: for a reactive kind whose faults belong together: all of an episode, which are armed at once.
     """
 
     name: str
@@ -162,6 +167,7 @@ class FaultKind:
     is_lasting: bool = False
     draw_trigger: Callable[[Random], Trigger] | None = None
     only_with: str | None = None
+    draw_script: succession.DrawScript | None = None
 
     @property
     def shade(self) -> str:
@@ -218,6 +224,13 @@ def _triggers(
 def _changes_of_members(random: Random) -> Trigger:
     draw = _triggers(pick(random, ("joint", "joint", "configured")), (1, 4), (300, 1_200), delays=0.2)
     return draw(random)
+
+
+def _succession(name: str, summary: str, script: succession.DrawScript, category: Category) -> FaultKind:
+    return FaultKind(
+        name, summary, succession.faults_of(script), nodes_min=3, category=category, is_lasting=True,
+        draw_script=script, draw_trigger=_triggers("leader", (1, 1), (150, 700)),
+    )  # fmt: skip
 
 
 def _registry(kinds: Iterable[FaultKind]) -> Mapping[str, FaultKind]:
@@ -334,6 +347,13 @@ _LINKS: tuple[FaultKind, ...] = (
         nodes_min=2,
         is_lasting=True,
     ),
+    FaultKind(
+        "stragglers",
+        "10 to 50 % of messages come 60 to 600 ms late, most of the time",
+        draw_stragglers,
+        nodes_min=2,
+        is_lasting=True,
+    ),
     FaultKind("reset", "0.5 to 50 % of messages break their connection", draw_resets, nodes_min=2),
 )
 
@@ -431,6 +451,10 @@ _MEMBERSHIP: tuple[FaultKind, ...] = (
         category="membership",
     ),
     FaultKind(
+        "transfer-often", "leadership is transferred several times in quick succession", draw_changes(("transfer",)),
+        storm=Storm(draw_changes(("transfer",)), HANDOVERS), nodes_min=2, category="membership", only_flaps=True,
+    ),
+    FaultKind(
         "transfer-in-trouble",
         "leadership is transferred as the leader begins to hear late, or to a node that dies or turns deaf just then",
         draw_troubled_transfers, storm=Storm(draw_troubled_transfers, AT_ONCE), nodes_min=3, category="membership",
@@ -467,9 +491,27 @@ _REACTIVE: tuple[FaultKind, ...] = (
     ),
 )  # fmt: skip
 
+_SUCCESSIONS: tuple[FaultKind, ...] = (
+    _succession(
+        "succession", "each new leader is cut off until the next one is elected", succession.cuts, "network"
+    ),
+    _succession(
+        "succession-restart", "each new leader is cut off, and all other nodes restart in that moment",
+        succession.restarts, "process",
+    ),
+    _succession(
+        "succession-unsynced", "each new leader has followers with slow disks, which lose power as it is cut off",
+        succession.unsynced, "disk",
+    ),
+    _succession(
+        "succession-unnoticed", "each new leader is paused, or hears late and is not heard, while the next is elected",
+        succession.unnoticed, "network",
+    ),
+)  # fmt: skip
+
 FAULTS: Mapping[str, FaultKind] = _registry(
     (
-        *_MIXED, *_PARTITIONS, *_LINKS, *_PROCESSES, *_CLOCKS, *_DISKS, *_MEMBERSHIP, *_REACTIVE,
+        *_MIXED, *_PARTITIONS, *_LINKS, *_PROCESSES, *_CLOCKS, *_DISKS, *_MEMBERSHIP, *_REACTIVE, *_SUCCESSIONS,
     )
 )  # fmt: skip
 

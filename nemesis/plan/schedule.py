@@ -2,7 +2,7 @@
 
 Rules of this module
     1. Each kind draws from its own stream: adding a kind to a run does not change what the others do.
-    2. Events of one kind never overlap each other, but for the two steps of a kind that has such; events of different
+    2. Events of one kind never overlap each other, but for the steps of a kind that has such; events of different
        kinds may, and should, unless they are put together otherwise (`nemesis.plan.composition`).
     3. Every fault heals before the end: the last `quiet_ms` of a run are without faults, so that the system
        can recover and final reads mean something.
@@ -291,17 +291,23 @@ class _Drawer:
                 from_ms, to_ms = now_ms + gap_ms, now_ms + gap_ms + length_ms
                 if to_ms > end_ms:
                     return
-                self._numbers[one.name] += 1
-                event = FaultEvent(
-                    id=f"{one.name}-{self._numbers[one.name]}",
-                    start_ms=int(from_ms),
-                    stop_ms=max(int(to_ms), int(from_ms) + 1),
-                    fault=next(episode.faults),
-                    when=one.draw_trigger(random) if one.draw_trigger else None,
-                    kind=one.name,
-                )
-                yield event
-                now_ms = max(to_ms, float(event.stop_ms))  # whole milliseconds must not overlap either
+                stop_ms = max(int(to_ms), int(from_ms) + 1)
+                script: Iterable[tuple[Fault, Trigger | None]]
+                if one.draw_script:
+                    script = one.draw_script(self._nodes, random, length_ms)
+                else:
+                    script = [(next(episode.faults), one.draw_trigger(random) if one.draw_trigger else None)]
+                for fault, when in script:
+                    self._numbers[one.name] += 1
+                    yield FaultEvent(
+                        id=f"{one.name}-{self._numbers[one.name]}",
+                        start_ms=int(from_ms),
+                        stop_ms=stop_ms,
+                        fault=fault,
+                        when=when,
+                        kind=one.name,
+                    )
+                now_ms = max(to_ms, float(stop_ms))  # whole milliseconds must not overlap either
 
 
 def _single(random: Random, mean_ms: float) -> list[tuple[float, float]]:

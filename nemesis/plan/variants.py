@@ -166,6 +166,14 @@ def draw_reorderings(nodes: Nodes, random: Random) -> Iterator[Fault]:
         )
 
 
+def draw_stragglers(nodes: Nodes, random: Random) -> Iterator[Fault]:
+    """Most messages are in time, so the cluster moves on, and the rest arrive in another term or behind a snapshot."""
+    while True:
+        in_time = round(uniform(random, 0.5, 0.9), 2)
+        delay_ms = round(log_uniform(random, 60, 600), 1)
+        yield Reorder(aim="all", nodes=tuple(nodes), probability=in_time, delay_ms=delay_ms)
+
+
 def draw_corruptions(nodes: Nodes, random: Random) -> Iterator[Fault]:
     """Messages that arrive damaged."""
     for aim in deck(random, LINK_AIMS):

@@ -156,6 +156,8 @@ def test_a_kind_never_overlaps_itself_and_all_heal_in_time(seed, kinds, duration
     assert len({event.id for event in events}) == len(events)
     for one in kinds:
         own = [event for event in events if kind_of(event) == one]
+        if FAULTS[one].draw_script:  # the faults of an episode are armed together
+            own = list({(event.start_ms, event.stop_ms): event for event in own}.values())
         steps = 2 if one in TWO_STEPS else 1
         assert all(before.stop_ms <= after.start_ms for before, after in itertools.pairwise(own[::steps]))
         assert all(0 <= event.start_ms < event.stop_ms <= duration_ms - quiet_ms + 1 for event in own)
@@ -367,6 +369,12 @@ GOLDEN = [
 ]
 
 DIGESTS = {
+    "stragglers": "9b9984d73d5e",
+    "transfer-often": "2be876ad25b5",
+    "succession": "904242a8430e",
+    "succession-restart": "044186bb4da9",
+    "succession-unsynced": "f433cdff6b19",
+    "succession-unnoticed": "5f95366aea10",
     "moving-majority": "f333450b4916",
     "partition": "8b65127309db",
     "latency": "8e2cbc393286",
