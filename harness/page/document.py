@@ -57,6 +57,7 @@ CLIENTS = "What clients were told"
 CHECKS = {
     "linearizable": CLIENTS,
     "invariants": "What the nodes did",
+    "replicas": "Whether the replicas held the same data",
     "stats": "Whether each kind of operation succeeded",
     "harness": "Whether the run went as planned",
     "faults": "Whether the faults had an effect",
@@ -96,7 +97,7 @@ def _parts(run: Source, known: Mapping[int, words.Known]) -> Iterator[str]:
     yield from _messages(run)
     yield from _story(run)
     yield from _charts(run)
-    yield from _faults(run.faults)
+    yield from _faults([fault for fault in run.faults if "set_off" not in fault])
     yield from _good_checks(run, known)
     yield from _commands(run)
     yield f"</main><script>{SCRIPT}</script></body></html>\n"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -172,10 +173,13 @@ def _fault_lines(events: Sequence[dict[str, Any]]) -> list[str]:
     lines = [
         "faults (seconds in force, operations overlapped, what proved it, what the cluster did meanwhile):"
     ]
-    for event in events[:FAULTS_LISTED]:
+    set_off: Counter[str] = Counter()
+    for event in events:
         if "set_off" in event:
-            lines.append(f"  armed, set off {event['set_off']} times  {event['description']}")
-            continue
+            set_off[event["description"] or event["kind"]] += event["set_off"]
+    lines += [f"  armed, set off {count} times  {description}" for description, count in set_off.items()]
+    events = [event for event in events if "set_off" not in event]
+    for event in events[:FAULTS_LISTED]:
         if event["start_s"] is None:
             lines.append(
                 f"  not injected    {event['kind']}{', its time was over' if event['is_late'] else ''}"
