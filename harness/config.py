@@ -25,7 +25,7 @@ from splitbrain.harness.seeds import MAX_SEED
 DEFAULT_FAULTS = ("partition", "latency", "kill", "pause")
 OPERATIONS_MAX = 5_000_000
 _UNITS_S = {"": 1.0, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86_400.0}
-VIA = ("nodes", "leader", "lb", "mixed")
+VIA = ("nodes", "leader", "lb", "mixed", "own")
 Depth: TypeAlias = Literal["fast", "whole"]
 
 
@@ -62,8 +62,10 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             it goes on, to show what clients see of it.
         with_log: the committed log is stored, and a second verdict trusts it (`checkers.linear.committed`).
         via: how clients find the leader: `nodes` (each is bound to a node, and goes where that one sends it), `leader`
-            (each keeps to whoever answered last), `lb` (all ask the load balancer) or `mixed` (some ask their own node
-            only, some as in `nodes`, and some leave a node that does not answer).
+            (each keeps to whoever answered last), `lb` (all ask the load balancer), `own` (each asks its node and no
+            other) or `mixed` (some as in `own`, some as in `nodes`, and some leave a node that does not answer).
+        shuffled_wakeups: at depth `fast`, a node that was paused takes the timers, messages and requests that waited
+            for it in a drawn order, not in that of their arrival.
         node_cpus, node_memory_mb: limits of each node, on `local` and `docker`; None for none.
         hosts: for the cluster `ssh`: one `[user@]host[:port][=address]` for each node; for `compose` the service or the
             container of each.
@@ -103,6 +105,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     stop_when_broken: bool = False
     with_log: bool = False
     via: str = "nodes"
+    shuffled_wakeups: bool = False
     node_cpus: float | None = None
     node_memory_mb: int | None = None
     hosts: tuple[str, ...] = ()
@@ -280,6 +283,10 @@ def validate(config: Config) -> Config:
 
 def _validate_checks(config: Config) -> None:
     """What is to be checked must be there."""
+    if config.shuffled_wakeups and not (config.repeats_itself and config.depth == "fast"):
+        raise ConfigError(
+            "shuffled_wakeups is set, which only the simulator at depth 'fast' can do; leave it out"
+        )
     if config.online and not config.unique_values:
         raise ConfigError("online needs values that are written once; add --unique-values")
     if config.stop_when_broken and config.cluster != "sim":

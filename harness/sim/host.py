@@ -229,10 +229,15 @@ class SimHost:
         if self.process is not None:
             self.paused = self.held = True
 
-    def resume(self) -> None:
-        """Let the process run on; what has piled up is run first, in order."""
+    def resume(self, dice: HasRandom | None = None) -> None:
+        """Let the process run on; what has piled up is run first, in order, or in one that the dice draw.
+
+        A real process finds its timers due and its sockets ready all at once, and cannot tell which was first.
+        """
         if self.paused:
             self.paused = False
+            if dice is not None:
+                self._inbox = deque(sorted(self._inbox, key=lambda _: dice.random()))
             if not self._draining:
                 self._drain()
 

@@ -39,6 +39,7 @@ class SimCluster(SimulatedCluster[SimHost]):
         loop = sim_loop.SimLoop()  # type: ignore[abstract]
         super().__init__(plan, system, loop, SimNetwork(loop, streams, plan.network))
         self._client_rng = streams.dice("client", self.loop)
+        self._wakeups = streams.dice("wakeups", self.loop) if plan.config.shuffled_wakeups else None
         self.hosts = {
             name: SimHost(
                 name,
@@ -107,7 +108,7 @@ class SimCluster(SimulatedCluster[SimHost]):
 
     async def resume(self, node: str) -> None:
         """SIGCONT."""
-        self.hosts[node].resume()
+        self.hosts[node].resume(self._wakeups)
 
     async def set_clock(self, node: str, rule: ClockRule) -> None:
         """Make the node's clocks exactly this; the monotonic one never jumps."""
