@@ -10,7 +10,7 @@ Rules of this module
 from __future__ import annotations
 
 import math
-from collections import Counter
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -22,6 +22,7 @@ from splitbrain.harness import systems
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.shrink.attempt import Violation
 from splitbrain.nemesis.plan.faults import (
     Corrupt,
@@ -166,6 +167,21 @@ def without_kind(plan: Plan, kind: str) -> Plan:
     return keep_ops(plan, lambda op: op.f != kind)
 
 
+def without_failed(plan: Plan, history: Sequence[Op]) -> Plan:
+    """Without the operations that had no effect in the plan's own history; the final ones stay."""
+    outcomes: defaultdict[int, deque[str]] = defaultdict(deque)
+    for op in history:
+        if isinstance(op.process, int) and op.type != "invoke":
+            outcomes[op.process % plan.config.concurrency].append(op.type)
+    return keep_ops(plan, lambda op: bool(outcomes[op.worker]) and outcomes[op.worker].popleft() != "fail")
+
+
+def without_unused(plan: Plan, records: Sequence[FaultRecord]) -> Plan:
+    """Without the reactive faults that did not strike in the plan's own run."""
+    struck = {one.event.id.rpartition(".")[0] for one in records if one.started_ns is not None}
+    return keep_faults(plan, [event.id for event in plan.faults if event.when is None or event.id in struck])
+
+
 def keep_keys(plan: Plan, keys: Sequence[Any]) -> Plan:
     """Only operations of these keys, the final ones too."""
     return replace(
@@ -282,7 +298,7 @@ def _with_names(fault: Fault, names: Mapping[str, str]) -> Fault:
 def _on_nodes(fault: Fault, nodes: Sequence[str]) -> Fault | None:
     named = tuple(node for node in fault.nodes if node in nodes)
     aims = (getattr(fault, "topology", None), getattr(fault, "aim", None))
-    if not named and (wants_leader(fault) or "trigger" in aims):
+    if not named and (wants_leader(fault) or "trigger" in aims or "others" in aims):
         named = (nodes[0],)  # it stands for a node that is known only when the time has come
     changes: dict[str, Any] = {"nodes": named}
     if isinstance(fault, Partition) and fault.grudge is not None:
@@ -307,7 +323,7 @@ def _changed(fault: Fault, cluster: Sequence[str], **changes: Any) -> Fault | No
 # -- settings ---------------------------------------------------------------------------------------------------
 
 #: What a run depends on beside its plan, and a search draws.
-SETTINGS = ("via", "attempt_timeout_ms", "op_timeout_ms", "session_ttl_ms")
+SETTINGS = ("via", "attempt_timeout_ms", "op_timeout_ms", "session_ttl_ms", "shuffled_wakeups")
 
 
 def unusual(config: Config) -> dict[str, Any]:

@@ -8,6 +8,8 @@ Theory of operation
     the first one costs a second, the later ones some milliseconds each. Hence the order of passes, those that save
     the most time first:
 
+        turns      of faults that follow the elections, a few (`turns`)
+        idle       faults that did not strike, and operations that had no effect
         start      what is planned long before the violation, the shortest stretch first: each costs little
         moment     small plans around a moment of its run (`moment`), or of operations that come all at once (`burst`),
                    hundreds of them, and those grown from what broke an invariant (`grow`)
@@ -61,6 +63,7 @@ from splitbrain.harness.shrink.grow import Cores, core_of, grown
 from splitbrain.harness.shrink.guesses import written
 from splitbrain.harness.shrink.moment import small_plan
 from splitbrain.harness.shrink.nudge import guess
+from splitbrain.harness.shrink.turns import fewer_turns, turns_of
 from splitbrain.nemesis.draws import shuffled
 
 ATTEMPTS_MAX = 1_000_000
@@ -81,6 +84,7 @@ LAST_GUESSES = 80
 SETTINGS_GUESSES = 40
 # Of the budget: small plans at first, and once more where the plan is still large.
 MOMENTS_SHARE, MOMENTS_SHARE_LATER = 0.15, 0.35
+TURNS_SHARE, TURNS_GUESSES = 0.4, 300
 LOWEST = 0.8  # how often a small plan has the lowest limits: it has too few operations to reach higher ones
 EVERYWHERE = 0.3  # and how often these are also the limits that were as usual
 GROW = 0.5  # how often a plan is grown where there is something to grow it from
@@ -266,8 +270,11 @@ class _Search:
 
     def run(self) -> bool:
         """Repeat all passes until none of them changes anything; guess where they leave the plan large."""
-        self._pass(self._start)
-        self._moments(MOMENTS_SHARE)
+        if turns_of(self.best):
+            self._turns()
+        else:
+            self._pass(self._start)
+            self._moments(MOMENTS_SHARE)
         self._all_passes()
         if not self._small():
             self._moments(MOMENTS_SHARE_LATER)
@@ -330,6 +337,7 @@ class _Search:
 
     def _all_passes(self) -> None:
         passes = [
+            self._idle,
             self._start,
             self._keys,
             self._nodes,
@@ -417,6 +425,27 @@ class _Search:
         with contextlib.suppress(BudgetSpent, PatienceLost):
             return self._try(candidate)
         return False
+
+    def _turns(self) -> None:
+        """Fewer faults that follow the elections, be it with more operations."""
+        until = self._spent() + TURNS_SHARE
+        rng = Streams(self.best.seed).stream("shrink/turns")
+        self._pass(self._unused)
+        for _ in range(TURNS_GUESSES):
+            self._doing, self._failures = "turns", 0
+            if self._spent() > until or len(turns_of(self.best)) < 2:
+                return
+            candidate = fewer_turns(self.best, self._origin, rng)
+            if len(candidate.faults) < len(self.best.faults) and self._try(candidate):
+                self._pass(self._unused)
+
+    def _unused(self) -> None:
+        if self.best_attempt.record is not None:
+            self._try(edits.without_unused(self.best, self.best_attempt.record.faults))
+
+    def _idle(self) -> None:
+        self._unused()
+        self._try(edits.without_failed(self.best, self.best_attempt.ops))
 
     def _start(self) -> None:
         """Keep only the last stretch before the violation, the shortest that does."""
