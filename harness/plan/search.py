@@ -6,7 +6,8 @@ Theory of operation
     One configuration under many seeds never leaves its own conditions. So each seed draws them: the workload, a few
     kinds of fault, the options of the system's nodes, the number of nodes and clients, how clients find the leader,
     sessions that end, and whether the cluster must show progress in the end. That is swarm testing (Groce and others
-    2012), carried on to everything that a run can be told.
+    2012), carried on to everything that a run can be told. Two seeds of three draw from fewer choices, which belong
+    together (`harness.plan.focus`).
 
     Most runs are short, with few operations. For each second of processor time, runs of 3.5 s show about twice as many
     bugs as runs of 20 s. Some bugs need a long run all the same; so one run of 32 is longer, and one of 256 is as long
@@ -14,7 +15,8 @@ Theory of operation
 
 Rules of this module
     1. What the user has stated stays as it is, and changes nothing else that is drawn: each choice has a stream of its
-       own. Only with some options of the nodes, drawn or stated, other things are drawn more often (`FITTING`).
+       own. Only with some options of the nodes, drawn or stated, other things are drawn more often (`FITTING`);
+       and what would leave a run without a verdict is not drawn.
     2. Only what a correct system survives is drawn, and only what the system and the depth can do.
     3. Where each kind of fault must have an effect, faults and length stay: a short run may never come to one.
     4. The outcome is a configuration like any other: the plan of a run holds it, and repeats it.
@@ -37,6 +39,7 @@ from splitbrain.harness import systems, workloads
 from splitbrain.harness.config import OPERATIONS_MAX, Config
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.own_code import MAELSTROM
+from splitbrain.harness.plan.focus import BROAD, ROUND, Focus
 from splitbrain.harness.seeds import Streams, pick
 from splitbrain.harness.systems.tuning import TunableSystem, tuned
 from splitbrain.nemesis.plan.kinds import FAULTS
@@ -48,10 +51,6 @@ LONGER_EVERY, WHOLE_EVERY = 32, 256
 SHORT_RECOVERY_S = 1.0
 OPS_OF_LONG = 800.0
 
-WORKLOADS: Mapping[str, int] = {
-    "register": 8, "set-full": 7, "append": 3, "wr": 1, "lease": 1, "lock": 1, "lock-set": 2, "watch": 2,
-    "total-queue": 1, "bank": 1, "session": 1, "counter": 1, "g2": 1, "log": 1,
-}  # fmt: skip
 #: Those with a kind of operation so rare that without so many in all none may succeed, which is no verdict.
 RARELY_DONE: Mapping[str, float] = {"lease": 1500.0, "lock": 300.0}
 #: Of fewer operations all compare-and-sets may fail, and all writes where there are few.
@@ -62,61 +61,14 @@ HEAVY: Mapping[str, float] = {"lock-set": 0.5}
 #: Settings that mean something with the workload they were stated for.
 OF_WORKLOAD = frozenset({"workload_options", "checkers", "online", "with_log", "unique_values"})
 
-#: Kinds that are drawn, with their weights; those in one entry go together.
-MIXES: Mapping[tuple[str, ...], int] = {
-    ("partition",): 4,
-    ("partition-leader",): 4,
-    ("partition-ring",): 4,  # who does not hear the leader can still be elected
-    ("delay-then-cut",): 8,
-    ("distance", "isolate-new-leader"): 3,  # many elections, each with several candidates
-    ("distance", "isolate-new-leader", "duplicate"): 2,
-    ("distance", "partition-leader"): 1,
-    ("distance", "moving-majority"): 2,
-    ("moving-majority",): 20,  # what a quorum has promised rests on one node that restarts
-    ("moving-majority", "membership-hasty", "split-in-change"): 16,
-    ("moving-majority", "duplicate"): 8,
-    ("moving-majority", "disk"): 5,  # more is not yet on a disk when its node dies
-    ("isolate-new-leader",): 2,
-    ("kill",): 4,
-    ("kill-all",): 2,
-    ("kill-new-leader",): 1,
-    ("kill-in-snapshot",): 1,
-    ("crash",): 1,
-    ("torn-write",): 1,
-    ("pause",): 2,
-    ("slow",): 1,
-    ("latency",): 1,
-    ("jitter",): 1,
-    ("loss",): 2,
-    ("duplicate",): 2,
-    ("reorder",): 2,
-    ("disk",): 1,
-    ("clock",): 1,
-    ("transfer",): 1,
-    ("transfer-in-trouble",): 4,
-    ("membership", "partition-in-joint"): 3,
-    ("membership", "partition-leader", "kill"): 1,
-    ("membership-hasty", "split-in-change"): 8,
-}
-MIXED = (1, 1, 2, 2)
-#: With liveness fewer: what blocks a cluster for ever is mostly the last fault, and many others would free it again.
-MIXED_ALIVE = (1, 1, 2)
-
-NODES = (5, 5, 5, 5, 3, 3, 4)
-#: A bug waits for a fault at the right moment, and seldom for many operations. In the same time, runs of 100 operations
-#: find three times as many failures as runs of 500.
-RATES_HZ = (20.0, 20.0, 20.0, 20.0, 20.0, 40.0, 40.0, 100.0)
 RATE_MAX_HZ = 450.0  # for workloads that need so many
-CONCURRENCIES = (5, 10, 10, 20)
 KEYS = (1, 2, 2, 5)
-#: Of the workload register. A node that lacks the last entries cannot be elected, so some runs write seldom. In those
-#: no compare-and-set may succeed, which is no verdict, so there is none.
-READS: tuple[Mapping[str, int], ...] = ({}, {"readers": 50}, {"reads": 97, "cas": False})
 #: What an option brings about shows under few conditions: so many times as often these are drawn with it.
 FITTING: Mapping[str, Mapping[str, int]] = {
     # Data is stale for some milliseconds, after the old leader was cut off and the new one has written.
     "lease_reads": {
         "register": 5, "set-full": 5, "delay-then-cut": 6, "partition-leader": 6, "transfer-in-trouble": 6,
+        "succession-unnoticed": 6,
     },
     "snapshot_entries": {"moving-majority": 3},
     # Over a long way, a snapshot in parts is still under way when the next leader sends another one.
@@ -126,11 +78,6 @@ FITTING: Mapping[str, Mapping[str, int]] = {
 BESIDE: Mapping[str, Mapping[str, Any]] = {"lease_reads": {"heartbeat_ms": 120}}
 #: With such an option, so many operations a second at least.
 RATES_OF_OPTION_HZ: Mapping[str, float] = {"lease_reads": 100.0}
-VIAS = ("nodes", "nodes", "leader", "mixed")
-ATTEMPTS_MS = (100, 350, 350)
-SESSION_TTLS_MS = (0, 0, 0, 0, 200, 1000)
-LIVENESS = (False, True)
-OPTION_CHANCES = (0.0, 0.5, 0.9)
 
 
 def varied(config: Config, seed: int, stated: Collection[str]) -> Config:
@@ -144,13 +91,14 @@ def varied(config: Config, seed: int, stated: Collection[str]) -> Config:
     if config.cluster != "sim" or config.system.startswith(MAELSTROM):  # whose author says what it must stand
         return config
     if config.require_effect:
-        stated = {*stated, "faults", "time_limit_s"}
+        stated = {*stated, "faults", "fault_intensity", "time_limit_s"}
     streams = Streams(seed)
+    focus = BROAD if seed % LONGER_EVERY == LONGER_EVERY - 1 else ROUND[seed % len(ROUND)]
     choice = _Choice(config, streams, stated)
-    options = _options(config, streams.stream("search/system_options"), keeps_on=False)
+    options = _options(config, focus, streams.stream("search/system_options"), keeps_on=False)
     switched = [name for name, value in (options | _set_options(config)).items() if value]
     if not OF_WORKLOAD & set(stated):
-        choice.draw("workload", lambda rng: weighted(rng, _fitting(_workloads(config), switched)))
+        choice.draw("workload", lambda rng: weighted(rng, _fitting(_workloads(config, focus), switched)))
         length_s = config.time_limit_s if "time_limit_s" in stated else _length_s(seed, config)
         most = length_s * (config.rate_hz if "rate_hz" in stated else RATE_MAX_HZ)
         if most < RARELY_DONE.get(choice["workload"], 0):
@@ -158,28 +106,36 @@ def varied(config: Config, seed: int, stated: Collection[str]) -> Config:
     choice.draw("time_limit_s", lambda _: _length_s(seed, config))
     if choice["time_limit_s"] <= SHORT_S:
         choice.draw("recovery_s", lambda _: SHORT_RECOVERY_S)
-    choice.draw("nodes", lambda rng: pick(rng, NODES))
+    choice.draw("nodes", lambda rng: pick(rng, focus.nodes))
     waits_ms = _waits_ms(config, choice["workload"])
-    choice.draw("attempt_timeout_ms", lambda rng: _attempt_ms(config, waits_ms, rng))
+    choice.draw("attempt_timeout_ms", lambda rng: _attempt_ms(config, waits_ms, pick(rng, focus.attempts_ms)))
     may_be_stuck = (
         any(value is False for value in config.system_options.values())  # progress may rest on it
         or waits_ms >= choice["attempt_timeout_ms"]
     )
-    choice.draw("liveness", lambda rng: pick(rng, LIVENESS) and not may_be_stuck)
-    mixed = MIXED_ALIVE if choice["liveness"] else MIXED
-    choice.draw("faults", lambda rng: _faults(config, choice["nodes"], mixed, switched, rng))
+    choice.draw("liveness", lambda rng: pick(rng, focus.liveness) and not may_be_stuck)
+    mixed = focus.mixed_alive if choice["liveness"] else focus.mixed
+    mixes = _mixes(config, choice["nodes"], focus) or _mixes(config, choice["nodes"], BROAD)
+    choice.draw("faults", lambda rng: _faults(_fitting(mixes, switched), mixed, rng))
+    choice.draw("fault_intensity", lambda rng: config.fault_intensity * pick(rng, focus.intensities))
     least = RARELY_DONE.get(choice["workload"], 0)
     rates_hz = [RATES_OF_OPTION_HZ.get(name, 0.0) for name in switched]
     least = max(least, SHORT_S * max(rates_hz, default=0.0))
     factor = HEAVY.get(choice["workload"], 1.0)
-    choice.draw("rate_hz", lambda rng: factor * _rate_hz(choice["time_limit_s"], least, rng))
-    choice.draw("concurrency", lambda rng: pick(rng, CONCURRENCIES))
+    choice.draw(
+        "rate_hz", lambda rng: factor * _rate_hz(choice["time_limit_s"], least, pick(rng, focus.rates_hz))
+    )
+    choice.draw("concurrency", lambda rng: pick(rng, focus.concurrencies))
     if choice["workload"] == "register" and not OF_WORKLOAD & set(stated):
-        choice.draw("workload_options", lambda rng: _reads(pick(rng, READS), choice))
+        choice.draw("workload_options", lambda rng: _reads(pick(rng, focus.reads), choice))
+        choice.draw(
+            "unique_values", lambda _: focus is not BROAD
+        )  # many writes time out, and could explain any value
+    choice.draw("shuffled_wakeups", lambda _: config.depth == "fast")
     choice.draw("keys", lambda rng: pick(rng, KEYS))
-    choice.draw("via", lambda rng: pick(rng, VIAS))
-    choice.draw("session_ttl_ms", lambda rng: pick(rng, SESSION_TTLS_MS))
-    options = _options(config, streams.stream("search/system_options"), keeps_on=choice["liveness"])
+    choice.draw("via", lambda rng: _via(pick(rng, focus.vias), focus, choice))
+    choice.draw("session_ttl_ms", lambda rng: pick(rng, focus.session_ttls_ms))
+    options = _options(config, focus, streams.stream("search/system_options"), keeps_on=choice["liveness"])
     choice.draw("system_options", lambda _: options | config.system_options)
     return choice.config()
 
@@ -239,8 +195,18 @@ def _set_options(config: Config) -> dict[str, Any]:
 def _reads(mix: Mapping[str, int], choice: _Choice) -> dict[str, int]:
     drawn, operations = dict(mix), choice["rate_hz"] * choice["time_limit_s"]
     if operations < SELDOM_OPS and "reads" in mix:
-        drawn["reads"] = READS_OF_FEW
+        drawn["reads"] = min(mix["reads"], READS_OF_FEW)
     return drawn | ({"cas": False} if operations < FEW_OPS else {})
+
+
+def _via(drawn: str, focus: Focus, choice: _Choice) -> str:
+    """Clients that keep to their nodes are refused for the most part; only the load of a focus makes up for that."""
+    is_enough = (
+        choice["workload"] in focus.workloads
+        and choice["rate_hz"] * choice["time_limit_s"] >= FEW_OPS
+        and choice["nodes"] <= min(choice["concurrency"], max(BROAD.nodes))
+    )
+    return "nodes" if drawn == "own" and not is_enough else drawn
 
 
 def _length_s(seed: int, config: Config) -> float:
@@ -250,12 +216,12 @@ def _length_s(seed: int, config: Config) -> float:
     return min(config.time_limit_s, LONGER_S if seed % LONGER_EVERY == LONGER_EVERY - 1 else SHORT_S)
 
 
-def _rate_hz(length_s: float, least: float, rng: Random) -> float:
+def _rate_hz(length_s: float, least: float, drawn_hz: float) -> float:
     """As drawn, but for long runs, which would cost as much as many short ones; at least so many operations in all."""
     most: float = OPERATIONS_MAX
     if length_s > SHORT_S:
-        most = min(most, max(least, OPS_OF_LONG, length_s * min(RATES_HZ) / 2))
-    return min(max(pick(rng, RATES_HZ), least / length_s), most / length_s)
+        most = min(most, max(least, OPS_OF_LONG, length_s * min(BROAD.rates_hz) / 2))
+    return min(max(drawn_hz, least / length_s), most / length_s)
 
 
 def _waits_ms(config: Config, workload: str) -> int:
@@ -266,42 +232,44 @@ def _waits_ms(config: Config, workload: str) -> int:
     return waits_ms
 
 
-def _attempt_ms(config: Config, waits_ms: int, rng: Random) -> int:
-    drawn_ms = pick(rng, ATTEMPTS_MS)
+def _attempt_ms(config: Config, waits_ms: int, drawn_ms: int) -> int:
     return drawn_ms if drawn_ms > waits_ms else config.attempt_timeout_ms
 
 
-def _workloads(config: Config) -> Mapping[str, int]:
+def _workloads(config: Config, focus: Focus) -> Mapping[str, int]:
     contracts = systems.by_name(config.system).contracts
-    return {name: weight for name, weight in WORKLOADS.items() if name in contracts} or {config.workload: 1}
+    return {name: weight for name, weight in focus.workloads.items() if name in contracts} or {
+        config.workload: 1
+    }
 
 
-def _faults(
-    config: Config, nodes: int, mixed: Sequence[int], switched: Sequence[str], rng: Random
-) -> tuple[str, ...]:
-    mixes = {
+def _mixes(config: Config, nodes: int, focus: Focus) -> dict[tuple[str, ...], int]:
+    return {
         kinds: weight
-        for kinds, weight in MIXES.items()
+        for kinds, weight in focus.mixes.items()
         if all(FAULTS[name].nodes_min <= nodes for name in kinds)
         # The whole program has no way in for an operator.
         and (config.depth == "fast" or not any(FAULTS[name].category == "membership" for name in kinds))
     }
-    mixes = _fitting(mixes, switched)
+
+
+def _faults(mixes: Mapping[tuple[str, ...], int], mixed: Sequence[int], rng: Random) -> tuple[str, ...]:
     drawn = [weighted(rng, mixes) for _ in range(pick(rng, mixed))]
     return tuple(dict.fromkeys(name for kinds in drawn for name in kinds))
 
 
-def _options(config: Config, rng: Random, *, keeps_on: bool) -> dict[str, Any]:
+def _options(config: Config, focus: Focus, rng: Random, *, keeps_on: bool) -> dict[str, Any]:
     """Options of the system, some of them or none; what a run for liveness rests on stays switched on."""
     system = systems.by_name(config.system)
     if not isinstance(system, TunableSystem) or config.with_log:  # which must not be compacted early
         return {}
-    chance = pick(rng, OPTION_CHANCES)
+    chance = pick(rng, focus.option_chances)
     drawn: dict[str, Any] = {}
     # Those that begin with the same word belong to one thing: a snapshot every few entries compacts nothing by itself.
     groups = {name.partition("_")[0]: rng.random() < chance for name in system.tunables}
     for name, values in system.tunables.items():
-        value, is_drawn = pick(rng, values), groups[name.partition("_")[0]]
+        value = pick(rng, focus.options.get(name, values))
+        is_drawn = name in focus.options or groups[name.partition("_")[0]]
         if is_drawn and value != values[0] and not (keeps_on and values[0] is True):
             drawn[name] = value
     in_force = drawn | _set_options(config)

@@ -59,7 +59,7 @@ def test_three_nights_and_a_mended_bug(night, tmp_path):
     assert (code, summary["valid"], summary["findings"]) == (0, True, [])
     assert page.startswith("# Valid")
 
-    code, summary, page = night(4, 'bug = "stale-read"', 1)
+    code, summary, page = night(2, 'bug = "stale-read"', 1)
     assert (code, summary["valid"], states(summary)) == (1, False, ["new"])
     (folder,) = (tmp_path / "failures").iterdir()
     saved = json.loads((folder / "failure.json").read_text())
@@ -140,7 +140,7 @@ def test_a_saved_failure_without_a_verdict_says_why_and_tells_no_old_story(night
 
 def test_junit_has_a_case_for_each_finding_and_counts_them(night, tmp_path, monkeypatch):
     monkeypatch.setattr(nights, "SHRINK_S_MAX", 0.1)
-    night(4, 'bug = "stale-read"', 1)
+    night(2, 'bug = "stale-read"', 1)
     root = ET.parse(tmp_path / "nightly/junit.xml").getroot()
     assert (root.get("tests"), root.get("failures"), root.get("errors")) == ("2", "1", "0")
     cases = [case.get("name") for case in root.iter("testcase")]
@@ -216,9 +216,9 @@ def test_an_interrupted_night_keeps_what_it_found(tmp_path):
         if seen:
             raise KeyboardInterrupt
 
-    done = nights.run(wanted, 4, 1, lambda _line: None, save)
+    done = nights.run(wanted, 2, 1, lambda _line: None, save)
     assert (done.interrupted, done.valid, seen) == (True, "invalid", [1])
-    assert "cannot have seen" in reports.markdown(done), "why, though there was no time for a story"
+    assert "no order is possible" in reports.markdown(done), "why, though there was no time for a story"
     (saved,) = corpus.read_all(wanted.failures)
     assert run_one(Task(saved.plan.config, saved.plan.seed, keep=False, plan=saved.plan)).valid == "invalid"
 

@@ -49,8 +49,8 @@ def test_some_seeds_write_seldom_and_some_have_clients_that_only_read():
     drawn = [varied(Config(), seed, ()) for seed in SEEDS]
     registers = [config for config in drawn if config.workload == "register"]
     told = {tuple({**config.workload_options, "cas": 0}.items()) for config in registers}
-    seldom = {(("reads", share), ("cas", 0)) for share in (90, 97)}
-    assert told == {(("cas", 0),), (("readers", 50), ("cas", 0)), *seldom}
+    shares = {(("reads", share), ("cas", 0)) for share in (30, 90, 97)}
+    assert told == {(("cas", 0),), (("readers", 50), ("cas", 0)), *shares}
     for config in registers:  # of few compare-and-sets all may fail
         if config.workload_options.get("cas", True):
             assert config.rate_hz * config.time_limit_s >= FEW_OPS
@@ -73,7 +73,8 @@ def test_what_the_user_states_stays_and_changes_no_other_choice():
         config, free = varied(told, seed, stated), varied(Config(), seed, ())
         assert (config.workload, config.nodes, config.faults) == ("lock", 7, ("kill",))
         assert config.system_options["snapshot_entries"] == 9
-        assert (config.via, config.keys, config.liveness) == (free.via, free.keys, free.liveness)
+        assert (config.keys, config.liveness) == (free.keys, free.liveness)
+        assert config.via == ("nodes" if free.via == "own" else free.via)  # too few would reach the leader
 
 
 def test_where_every_fault_must_have_an_effect_there_is_time_for_it():
