@@ -92,10 +92,14 @@ def _read(path: Path) -> bytes:
 
 
 def difference(recorded: bytes, replayed: bytes) -> str:
-    """Where two histories part, in a sentence that quotes both lines."""
+    r"""Where two histories part, in a sentence that quotes both lines; an older way to write a line is no difference.
+
+    >>> difference(b'{"delay_ms":5}\n{"value":1}', b'{"delay_ms":5.0}\n{"value":2}')
+    'the histories differ from line 2: recorded {"value":1}, now {"value":2}'
+    """
     old, new = recorded.splitlines(), replayed.splitlines()
     for number, (a, b) in enumerate(zip(old, new, strict=False), start=1):
-        if a != b:
+        if a != b and not same_values(a, b):
             return f"the histories differ from line {number}: recorded {_quote(a)}, now {_quote(b)}"
     if len(old) > len(new):
         return f"the replay has only the first {len(new)} of {len(old)} lines"
