@@ -31,8 +31,8 @@ class Snapshots(Replication):
         """
         assert index <= self._committed_out, "a snapshot covers what was handed out as committed, and no more"
         term = self.log.term(index)
-        if term is None or (self.snapshot is not None and index <= self.snapshot.index):
-            return  # a snapshot from the leader was there first
+        if term is None or index <= (self.snapshot.index if self.snapshot is not None else 0):
+            return  # it covers nothing, or a snapshot from the leader was there first
         self._save_snapshot(Snapshot(index, term, self._config_at(index), data))
         self.log.compact(self._first_kept(index) - 1)
         self._drop_old_configs(index)

@@ -106,6 +106,14 @@ def test_of_large_entries_fewer_are_kept_in_memory(bytes_max, first_kept):
     assert core.log.offset + 1 == first_kept
 
 
+def test_a_snapshot_of_no_entry_is_not_saved():
+    """After a restart it would take the place of the whole log."""
+    core = core_of(1, 1)
+    drain(core)
+    core.compact(0, b"empty")
+    assert (core.snapshot, drain(core)) == (None, [])
+
+
 def test_only_what_was_handed_out_can_be_compacted():
     core = core_of(1, 1)
     with pytest.raises(AssertionError):
