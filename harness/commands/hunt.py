@@ -22,6 +22,7 @@ from splitbrain.harness.sweep import hunt, pool
 from splitbrain.harness.sweep.hunt import Find, Prey, Trophy
 
 BUDGET, SHRINK = "60s", "10s"
+LIVENESS = "LV"  # among what a bug breaks
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -120,7 +121,7 @@ def told(trophy: Trophy) -> str:
         line += f"; by history alone at seed {trophy.by_history.seed}, {trophy.by_history.seconds:g} s"
     if trophy.size is not None:
         ops, faults = trophy.size
-        line += f"; smallest form: {ops} operations, {faults} fault{'s' * (faults != 1)}"
+        line += f"; smallest form: {counted(ops, 'operation')}, {counted(faults, 'fault')}"
     return line
 
 
@@ -149,7 +150,15 @@ def markdown(trophies: Sequence[Trophy], bugs: Mapping[str, Any], budget: str) -
             size = " | " if one.size is None else f"{one.size[0]} | {one.size[1]}"
             line = f"| {what} | {_cells(one.first)} | {_history(one)} | {size} |"
             lines.append(line.replace("  |", " |").replace("  |", " |"))
-    return [*lines, "", *_in_words(hunt.summary(trophies), budget)]
+    return [*lines, "", *_in_words(hunt.summary(trophies), budget), *_of_safety(trophies, bugs)]
+
+
+def _of_safety(trophies: Sequence[Trophy], bugs: Mapping[str, Any]) -> Iterator[str]:
+    """No history is wrong for a bug that only stops progress."""
+    unsafe = [one for one in trophies if set(bugs[one.name].breaks) - {LIVENESS}]
+    if unsafe:
+        shown = sum(one.by_history is not None for one in unsafe)
+        yield f"Of {counted(len(unsafe), 'safety bug')}, histories alone showed {shown}."
 
 
 def _in_words(summary: Mapping[str, Any], budget: str) -> Iterator[str]:

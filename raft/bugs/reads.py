@@ -9,7 +9,16 @@ import msgspec
 from splitbrain.raft.api import Done, Query, Reply, Response
 from splitbrain.raft.bugs.bug import Bug
 from splitbrain.raft.bugs.defects import AsInThePaper
-from splitbrain.raft.core import Core, Follower, Leader, ReadIndex, ReadIndexReply, RequestVote
+from splitbrain.raft.core import (
+    AppendEntries,
+    Core,
+    Follower,
+    Leader,
+    Message,
+    ReadIndex,
+    ReadIndexReply,
+    RequestVote,
+)
 from splitbrain.raft.core.roles import RemoteRead
 from splitbrain.raft.node import Node
 
@@ -122,7 +131,27 @@ class LeaseSurvivesPause(Core):
         return super().read(context, min(now_us, self.now_us))
 
 
+class RoundOfEarlierTerm(Core):
+    """Refuses a message of an earlier term with the round of that message, and the term of now."""
+
+    __slots__ = ()
+
+    def _on_older_term(self, message: Message) -> None:
+        if isinstance(message, AppendEntries):
+            self._reply(message, ok=False, index=message.prev_index)
+        else:
+            super()._on_older_term(message)
+
+
 READS = (
+    Bug(
+        name="read-round-of-earlier-term",
+        summary="a node that leads again takes the refusal of one of its old messages for a confirmation of reads",
+        breaks=("SR",),
+        needs=("D", "P"),
+        reference="this store, version 0.1.0; thesis 6.4",
+        core=RoundOfEarlierTerm,
+    ),
     Bug(
         name="read-then-confirm",
         summary="a node reads its state first, and confirms afterwards that it may answer",

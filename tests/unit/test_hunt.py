@@ -114,6 +114,7 @@ def test_the_summary_counts_bugs_only():
     assert counted["missed"] == ["commit-prior-term"]
     assert told(trophies[2]) == "commit-prior-term: missed, 200 seeds in 60 s"
     rows = markdown(trophies, BUGS, "60s")
+    assert rows.pop() == "Of 3 safety bugs, histories alone showed 1."
     assert len(rows) == 2 + 3 + 3
     assert rows[2].endswith("| linearizable | 4 | 1.5 | 1.5 | 2 | 1 |")
     assert len({row.count("|") for row in rows[:5]}) == 1

@@ -163,6 +163,7 @@ def test_a_follower_whose_log_does_not_refuses_all_that_comes_after_the_snapshot
         ("recovering-follower-elects", 11, {"faults": ("kill", "partition")}, r"Elections: n. asks .* \d+ ms after"),
         ("removed-leader-stays", 0, {"faults": ("membership",)}, "Membership: n. leads term . still"),
         ("stale-read", 0, {"faults": ("partition-leader",)}, "Fresh Reads: n. answers with the state of entry"),
+        ("read-round-of-earlier-term", 7, {"nodes": 3, "faults": ("stragglers", "transfer-often")}, "Fresh .* round"),
         ("expired-session-runs", 1, {"faults": ("partition-leader",), "session_ttl_ms": 200}, "Exactly Once: "),
         ("truncate-without-conflict", 3, {"faults": ("reorder", "duplicate")}, "Durable Log: n. removed"),
     ],

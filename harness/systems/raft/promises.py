@@ -142,6 +142,11 @@ class Promises:
     def _about_followers(self, core: Core, role: Leader) -> str:
         """What was acknowledged in this term is on disk; what is compacted here is known no longer."""
         for name, progress in role.progress.items():
+            if progress.read_seq > role.read_seq:
+                return (
+                    f"Fresh Reads: {core.name}, leader of term {core.term}, counts on {name} for round "
+                    f"{progress.read_seq} of its reads, and has begun only {role.read_seq}"
+                )
             index = progress.match_index
             if index > core.log.offset and not self._has(name, index, core.log.term(index)):
                 return (
