@@ -147,13 +147,17 @@ class Core(Membership, Elections, Reads):
         if self._lost_contact(role):
             self._become_follower(self.term, None)
             return
-        if role.transfer_to is not None and self.now_us >= role.transfer_until_us:
-            role.transfer_to = None  # the target did not make it: go on
+        self._do_chores(role)
         if role.waiting_reads and self._can_read():
             self._start_round(role)
+        self._send_heartbeats()
+
+    def _do_chores(self, role: Leader) -> None:
+        """Before all heartbeats, also those for reads: steady reads put off the timer for ever."""
+        if role.transfer_to is not None and self.now_us >= role.transfer_until_us:
+            role.transfer_to = None  # the target did not make it: go on
         if self.options.promotes_learners and self.config.learners:
             self._promote_learners(role)
-        self._send_heartbeats()
 
     def propose(self, data: bytes, now_us: int) -> Index | None:
         """Appends a command, and returns its index; None where this node is not the leader, or hands over.
@@ -231,6 +235,7 @@ class Core(Membership, Elections, Reads):
             if self._lease_holds(role):
                 self._read_by_lease(role)
             else:
+                self._do_chores(role)
                 self._start_round(role)
                 self._send_heartbeats()
         if self._unsaved:

@@ -352,3 +352,34 @@ def test_questions_of_followers_are_bounded_at_the_leader_while_nobody_confirms_
         settle(core)
     rounds = [len(one.contexts) for one in core.role.read_rounds]
     assert sum(rounds) + len(core.role.waiting_reads) == 2
+
+
+# -- reads in the place of heartbeats -----------------------------------------------------------------------
+
+
+def read_steadily(core, *followers):
+    """For a second, so often that no heartbeat is ever due."""
+    for _ in range(100):
+        now_us = core.now_us + 10_000
+        assert now_us < core.deadline_us
+        core.read("r", now_us)
+        settle(core)
+        for name in followers:
+            ok(core, name, core.log.last_index, core.role.read_seq)
+        settle(core)
+
+
+def test_a_transfer_is_given_up_while_clients_read():
+    core = lead(core_of())
+    ok(core, "b", 1)
+    assert core.transfer("c", core.now_us)
+    read_steadily(core, "b")
+    assert core.propose(b"x", core.now_us) is not None
+
+
+def test_a_learner_is_promoted_while_clients_read():
+    core = lead(core_of(promotes_learners=True))
+    ok(core, "b", 1)
+    assert core.change_config("abc", "d", now_us=core.now_us) == 2
+    read_steadily(core, "b", "d")
+    assert "d" in core.voters
