@@ -42,7 +42,7 @@ from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.plan.focus import BROAD, ROUND, Focus
 from splitbrain.harness.seeds import Streams, pick
 from splitbrain.harness.systems.tuning import TunableSystem, tuned
-from splitbrain.nemesis.plan.kinds import FAULTS
+from splitbrain.nemesis.plan.kinds import FAULTS, FaultKind
 
 T = TypeVar("T")
 
@@ -52,7 +52,7 @@ SHORT_RECOVERY_S = 1.0
 OPS_OF_LONG = 800.0
 
 #: Those with a kind of operation so rare that without so many in all none may succeed, which is no verdict.
-RARELY_DONE: Mapping[str, float] = {"lease": 1500.0, "lock": 300.0}
+RARELY_DONE: Mapping[str, float] = {"lease": 1500.0, "lock": 300.0, "membership": 300.0}
 #: Of fewer operations all compare-and-sets may fail, and all writes where there are few.
 FEW_OPS, SELDOM_OPS = 200.0, 350.0
 READS_OF_FEW = 90  # of a hundred
@@ -115,7 +115,7 @@ def varied(config: Config, seed: int, stated: Collection[str]) -> Config:
     )
     choice.draw("liveness", lambda rng: pick(rng, focus.liveness) and not may_be_stuck)
     mixed = focus.mixed_alive if choice["liveness"] else focus.mixed
-    mixes = _mixes(config, choice["nodes"], focus) or _mixes(config, choice["nodes"], BROAD)
+    mixes = _mixes(choice, focus) or _mixes(choice, BROAD)
     choice.draw("faults", lambda rng: _faults(_fitting(mixes, switched), mixed, rng))
     choice.draw("fault_intensity", lambda rng: config.fault_intensity * pick(rng, focus.intensities))
     least = RARELY_DONE.get(choice["workload"], 0)
@@ -243,14 +243,21 @@ def _workloads(config: Config, focus: Focus) -> Mapping[str, int]:
     }
 
 
-def _mixes(config: Config, nodes: int, focus: Focus) -> dict[tuple[str, ...], int]:
+def _mixes(choice: _Choice, focus: Focus) -> dict[tuple[str, ...], int]:
     return {
         kinds: weight
         for kinds, weight in focus.mixes.items()
-        if all(FAULTS[name].nodes_min <= nodes for name in kinds)
-        # The whole program has no way in for an operator.
-        and (config.depth == "fast" or not any(FAULTS[name].category == "membership" for name in kinds))
+        if all(_suits(FAULTS[name], choice) for name in kinds)
     }
+
+
+def _suits(kind: FaultKind, choice: _Choice) -> bool:
+    if kind.draw_script and choice["workload"] in RARELY_DONE:  # no leader stays long enough
+        return False
+    # The whole program has no way in for an operator, and on its connections a late message holds up all others.
+    if choice["depth"] == "whole" and (kind.category == "membership" or kind.name == "stragglers"):
+        return False
+    return bool(kind.nodes_min <= choice["nodes"])
 
 
 def _faults(mixes: Mapping[tuple[str, ...], int], mixed: Sequence[int], rng: Random) -> tuple[str, ...]:

@@ -102,6 +102,13 @@ def test_what_is_rarely_done_is_drawn_where_there_are_operations_enough():
     )
 
 
+@pytest.mark.parametrize(
+    ("seed", "stated"), [(307, {}), (6951, {"depth": "whole"}), (2772, {"workload": "membership"})]
+)
+def test_faults_leave_each_kind_of_operation_a_chance(seed, stated):
+    assert run_one(Task(Config(**stated), seed, keep=False, stated=tuple(stated))).evidence == ()
+
+
 def test_an_attempt_lasts_longer_than_a_watch_waits_for_news():
     """Else a correct store was stuck: nobody changed anything any more, and each watch was given up too soon."""
     drawn = [varied(Config(), seed, ()) for seed in SEEDS]
