@@ -128,6 +128,28 @@ class TransferNeverGivenUp(Core):
         return has_begun
 
 
+class TransferOutlastsReads(Core):
+    """Only the heartbeat timer gives a transfer up, and each round of reads puts that timer off."""
+
+    __slots__ = ()
+
+    def _do_chores(self, role: Leader) -> None:
+        if self.now_us >= self.heartbeat_us:
+            super()._do_chores(role)
+
+
+class JointLeftEarly(Core):
+    """Any commit ends a joint configuration, also that of an entry before it."""
+
+    __slots__ = ()
+
+    def _finish_config_change(self) -> None:
+        if self.config.outgoing:
+            self._append_config(msgspec.structs.replace(self.config, outgoing=()))
+        else:
+            super()._finish_config_change()
+
+
 class OldConfigOutlivesSnapshot(Core):
     """A node that installs a snapshot goes on with the membership that it had."""
 
@@ -227,6 +249,22 @@ MEMBERSHIP = (
         needs=("M", "P"),
         reference="section 6",
         core=JointSkipped,
+    ),
+    Bug(
+        name="joint-left-early",
+        summary="a leader goes on to the new membership before the joint one is committed",
+        breaks=("SB", "LW"),
+        needs=("M", "P"),
+        reference="section 6",
+        core=JointLeftEarly,
+    ),
+    Bug(
+        name="transfer-outlasts-reads",
+        summary="a transfer that has failed is not given up while clients read, and no write is taken",
+        breaks=("LV",),
+        needs=("M", "P"),
+        reference="this store, version 0.1.0; thesis 3.10",
+        core=TransferOutlastsReads,
     ),
     Bug(
         name="config-of-later-entry-in-snapshot",

@@ -107,7 +107,7 @@ def test_of_a_joint_configuration_both_majorities_have_the_entry_until_the_commi
         promises, core = written(2, 2, *names), Core()
         core.config = Members(("n1",))
         assert promises.check(core) == ""
-        promises._looks["n1"] = (2, 0, joint)  # what the last look saw
+        promises._looks["n1"] = (2, 0, joint, 0)  # what the last look saw
         core.config, core.commit_index = joint, 2
         assert (promises.check(core) == "") is is_enough
 
@@ -164,6 +164,8 @@ def test_a_follower_whose_log_does_not_refuses_all_that_comes_after_the_snapshot
         ("removed-leader-stays", 0, {"faults": ("membership",)}, "Membership: n. leads term . still"),
         ("stale-read", 0, {"faults": ("partition-leader",)}, "Fresh Reads: n. answers with the state of entry"),
         ("read-round-of-earlier-term", 7, {"nodes": 3, "faults": ("stragglers", "transfer-often")}, "Fresh .* round"),
+        ("joint-left-early", 0, {"faults": ("membership", "distance")}, "Membership: .* which is not committed"),
+        ("transfer-outlasts-reads", 2, {"nodes": 3, "via": "own", "faults": ("transfer-in-trouble",)}, "Transfer: "),
         ("expired-session-runs", 1, {"faults": ("partition-leader",), "session_ttl_ms": 200}, "Exactly Once: "),
         ("truncate-without-conflict", 3, {"faults": ("reorder", "duplicate")}, "Durable Log: n. removed"),
     ],

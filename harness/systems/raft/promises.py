@@ -44,7 +44,8 @@ class Promises:
         self._former: set[tuple[str, int, int]] = set()  # node, index and term of those that were replaced
         self._votes: dict[tuple[int, str], set[str]] = {}  # by term and candidate
         self._started: set[str] = set()
-        self._looks: dict[str, tuple[int, int, Config]] = {}  # of leaders: term, commit index, configuration
+        # Of leaders: term, commit index, configuration and the index of its entry.
+        self._looks: dict[str, tuple[int, int, Config, int]] = {}
 
     # -- disks -------------------------------------------------------------------------------------
 
@@ -123,11 +124,16 @@ class Promises:
 
     def _about_leader(self, core: Core, role: Leader) -> str:
         name, term, commit_index, config = core.name, core.term, core.commit_index, core.config
-        last_term, last_commit, last_config = self._looks.get(name, (0, 0, config))
-        self._looks[name] = (term, commit_index, config)
+        last_term, last_commit, last_config, last_at = self._looks.get(name, (0, 0, config, 0))
+        self._looks[name] = (term, commit_index, config, core.config_index)
         said = ""
         if last_term != term:
             said = self._about_votes(name, term, config)
+        elif last_config.outgoing and commit_index < last_at < core.config_index:
+            said = (
+                f"Membership: {name}, leader of term {term}, leaves the joint configuration of entry {last_at}, "
+                "which is not committed"
+            )
         elif commit_index > last_commit:
             said = self._about_commit(core, (config, last_config))
         return said or self._about_followers(core, role) or _about_change(core) or about_transfer(core)
@@ -200,12 +206,13 @@ def _stays(core: Core) -> str:
 def about_transfer(core: Core) -> str:
     """A leader whose successor does not take over within an election timeout takes writes again (thesis 3.10).
 
-    One that has planned to wait longer blocks every write, unless something else deposes it.
+    One that has planned to wait longer, or still waits after a later heartbeat, blocks every write until it is deposed.
     """
     role = core.role
     if not isinstance(role, Leader) or role.transfer_to is None:
         return ""
-    if role.transfer_until_us - core.now_us <= core.options.election_timeout_us_max:
+    sent_us = core.heartbeat_us - core.options.heartbeat_us
+    if sent_us <= role.transfer_until_us <= core.now_us + core.options.election_timeout_us_max:
         return ""
     return (
         f"Transfer: {core.name}, leader of term {core.term}, takes no writes until {role.transfer_to} leads, and waits "

@@ -21,7 +21,7 @@ from splitbrain.harness.systems.raft.promises import Promises, about_transfer
 from splitbrain.harness.systems.raft.requests import answering
 from splitbrain.harness.systems.raft.snapshots import compared
 from splitbrain.harness.systems.raft.sole_leases import lease_beside
-from splitbrain.raft.core import Core, EntryKind, Snapshot
+from splitbrain.raft.core import Core, EntryKind, Leader, Snapshot
 from splitbrain.raft.invariants import Invariants, InvariantViolated
 from splitbrain.raft.kv import request_of
 from splitbrain.raft.node import Node
@@ -207,6 +207,7 @@ def watched(node_class: type[Node], watch: InvariantWatch) -> type[Node]:
                 or core.role is not role
                 or core.term != term
                 or core.voted_for != voted_for
+                or (type(role) is Leader and role.transfer_to is not None)  # nothing else changes meanwhile
             ):
                 self._glanced = (core.commit_index, core.log.changes, core.term, core.voted_for, core.role)
                 watch.check(core)
