@@ -1,15 +1,16 @@
 """Does it pay to guide the search? `python benchmarks/sim_guided.py OUT_DIR [REPETITIONS] [SECONDS_MAX] [BUG ...]`.
 
-For each seeded bug and each repetition, three searches run plans until one is invalid, or `SECONDS_MAX` of processor
+For each seeded bug and each repetition, four searches run plans until one is invalid, or `SECONDS_MAX` of processor
 time are spent:
 
-    as stated   the configuration as it stands, as `sweep --as-stated` runs it
+    random      one configuration under many seeds, as `sweep --as-stated` runs it
+    swarm       each seed draws its faults and rates, as `sweep --swarm` does
     default     each seed draws what is not stated, as `sweep` does
     guided      three runs in ten are such seeds. The others have the configuration of a run that reached what no run
                 had reached before it, with up to two of its settings drawn anew, and another seed. Taken most often are
                 those that reached what few runs reach
 
-Runs are short, one second of load on three nodes, so that hundreds of them can be repeated. All searches start from the
+In all of them a run has the workload register, and is as short as most runs of a sweep. All searches start from the
 same seed, another one in each repetition. Results are appended to OUT_DIR/guided.jsonl, so that it can be stopped and
 started again; the figure OUT_DIR/guided.png needs matplotlib.
 """
@@ -26,19 +27,12 @@ import msgspec
 
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
-from splitbrain.harness.plan.search import varied
+from splitbrain.harness.plan.search import SHORT_RECOVERY_S, SHORT_S, varied
 from splitbrain.harness.sweep.one import Task, run_one
 
-BUGS = ("stale-suffix-retained", "uptodate-skipped")
-ARMS = {"as stated": "#888888", "default": "#2c6fbb", "guided": "#c0392b"}
-SMALL = {
-    "nodes": 3,
-    "concurrency": 4,
-    "time_limit_s": 1.0,
-    "rate_hz": 50.0,
-    "recovery_s": 0.3,
-    "workload": "register",
-}
+BUGS = ("stale-suffix-retained", "uptodate-wrong-order")
+ARMS = {"random": "#888888", "swarm": "#d9930d", "default": "#2c6fbb", "guided": "#c0392b"}
+SMALL = {"time_limit_s": SHORT_S, "recovery_s": SHORT_RECOVERY_S, "workload": "register"}
 STATED = ("bug", *SMALL)
 SEEDS_APART = 64_000
 RESAMPLES = 4_000
@@ -95,9 +89,8 @@ def hunt(bug, arm, first, seconds_max):
     while True:
         seed, runs = first + runs, runs + 1
         plan = guided.plan(seed) if arm == "guided" else None
-        result = run_one(
-            Task(config, seed, keep=False, plan=plan, stated=STATED if arm == "default" else None)
-        )
+        stated = STATED if arm == "default" else None
+        result = run_one(Task(config, seed, swarm=arm == "swarm", keep=False, plan=plan, stated=stated))
         seconds = time.process_time() - started_s
         if result.broken or seconds >= seconds_max:
             return {"runs": runs, "seconds": round(seconds, 3), "found": bool(result.broken)}
