@@ -1,12 +1,12 @@
-"""Random small histories of every model in every format: the checker against brute force and the networkx oracle.
+"""Random small histories of every model in every format: the checker against brute force and the graph checker.
 
     python benchmarks/linearizability_fuzz.py                         20,000 histories from seed 0
     python benchmarks/linearizability_fuzz.py --histories 1000000 --tally FILE    the whole, or what is left of it
     python benchmarks/linearizability_fuzz.py --seed 7 --histories 1  one again
 
 Histories have lost and refused operations, several keys, equal times, and in half of them an answer is changed. One in
-sixteen is written in one of the formats and read again, and the operations must be the same. The networkx oracle, which
-is ten times slower, sees one in fifty. Where they are installed, the compiled check of all keys at once sees all that
+sixteen is written in one of the formats and read again, and the operations must be the same. The graph checker sees
+all of them. Where they are installed, the compiled check of all keys at once sees all that
 it knows, beside the searches in Python, and the compiled searches see one in five thousand.
 
 With ``--tally`` a run goes on where the last one stopped, and counts what was tried on the same code. The exit code is
@@ -393,8 +393,7 @@ def disagreement(seed, with_compiled):
         return name, verdict, wrong
     wanted = oracle.is_linearizable(history.operations, model)
     said = {"checker": {"valid": True, "invalid": False}.get(verdict.valid), "brute force": wanted}
-    if seed % 50 == 0:
-        said["networkx"] = oracle.is_linearizable_by_graph(history.operations, model)
+    said["graph"] = oracle.is_linearizable_by_graph(history.operations, model)
     if with_compiled:
         found = at_once(history, model)
         said |= {} if found is None else {"at once": found}

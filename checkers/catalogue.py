@@ -26,7 +26,7 @@ from splitbrain.checkers.own_checker import GivenChecker, is_own, run_own
 from splitbrain.checkers.transactions.list_append import check_list_append
 from splitbrain.checkers.transactions.rw_register import check_rw_register
 from splitbrain.checkers.values import freeze, show
-from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 from splitbrain.checkers.workloads.answered import check_answered
 from splitbrain.checkers.workloads.bank import check_bank
 from splitbrain.checkers.workloads.causal import check_causal
@@ -58,6 +58,7 @@ class CheckerEntry:
         knows: the operations that it knows by their names.
         any_name: whether it takes others too: it looks at their values, and raises for what is no transaction.
         needs: operations without which it decides nothing.
+        is_linearizability: whether it checks linearizability, and so takes the argument ``confirm``.
     """
 
     summary: str
@@ -66,6 +67,7 @@ class CheckerEntry:
     knows: Collection[str] = ()
     any_name: bool = False
     needs: Collection[str] = ()
+    is_linearizability: bool = False
 
 
 CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
@@ -188,6 +190,7 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             {},
             ("txn",),
             any_name=True,
+            is_linearizability=True,
         ),
     }
 )
@@ -209,8 +212,8 @@ _BEGIN_EMPTY = frozenset(
 _KINDS = {bool: "true or false", int: "an integer", float: "a number", str: "a word"}
 
 
-def run_checker(call: CheckerCall, history: History) -> Verdict:
-    """What the checker says of the history.
+def run_checker(call: CheckerCall, history: History, *, confirm: ConfirmationScope = "none") -> Verdict:
+    """What the checker says of the history; `confirm` is as for `check_linearizable`.
 
     Raises:
         CheckerCallError: there is no such checker, or it has no such option, or not of that kind.
@@ -241,6 +244,8 @@ def run_checker(call: CheckerCall, history: History) -> Verdict:
     cause = _not_known(call.name, entry, history) or _not_empty(call.name, history)
     if cause:
         return Verdict(valid="unknown", checker=call.name, cause=cause)
+    if entry.is_linearizability:
+        options["confirm"] = confirm
     return entry.check(history, **{**entry.options, **options})
 
 

@@ -121,7 +121,9 @@ def judge(
     chosen, why = (model, "") if model is not None else default_model(history)
     if isinstance(chosen, str):
         chosen = own_model(chosen) if is_place(chosen) else model_by_name(chosen, history.initial)
-    linearizable = check_linearizable(history, chosen, budget=budget, algorithm=algorithm)
+    linearizable = check_linearizable(
+        history, chosen, budget=budget, algorithm=algorithm, confirm="counterexample"
+    )
     return Judged(_told([linearizable, *verdicts]), chosen, why)
 
 
@@ -152,7 +154,7 @@ def _by_checker(call: CheckerCall, history: History) -> Verdict:
     from splitbrain.checkers.catalogue import run_checker  # noqa: PLC0415 - most histories need none of these
 
     try:
-        return run_checker(call, history)
+        return run_checker(call, history, confirm="counterexample")
     except (HistoryError, CheckerCallError):
         raise
     except Exception as error:  # noqa: BLE001 - a checker that crashes is never a pass

@@ -10,7 +10,7 @@ Rules of this module
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 #: As `html.escape`, whose module takes a while to import.
@@ -22,6 +22,8 @@ START = -1
 _ABOVE, _LINE, _LEFT, _TOP, _STEP, _CHAR = 40, 15, 118, 46, 34, 7.3
 #: A text is broken into lines of so many characters, and so many lines; the rest is in its title.
 _LINE_CHARS, _LINES_MAX = 34, 6
+#: A picture shows at most so many operations.
+BOXES_MAX = 16
 _COLOURS = {
     "real time": "#777777",
     "saw": "#1f6fb4",
@@ -84,6 +86,20 @@ class Figure:
     summary: str = ""
 
 
+def abridged(figure: Figure) -> Figure:
+    """The figure with at most `BOXES_MAX` operations; those at the beginning of its cycle are preferred."""
+    if len(figure.boxes) <= BOXES_MAX:
+        return figure
+    in_cycle = (index for arrow in figure.arrows if arrow.in_circle for index in (arrow.before, arrow.after))
+    preferred = dict.fromkeys((START, *in_cycle, *(box.index for box in figure.boxes)))
+    kept = set(list(preferred)[: 1 + BOXES_MAX])
+    return replace(
+        figure,
+        boxes=tuple(box for box in figure.boxes if box.index in kept),
+        arrows=tuple(arrow for arrow in figure.arrows if {arrow.before, arrow.after} <= kept),
+    )
+
+
 def dot(figure: Figure) -> str:
     """The figure in the DOT language, for Graphviz."""
     lines = ["digraph counterexample {", "  rankdir=LR; node [shape=box, fontname=monospace];"]
@@ -112,7 +128,7 @@ def _quoted(text: str) -> str:
 
 def svg(figure: Figure) -> str:
     """The figure as one SVG element."""
-    return "".join(_Picture(figure).parts())
+    return "".join(_Picture(abridged(figure)).parts())
 
 
 class _Place(NamedTuple):

@@ -9,18 +9,61 @@ Rules of this module
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
-from typing import Any, Literal
+from dataclasses import asdict, dataclass, field
+from typing import TYPE_CHECKING, Any, Literal
 
 from splitbrain.checkers.drawing import Figure
 from splitbrain.checkers.words import counted
 
+if TYPE_CHECKING:
+    import networkx as nx
+
 Validity = Literal["valid", "invalid", "unknown"]
+#: What the graph checker decides a second time: nothing, the keys that were found invalid, or every key.
+ConfirmationScope = Literal["none", "counterexample", "all"]
 
 #: From best to worst.
 VALIDITIES: tuple[Validity, ...] = ("valid", "unknown", "invalid")
 _JSON: dict[Validity, bool | str] = {"valid": True, "unknown": "unknown", "invalid": False}
 _KEYS_SHOWN = 8
+#: Longer keys are shortened in `Verdict.failing_keys` and `Verdict.unknown_keys`.
+KEY_CHARS = 40
+
+
+@dataclass(frozen=True, slots=True)
+class Confirmation:
+    """How much of a linearizability verdict the graph checker confirmed (`checkers.linear.confirmation`).
+
+    Attributes:
+        keys: how many keys it was given.
+        confirmed_keys: on how many of them it reached the same verdict.
+        scope: which keys it was given.
+        counterexample: whether it confirmed the counterexample; None if the verdict has none.
+        reason: why the other keys are not confirmed, as a clause.
+        is_disagreement: it reached the opposite verdict on some key, which is a bug of splitbrain.
+    """
+
+    keys: int
+    confirmed_keys: int
+    scope: ConfirmationScope = "all"
+    counterexample: bool | None = None
+    reason: str = ""
+    is_disagreement: bool = False
+
+    def line(self) -> str:
+        """The confirmation as a line of a report.
+
+        >>> Confirmation(53, 53).line()
+        'confirmed by the graph checker on 53 of 53 keys'
+        >>> Confirmation(3, 2, "counterexample", counterexample=True, reason="its search reached the bound").line()
+        'confirmed by the graph checker on 2 of 3 invalid keys, including the counterexample; on the rest its search reached the bound'
+        """  # noqa: E501 - one line of output
+        total = counted(self.keys, "key" if self.scope == "all" else "invalid key")
+        if self.keys and not self.confirmed_keys:
+            return f"not confirmed by the graph checker: on {total} {self.reason}"
+        example = {None: "", True: ", including the counterexample", False: ", but not the counterexample"}
+        rest = f"; on the rest {self.reason}" if self.reason else ""
+        return f"confirmed by the graph checker on {self.confirmed_keys} of {total}{example[self.counterexample]}{rest}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,6 +89,7 @@ class Verdict:
         notes: sentences about what was left out or chosen on the user's behalf.
         parts: the verdicts that were merged into this one.
         figure: for ``invalid``, the counterexample as a picture (`checkers.drawing`), if there is one.
+        confirmation: the graph checker's second opinion; None if it was not asked.
     """
 
     valid: Validity
@@ -66,6 +110,25 @@ class Verdict:
     notes: tuple[str, ...] = ()
     parts: tuple[Verdict, ...] = field(default=(), repr=False)
     figure: Figure | None = field(default=None, repr=False, compare=False)
+    confirmation: Confirmation | None = None
+
+    @property
+    def has_disagreement(self) -> bool:
+        """Whether the graph checker contradicted a fast checker, here or in one of the parts."""
+        is_own = self.confirmation is not None and self.confirmation.is_disagreement
+        return is_own or any(part.has_disagreement for part in self.parts)
+
+    def digraph(self) -> nx.DiGraph | None:
+        """The counterexample as a `networkx.DiGraph`; None if there is no `figure`.
+
+        A node is the `Op.index` of an invocation, with the attributes ``label``, ``process`` and ``status``; node -1 is
+        the state before them. An edge means "must come before", and has ``kind``, ``reason`` and ``in_cycle``.
+        """
+        if self.figure is None:
+            return None
+        from splitbrain.checkers.digraphs import counterexample_graph  # noqa: PLC0415 - imports networkx
+
+        return counterexample_graph(self.figure)
 
     def to_json(self) -> dict[str, Any]:
         """A plain dict; ``valid`` is true, false or ``"unknown"``, and what is empty is left out.
@@ -85,6 +148,8 @@ class Verdict:
         for name in ("failing_keys", "unknown_keys", "violated", "also_violated", "evidence", "at", "notes"):
             if getattr(self, name):
                 out[name] = list(getattr(self, name))
+        if self.confirmation:
+            out["confirmation"] = asdict(self.confirmation)
         if self.parts:
             out["parts"] = [part.to_json() for part in self.parts]
         return out
@@ -113,6 +178,8 @@ class Verdict:
             if len(keys) > 1
         ]
         out += [f"  {line}" for line in self.evidence]
+        if self.confirmation and not self.confirmation.is_disagreement:
+            out.append(f"  {self.confirmation.line()}")
         out += [f"  note: {note}" for note in self.notes]
         return out
 
@@ -142,4 +209,5 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
         checker=" and ".join(part.checker for part in parts),
         operations=max(part.operations for part in parts),
         parts=parts,
+        figure=next((part.figure for part in parts if part.figure is not None), None),
     )

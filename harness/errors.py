@@ -46,6 +46,18 @@ class InternalError(SplitbrainError):
     """We must act: something that cannot happen has happened."""
 
 
+class DisagreementError(InternalError):
+    """The graph checker and a fast checker gave opposite verdicts on a history.
+
+    Attributes:
+        run_dir: the directory that holds the history; None if the run was not stored.
+    """
+
+    def __init__(self, message: str, run_dir: str | None = None) -> None:
+        super().__init__(message if run_dir is None else f"{message}, which is kept in {run_dir}")
+        self.run_dir = run_dir
+
+
 class Interrupted(SplitbrainError):
     """The user pressed Ctrl-C; what was recorded so far is kept and checked."""
 

@@ -1,4 +1,4 @@
-"""The kernels compiled: numpy and numba, where they are installed (``pip install 'splitbrain[fast]'``).
+"""The kernels compiled: numpy and numba, where they are installed (the extra ``fast``).
 
 Rules of this module
     1. Nothing imports it before the work is worth it: importing numba takes half a second, and compiling

@@ -33,7 +33,7 @@ from splitbrain.checkers.models import Model, MultiRegister, Register, StringKv,
 from splitbrain.checkers.models.objects import Counter
 from splitbrain.checkers.models.vetted import ModelError, remarks_of, returning, vetted
 from splitbrain.checkers.values import show
-from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.verdict import KEY_CHARS, ConfirmationScope, Verdict
 
 #: From that many lines on the compiled search of all keys is loaded: where it must be compiled first, where it must be
 #: loaded, where other compiled code is loaded already, and where it was used before.
@@ -50,7 +50,7 @@ _KNOWN = frozenset({Register, StringKv, Counter})
 __all__ = ["ALGORITHMS", "Budget", "check_linearizable"]
 
 #: What ``algorithm`` may be, beside ``auto``: which of them may decide.
-ALGORITHMS = ("auto", "zones", "containers", "revisions", "search", "wgl-dfs", "jit-bfs")
+ALGORITHMS = ("auto", "zones", "containers", "revisions", "search", "wgl-dfs", "jit-bfs", "graph")
 
 
 def check_linearizable(
@@ -60,6 +60,7 @@ def check_linearizable(
     budget: Budget | None = None,
     algorithm: str = "auto",
     explain: bool = True,
+    confirm: ConfirmationScope = "none",
 ) -> Verdict:
     """Whether the history could have come from one correct object that does one thing at a time.
 
@@ -69,6 +70,7 @@ def check_linearizable(
         budget: what the check may use.
         algorithm: one of `ALGORITHMS`; what it alone cannot decide is ``unknown``.
         explain: whether an invalid history gets its counterexample, which may take longer than the check.
+        confirm: what the graph checker decides a second time (`checkers.linear.confirmation`).
 
     Returns:
         A verdict that names the model and the algorithm; invalid ones hold a counterexample.
@@ -93,17 +95,30 @@ def check_linearizable(
             valid="unknown", model=model.name, algorithm="none", cause=nothing, notes=history.notes
         )
     try:
-        found = _all_at_once(history, model, budget, explain=explain) if algorithm == "auto" else None
-        if found is None and algorithm == "auto" and type(model) is MultiRegister:
-            found = _of_transactions(history, model, budget, explain=explain)
-        if found is not None:
-            return found
+        verdict = _decide(history, model, budget, algorithm, explain=explain)
+        is_wanted = verdict.valid == "invalid" or (
+            confirm == "all" and verdict.keys > len(verdict.unknown_keys)
+        )
+        if confirm == "none" or algorithm == "graph" or not is_wanted:
+            return verdict
+        from splitbrain.checkers.linear.confirmation import confirmed  # noqa: PLC0415 - imports networkx
+
         with collector_paused(), returning(model, budget.seconds):
-            return Check(history, model, budget, algorithm, explain=explain).run()
+            return confirmed(verdict, history, model, confirm)
     except HistoryError:
         raise
     except Exception as error:  # noqa: BLE001  (rule 3: a crash is never a pass)
         return _crashed(history, model, error)
+
+
+def _decide(history: History, model: Model, budget: Budget, algorithm: str, *, explain: bool) -> Verdict:
+    found = _all_at_once(history, model, budget, explain=explain) if algorithm == "auto" else None
+    if found is None and algorithm == "auto" and type(model) is MultiRegister:
+        found = _of_transactions(history, model, budget, explain=explain)
+    if found is not None:
+        return found
+    with collector_paused(), returning(model, budget.seconds):
+        return Check(history, model, budget, algorithm, explain=explain).run()
 
 
 def _all_at_once(history: History, model: Model, budget: Budget, *, explain: bool) -> Verdict | None:
@@ -144,7 +159,7 @@ def _all_at_once(history: History, model: Model, budget: Budget, *, explain: boo
         operations=found.count,
         keys=len(status),
         configurations=found.configurations,
-        failing_keys=tuple(show(name, 40) for name in wrong),
+        failing_keys=tuple(show(name, KEY_CHARS) for name in wrong),
         notes=(*history.notes, *remarks_of(model)),
     )
 

@@ -32,7 +32,7 @@ from splitbrain.checkers.linear.zones import FITS, VIOLATION
 from splitbrain.checkers.models import Model, Register, by_key, reaches_of, uses_revisions
 from splitbrain.checkers.models.vetted import Endless, ImpureError, look_back, remarks_of
 from splitbrain.checkers.values import show
-from splitbrain.checkers.verdict import Validity, Verdict
+from splitbrain.checkers.verdict import KEY_CHARS, Validity, Verdict
 
 if TYPE_CHECKING:
     from splitbrain.checkers.linear.columns import KeyParts
@@ -85,6 +85,8 @@ class Check:
         self.stale: dict[Hashable, Stale] = {}
         self.found: dict[Hashable, containers.Found] = {}
         self.misordered: dict[Hashable, revisions.Found] = {}
+        #: For each key that the graph checker refuted, the operation whose completion it could not pass.
+        self.blocked: dict[Hashable, Operation] = {}
         self.notes: list[str] = []
         self.places: dict[Hashable, Any] = {}
         #: The verified orders of keys that were searched operation by operation.
@@ -151,7 +153,10 @@ class Check:
         if self.algorithm in {"zones", "containers", "revisions"}:
             self.undecided.update(dict.fromkeys(left, Outcome(None, 0, 0, "none", cause=NOT_THIS)))
             left = []
-        self.search_all(self._by_columns(left))
+        if self.algorithm == "graph":
+            self._by_graph(left)
+        else:
+            self.search_all(self._by_columns(left))
         look_back(self.model)
         explanation = self._explanation() if self.explain and self.failing else None
         valid: Validity = "invalid" if self.failing else "unknown" if self.undecided else "valid"
@@ -163,8 +168,8 @@ class Check:
             keys=len(self.keys),
             configurations=self.spent,
             cause=self._cause() if valid == "unknown" else None,
-            failing_keys=tuple(show(key, 40) for key in self.keys if key in self.failing),
-            unknown_keys=tuple(show(key, 40) for key in self.keys if key in self.undecided),
+            failing_keys=tuple(show(key, KEY_CHARS) for key in self.keys if key in self.failing),
+            unknown_keys=tuple(show(key, KEY_CHARS) for key in self.keys if key in self.undecided),
             evidence=explanation.lines if explanation else (),
             figure=explanation.figure if explanation else None,
             notes=(*self.history.notes, *self.notes, *remarks_of(self.model)),
@@ -268,6 +273,28 @@ class Check:
                 "--model revision-register checks them"
             )
         return uses_revisions(self.model)
+
+    def _by_graph(self, keys: list[Hashable]) -> None:
+        """Decide the keys with `checkers.linear.graph` alone."""
+        from splitbrain.checkers.linear import graph  # noqa: PLC0415 - imports networkx
+
+        for key in keys:
+            result = graph.search(
+                graph.Window.whole(self.operations(key), self.model),
+                self.model,
+                steps_max=self.budget.configurations - self.spent,
+                bytes_max=self.budget.bytes_max,
+                deadline_s=self.deadline_s,
+            )
+            self.spent += result.steps
+            self._settle(
+                key,
+                Outcome(
+                    result.is_linearizable, result.completions, result.steps, "graph", cause=result.limit
+                ),
+            )
+            if result.is_linearizable is False and result.blocked is not None:
+                self.blocked[key] = result.blocked
 
     def _ready(self, part: str) -> None:
         """Loads or compiles a part; what that takes is no fault of the history."""
@@ -380,13 +407,15 @@ class Check:
 
     # -- what is told of what is not valid ---------------------------------------------------------------------------
 
-    def _explanation(self) -> Explanation:
+    def _explanation(self) -> Explanation:  # noqa: PLR0911 - one for each algorithm
         """Of the first key that is wrong."""
         from splitbrain.checkers.linear.explain import Explanation, explain  # noqa: PLC0415  (rule 2)
 
         key, outcome = next(iter(self.failing.items()))
         name = key if by_key(self.model) else None
         try:
+            if key in self.blocked:
+                return self._blocked(key, name)
             if key in self.misordered:
                 return self._misordered(key, name)
             if key in self.stale:
@@ -406,6 +435,17 @@ class Check:
             raise
         except (Exception, Endless) as error:  # noqa: BLE001  (the verdict stands, even if it cannot be explained)
             return Explanation((f"the counterexample could not be made: {type(error).__name__}: {error}",))
+
+    def _blocked(self, key: Hashable, name: Hashable) -> Explanation:
+        """Explain a verdict of the graph checker: by a minimal counterexample, else by the completion that fails."""
+        from splitbrain.checkers.linear.explain import explain, explain_told, failed_search  # noqa: PLC0415  (rule 2)
+
+        operations, blocked = self.operations(key), self.blocked[key]
+        outcome = failed_search(operations, self.model)
+        if outcome is not None:
+            return explain(operations, self.model, name, outcome)
+        why = f"no order of the operations up to index {blocked.complete_index} explains [{blocked.invoke_index}]"
+        return explain_told([blocked], self.model, name, len(operations), [why], summary=why)
 
     def _clash(self, key: Hashable, name: Hashable) -> Explanation:
         """Of a long history only the operations that clash are made."""

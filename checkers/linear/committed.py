@@ -39,7 +39,7 @@ from splitbrain.checkers.formats import unpack
 from splitbrain.checkers.history import History, HistoryError, Op
 from splitbrain.checkers.linear import Budget, check_linearizable
 from splitbrain.checkers.models import Model, Register
-from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 
 CHECKER = "linearizable-with-log"
 _BLIND = frozenset({"write", "put"})
@@ -171,7 +171,12 @@ def _judged(end: Op | None, requests: Sequence[LoggedRequest], *, is_blind: bool
 
 
 def check_with_log(
-    history: History, model: Model, requests: Iterable[LoggedRequest], *, budget: Budget | None = None
+    history: History,
+    model: Model,
+    requests: Iterable[LoggedRequest],
+    *,
+    budget: Budget | None = None,
+    confirm: ConfirmationScope = "counterexample",
 ) -> Verdict:
     """Whether the history is linearizable if the system's log is believed; see the module.
 
@@ -179,7 +184,9 @@ def check_with_log(
         HistoryError: see `narrowed` and `check_linearizable`.
     """
     narrower = narrowed(history, requests, bounds_writes=isinstance(model, Register))
-    verdict = check_linearizable(narrower.history, model, budget=budget)
+    verdict = check_linearizable(narrower.history, model, budget=budget, confirm=confirm)
+    if verdict.has_disagreement:
+        return replace(verdict, checker=CHECKER)
     contradictions = (
         *_contradiction(narrower.lost, "were answered ok and are not in the committed log"),
         *_contradiction(narrower.denied, "were answered fail and are in the committed log"),
@@ -189,6 +196,7 @@ def check_with_log(
         valid="invalid" if contradictions else verdict.valid,
         checker=CHECKER,
         cause=None if contradictions else verdict.cause,
+        confirmation=None if contradictions and verdict.valid != "invalid" else verdict.confirmation,
         evidence=(*contradictions, *verdict.evidence),
         notes=(
             *verdict.notes,

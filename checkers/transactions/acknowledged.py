@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from splitbrain.checkers.transactions.cycles import Edge
-from splitbrain.checkers.transactions.graph import WR, ring, sorted_by
+from splitbrain.checkers.transactions.graph import WR, find_cycle
 from splitbrain.checkers.transactions.parts import Step
 from splitbrain.checkers.transactions.passes import FREE, OK, READ
 from splitbrain.checkers.transactions.versions import Versions
@@ -117,12 +117,12 @@ def written_over_each_other(versions: Versions, members: Iterable[int]) -> list[
                 if one >= 0 and one != version:
                     after.setdefault(one, []).append(version)
                     after.setdefault(version, [])
-    left = set(after).difference(sorted_by(after))
-    if not left:
+    cycle = find_cycle(after)
+    if not cycle:
         return []
-    writers = [c.by[version] for version in ring(after, left)]
+    writers = [c.by[version] for version in cycle]
     steps = tuple(
-        Edge(one, other, WR, c.of[min(left)])
+        Edge(one, other, WR, c.of[cycle[0]])
         for one, other in zip(writers, writers[1:] + writers[:1], strict=True)
     )
     return [(sorted(set(writers)), [Step(None, steps)])]

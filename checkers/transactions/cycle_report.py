@@ -99,7 +99,7 @@ def _in_time(first: Call, second: Call) -> str:
 
 def drawn(name: str, proof: Sequence[Step], everyone: Sequence[Transaction], reason: Reason) -> Figure:
     """The same as a picture: the transactions of the last circle over time, and an arrow for each of its steps."""
-    circle = _turned(proof[-1].circle)[:_MEMBERS_MAX]
+    circle = _turned(proof[-1].circle)
     members = sorted({place for edge in circle for place in (edge.first, edge.second)})
     boxes = []
     for place in members:

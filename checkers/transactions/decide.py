@@ -19,14 +19,13 @@ Rules of this module
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from splitbrain.checkers.transactions import passes
 from splitbrain.checkers.transactions.acknowledged import acknowledged, written_over_each_other
 from splitbrain.checkers.transactions.cycles import Edge
-from splitbrain.checkers.transactions.graph import RW, WR, WW, ring, shortest, sorted_by
+from splitbrain.checkers.transactions.graph import RW, WR, WW, find_cycle, path_finder, sorted_by
 from splitbrain.checkers.transactions.parts import PAIRS, Kind, Meter, Step, Undecided, fits
 from splitbrain.checkers.transactions.passes import FREE, OK
 from splitbrain.checkers.transactions.versions import Versions
@@ -399,32 +398,13 @@ class _Look:
 
     def circle(self, nodes: Sequence[int]) -> list[int]:
         """The shortest circle through one of some nodes of a component."""
-        inside = set(nodes)
-        best: list[int] = []
-        for origin in nodes[:: max(1, len(nodes) // _STARTS_MAX)]:
-            way = self._way(origin, origin, inside)
-            if way and (not best or len(way) < len(best)):
-                best = way
-        return best
+        from splitbrain.checkers import digraphs  # noqa: PLC0415 - imports networkx
 
-    def _way(self, origin: int, goal: int, inside: set[int]) -> list[int]:
-        """The nodes of a shortest way, without the goal."""
-        came = {origin: -1}
-        todo = deque([origin])
-        while todo:
-            node = todo.popleft()
-            out = self.graph.out[self.graph.start[node] : self.graph.start[node + 1]]
-            self.meter.step(1 + len(out))
-            for other in out:
-                if other == goal:
-                    way = [node]
-                    while came[way[-1]] >= 0:
-                        way.append(came[way[-1]])
-                    return way[::-1]
-                if other in inside and other not in came:
-                    came[other] = node
-                    todo.append(other)
-        return []
+        start, out = self.graph.start, self.graph.out
+        component = digraphs.from_successors({node: out[start[node] : start[node + 1]] for node in nodes})
+        origins = nodes[:: max(1, len(nodes) // _STARTS_MAX)]
+        self.meter.step(len(nodes) + component.number_of_edges())
+        return digraphs.shortest_cycle(component, origins)
 
     def with_one_miss(self, nodes: Sequence[int]) -> Iterator[list[int]]:
         """Circles in a component of a split graph that have one anti-dependency, or none; no two share a transaction.
@@ -435,7 +415,7 @@ class _Look:
         out = {node: [other for other in self._depends(node) if other in inside] for node in nodes}
         order = sorted_by(out)
         if len(order) < len(nodes):
-            yield ring(out, set(nodes).difference(order))
+            yield find_cycle(out)
             return
         missed = [
             (node, other)
@@ -445,6 +425,7 @@ class _Look:
             if other != node + 1 and other in inside
         ]
         taken: set[int] = set()
+        shortest_path = path_finder(out)
         for begin in range(0, len(missed), _BITS):
             some = missed[begin : begin + _BITS]
             reached = dict.fromkeys(nodes, 0)
@@ -458,7 +439,7 @@ class _Look:
             self.meter.step(len(nodes) + len(some))
             for bit, (reader, later) in enumerate(some):
                 if reached[reader] >> bit & 1:
-                    circle = shortest(out, later, reader)
+                    circle = shortest_path(later, reader)
                     members = {self.graph.transaction(node) for node in circle} - {-1}
                     self.meter.step(len(nodes))
                     if not members & taken:

@@ -17,15 +17,17 @@ Rules of this module
 
 from __future__ import annotations
 
-import heapq
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
+from itertools import pairwise
 
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import RW, WW
 
 Pair = tuple[int, int]
+#: In the search for a cycle: the node at which it is closed, and the length of an edge that rests on a choice.
+_CLOSED, _CHOICE_WEIGHT = (-1, 0), 1000
 _DEPTH_MAX = 300  # choices tried within each other
 
 
@@ -368,26 +370,27 @@ def _circle(
                 return (start, edge)
         if start.kind == RW:
             return ()
-    came: dict[tuple[int, int], tuple[tuple[int, int], Edge] | None] = {}
-    first = (start.second, 1 if start.kind == RW else 0)
-    # The second number only keeps `heapq` from comparing the rest.
-    todo: list[tuple[int, int, tuple[int, int], tuple[tuple[int, int], Edge] | None]] = [(0, 0, first, None)]
-    pushed = 0
-    while todo:
-        cost, _, state, by = heapq.heappop(todo)
-        if state in came:
-            continue
-        came[state] = by
-        node, anti = state
-        if node == start.first and not (kind == Kind.SNAPSHOT and anti and start.kind == RW):
-            return (start, *_way(came, state))
-        for edge in known.get(node, ()):
+    import networkx as nx  # noqa: PLC0415 - only a cycle is worth the import
+
+    # A node is a transaction and the state of `_follow`, so that every path is one that the kind forbids.
+    source = (start.second, 1 if start.kind == RW else 0)
+    graph = nx.DiGraph()
+    graph.add_nodes_from((source, _CLOSED))
+    for edge in (edge for edges in known.values() for edge in edges):
+        weight = 1 if edge in fixed else _CHOICE_WEIGHT
+        for anti in (0, 1):
             then = _follow(kind, anti, edge)
-            if then >= 0 and (edge.second, then) not in came:
-                more = 1 if edge in fixed else 1000
-                pushed += 1
-                heapq.heappush(todo, (cost + more, pushed, (edge.second, then), (state, edge)))
-    return ()
+            ends = (edge.first, anti), (edge.second, then)
+            if then >= 0 and (not graph.has_edge(*ends) or weight < graph.edges[ends]["weight"]):
+                graph.add_edge(*ends, weight=weight, edge=edge)
+    graph.add_edge((start.first, 0), _CLOSED, weight=0)
+    if not (kind == Kind.SNAPSHOT and start.kind == RW):  # else two anti-dependencies would be adjacent
+        graph.add_edge((start.first, 1), _CLOSED, weight=0)
+    try:
+        path = nx.dijkstra_path(graph, source, _CLOSED)
+    except nx.NetworkXNoPath:
+        return ()
+    return (start, *(graph.edges[ends]["edge"] for ends in pairwise(path[:-1])))
 
 
 def _is_pair(one: Edge, other: Edge, kind: Kind) -> bool:
@@ -405,17 +408,6 @@ def _follow(kind: Kind, anti: int, edge: Edge) -> int:
     if kind == Kind.SERIAL:
         return 0
     return 1 if kind >= Kind.VIEW and not anti else -1
-
-
-def _way(
-    came: dict[tuple[int, int], tuple[tuple[int, int], Edge] | None], state: tuple[int, int]
-) -> list[Edge]:
-    edges = []
-    by = came[state]
-    while by is not None:
-        edges.append(by[1])
-        by = came[by[0]]
-    return edges[::-1]
 
 
 def _bits(mask: int) -> Iterator[int]:

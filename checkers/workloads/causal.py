@@ -31,7 +31,7 @@ from typing import Any
 
 from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History
-from splitbrain.checkers.transactions.graph import PROCESS, WR, WW, Graph, components
+from splitbrain.checkers.transactions.graph import cyclic_components, sorted_by
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings, some
 
@@ -78,7 +78,7 @@ class _Causes:
         self._place: list[tuple[int, int]] = []  # process (numbered), position in it
         self._writes: dict[tuple[int, Any], list[tuple[int, int]]] = {}  # (process, key) -> (position, node)
         self._clock: list[dict[int, int]] = []
-        self._graph = Graph(len(self.calls))
+        self._effects: dict[int, list[int]] = {node: [] for node in range(len(self.calls))}
 
     def prepare(self) -> str:
         """Number everything, and draw who causes whom directly; a sentence where that cannot be judged."""
@@ -98,7 +98,7 @@ class _Causes:
             lengths[process] = position + 1
             self._place.append((process, position))
             if call.process in last:
-                self._graph.add(last[call.process], node, PROCESS)
+                self._effects[last[call.process]].append(node)
             if not apart:
                 last[call.process] = node
             if call.f == "write":
@@ -123,7 +123,7 @@ class _Causes:
             return
         writer = self._writer.get(name)
         if writer is not None:
-            self._graph.add(writer, node, WR)
+            self._effects[writer].append(node)
             return
         what = "aborted-read" if name in aborted else "thin-air-read"
         whose = "whose write failed" if name in aborted else "which nobody wrote"
@@ -132,30 +132,22 @@ class _Causes:
 
     def sort(self) -> bool:
         """Vector clocks, in an order of causes before effects; False where something causes itself."""
-        cyclic = components(self._graph)
+        cyclic = cyclic_components(self._effects)
         if cyclic:
             shown = "; ".join(self._named(node) for node in cyclic[0][:4])
             at = max(self.calls[node].complete.index for node in cyclic[0])
             self._findings.add("cyclic-co", at, f"each of these causes the others: {shown}")
             return False
-        degree = [0] * len(self.calls)
-        for node in range(len(self.calls)):
-            for second, _, _ in self._graph.edges(node):
-                degree[second] += 1
-        free = [node for node, count in enumerate(degree) if not count]
         self._clock = [{} for _ in self.calls]
-        for node in free:  # grows while it is gone through
+        for node in sorted_by(self._effects):
             process, position = self._place[node]
             mine = self._clock[node]
             mine[process] = position
-            for second, _, _ in self._graph.edges(node):
+            for second in self._effects[node]:
                 theirs = self._clock[second]
                 for other, upto in mine.items():
                     if theirs.get(other, -1) < upto:
                         theirs[other] = upto
-                degree[second] -= 1
-                if not degree[second]:
-                    free.append(second)
         return True
 
     def _last_writes(self, node: int, key: Any) -> list[int]:
@@ -208,8 +200,8 @@ class _Causes:
                 writer = self._writer[key, hashable(call.result)]
                 for other in self._last_writes(node, key):
                     if other != writer:
-                        self._graph.add(other, writer, WW)
-        cyclic = components(self._graph)
+                        self._effects[other].append(writer)
+        cyclic = cyclic_components(self._effects)
         if cyclic:
             writes = [node for node in cyclic[0] if self.calls[node].f == "write"]
             at = max(self.calls[node].complete.index for node in cyclic[0])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
@@ -9,12 +10,12 @@ from splitbrain.checkers.history import History, Op
 from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.models import MultiRegister, model_by_name
 from splitbrain.checkers.values import freeze, show
-from splitbrain.checkers.verdict import Verdict, worst
+from splitbrain.checkers.verdict import Confirmation, ConfirmationScope, Verdict, worst
 
 NAME = "multi-register"
 
 
-def check_multi_register(history: History) -> Verdict:
+def check_multi_register(history: History, *, confirm: ConfirmationScope = "none") -> Verdict:
     """Whether the transactions of each key are linearizable as reads and writes of several registers.
 
     Registers are absent at first, which reads as null, unless the history says what they hold, each or all of them.
@@ -37,8 +38,10 @@ def check_multi_register(history: History) -> Verdict:
         show(key): History(lines, source=history.source, timed=history.timed) for key, lines in groups.items()
     }
     model = replace(_model(history.initial), strict_nil=True)
-    verdicts = {key: check_linearizable(group, model) for key, group in apart.items()}
+    verdicts = {key: check_linearizable(group, model, confirm=confirm) for key, group in apart.items()}
     bad = [(key, verdict) for key, verdict in verdicts.items() if verdict.valid != "valid"]
+    if disputed := next((verdict for verdict in verdicts.values() if verdict.has_disagreement), None):
+        return replace(disputed, checker=NAME)
     valid = worst(verdict.valid for verdict in verdicts.values())
     first = next((verdict for _, verdict in bad if verdict.valid == valid), Verdict(valid=valid))
     return replace(
@@ -46,9 +49,23 @@ def check_multi_register(history: History) -> Verdict:
         checker=NAME,
         operations=sum(verdict.operations for verdict in verdicts.values()),
         keys=len(groups),
+        confirmation=_combined(first, verdicts.values()),
         failing_keys=tuple(key for key, verdict in bad if verdict.valid == "invalid"),
         unknown_keys=tuple(key for key, verdict in bad if verdict.valid == "unknown"),
         at=tuple(sorted(_last_line(groups, key) for key, verdict in bad if verdict.valid == "invalid")),
+    )
+
+
+def _combined(shown: Verdict, verdicts: Iterable[Verdict]) -> Confirmation | None:
+    """The confirmations of all groups as one; the counterexample is that of the verdict that is shown."""
+    parts = [verdict.confirmation for verdict in verdicts if verdict.confirmation is not None]
+    if not parts:
+        return None
+    return replace(
+        shown.confirmation or parts[0],
+        keys=sum(part.keys for part in parts),
+        confirmed_keys=sum(part.confirmed_keys for part in parts),
+        reason=next((part.reason for part in parts if part.reason), ""),
     )
 
 

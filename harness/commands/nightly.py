@@ -12,7 +12,7 @@ from rich.console import Console
 
 from splitbrain.harness.archive import prune
 from splitbrain.harness.archive.listing import shown_size
-from splitbrain.harness.errors import EXIT_CODES, ConfigError, SetupError, SplitbrainError
+from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError, SetupError, SplitbrainError
 from splitbrain.harness.nightly import night, reports, settings
 from splitbrain.harness.nightly.findings import Night
 from splitbrain.harness.nightly.settings import Settings
@@ -91,7 +91,7 @@ def _night(args: argparse.Namespace, wanted: Settings, jobs: int) -> int:
     say(f"\n{text}\nreports in {wanted.artifacts}, saved failures in {wanted.failures}")
     if args.json:
         sys.stdout.write(json.dumps(reports.to_json(done)) + "\n")
-    return EXIT_CODES[done.valid]
+    return EXIT_INTERNAL if done.has_disagreement else EXIT_CODES[done.valid]
 
 
 def _fit(done: Night, wanted: Settings) -> None:

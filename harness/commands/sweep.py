@@ -22,11 +22,11 @@ from splitbrain.harness import clusters, systems
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands import run
 from splitbrain.harness.config import seconds
-from splitbrain.harness.errors import EXIT_CODES, JSON_VALID, ConfigError, SetupError
+from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, JSON_VALID, ConfigError, SetupError
 from splitbrain.harness.seeds import seed_range
 from splitbrain.harness.sweep import pool, remote, results
 from splitbrain.harness.sweep.board import Board
-from splitbrain.harness.sweep.one import Result, Task, failed, run_one
+from splitbrain.harness.sweep.one import DISAGREEMENT, Result, Task, failed, run_one
 from splitbrain.harness.sweep.results import Header, ResultsFile
 
 SEEDS_DEFAULT = "0:100"
@@ -109,7 +109,7 @@ def main(args: argparse.Namespace) -> int:
             console.print(line, highlight=False, markup=False, soft_wrap=True)
         if args.json:
             sys.stdout.write(json.dumps(_summary(board, file, elapsed_s)) + "\n")
-    return EXIT_CODES[board.worst]
+    return EXIT_INTERNAL if board.disagreements else EXIT_CODES[board.worst]
 
 
 def _kept_until_s(header: Header, console: Console) -> float | None:
@@ -241,6 +241,8 @@ def _sweep(file: ResultsFile, workers: _Workers, until_s: float | None, console:
                 board.add(result)
                 _announce(result, console)
                 show()
+                if result.signature == DISAGREEMENT:  # no further verdict could be trusted
+                    break
         except KeyboardInterrupt:
             board.interrupted = True
     return board

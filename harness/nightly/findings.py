@@ -151,6 +151,7 @@ class Night:
         problems: sentences about what could not be done.
         notes: sentences that change no verdict.
         ended: whether it came to its end, interrupted or not.
+        has_disagreement: the checkers disagreed on some run, which is an internal error.
     """
 
     seed: int
@@ -167,6 +168,8 @@ class Night:
     def day(self) -> str:
         """On which it began."""
         return self.started.partition("T")[0]
+
+    has_disagreement: bool = False
 
     def trouble(self, sentence: str) -> None:
         """Note what could not be done, once."""

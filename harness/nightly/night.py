@@ -36,7 +36,7 @@ from splitbrain.harness.seeds import Streams
 from splitbrain.harness.shrink import story
 from splitbrain.harness.shrink.shrinker import Budget, shrink
 from splitbrain.harness.sweep import pool
-from splitbrain.harness.sweep.one import Result, Task, failed, plan_of, run_one
+from splitbrain.harness.sweep.one import DISAGREEMENT, Result, Task, failed, plan_of, run_one
 
 SHRINK_SHARE = 0.2
 SHRINK_S_MAX = 60.0
@@ -99,8 +99,13 @@ class _Desk:
         stream = pool.results(tasks, jobs, pool.local(jobs), work=work, failed=failed, idle=self.save)
         with contextlib.closing(stream):
             for result in stream:
+                if result.signature == DISAGREEMENT:
+                    self.night.has_disagreement = True
+                    self.night.trouble(result.evidence[0])
                 yield result
                 self.save()
+                if self.night.has_disagreement:  # no further verdict could be trusted
+                    break
 
 
 def run(settings: Settings, seed: int, jobs: int, say: Say, save: Save = lambda _night: None) -> Night:

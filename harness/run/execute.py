@@ -17,7 +17,7 @@ from splitbrain.harness import clusters, page, workloads
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import compose, make_cluster
 from splitbrain.harness.config import Config
-from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.errors import ConfigError, DisagreementError
 from splitbrain.harness.interrupts import interruptible
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
@@ -51,6 +51,7 @@ def execute(plan: Plan, run_dir: Path, progress: Progress, *, live: Any = None) 
 
     Raises:
         SplitbrainError: the plan names something unknown, or the environment fails; what was recorded is kept.
+        DisagreementError: the checkers disagree; the run is stored with the verdict unknown.
     """
     with store.under_way(run_dir):
         return _execute(plan, run_dir, progress, live)
@@ -83,10 +84,13 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execut
         store.save_log(run_dir, log)
     if plan.config.cluster == "sim":  # real clusters have saved what their nodes logged
         store.save_events(run_dir, record.events)
-    checks = judge.judge(recorder.ops, plan.config, recorder, record)
+    checks = judge.judge(recorder.ops, plan.config, recorder, record, confirm="all")
     result = report.results(plan, recorder, record, checks, run_dir, time.monotonic() - started_s)
     text = report.text(result, checks)
     store.seal(run_dir, result, text)
+    for check in checks:
+        if check.is_disagreement:
+            raise DisagreementError(check.details["cause"], str(run_dir))
     return Execution(run_dir, result, checks, text, plan)
 
 

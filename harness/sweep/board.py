@@ -12,7 +12,7 @@ from rich.text import Text
 
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.record import files
-from splitbrain.harness.sweep.one import Result
+from splitbrain.harness.sweep.one import DISAGREEMENT, Result
 
 SEEDS_SHOWN = 6
 GROUPS_SHOWN = 12
@@ -37,6 +37,7 @@ class Board:
         total: how many seeds there will be, None where nobody knows.
         resumed: how many of the results were there before.
         interrupted: somebody ended it before all seeds had run.
+        disagreements: on how many seeds the checkers disagreed, which is an internal error.
         stored: how many results have a run directory.
     """
 
@@ -46,6 +47,7 @@ class Board:
         self.interrupted = False
         self.count = 0
         self.stored = 0
+        self.disagreements = 0
         self.ops = 0
         self.faults = 0
         self.sim_s = 0.0
@@ -58,6 +60,7 @@ class Board:
         """Count a result."""
         self.count += 1
         self.stored += result.run_dir is not None
+        self.disagreements += result.signature == DISAGREEMENT
         self.ops += result.ops
         self.faults += result.faults
         self.sim_s += result.sim_seconds

@@ -21,7 +21,7 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.base import Insight
 from splitbrain.harness.config import Config
-from splitbrain.harness.errors import JSON_VALID, InternalError, SetupError, Valid
+from splitbrain.harness.errors import JSON_VALID, DisagreementError, InternalError, SetupError, Valid
 from splitbrain.harness.interrupts import interrupted_after
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.search import varied
@@ -40,7 +40,9 @@ from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.signature import general, signature
 from splitbrain.nemesis.plan.composition import kinds_in, parse
 
-LINES_KEPT = {"invalid": 20, "unknown": 3}  # of a check
+LINES_KEPT = {"invalid": 23, "unknown": 3}  # of a check
+#: The signature of a seed on which the graph checker contradicted a fast checker: an internal error.
+DISAGREEMENT = "internal error: the checkers disagree"
 
 
 class Task(msgspec.Struct, frozen=True):
@@ -110,6 +112,10 @@ def run_one(task: Task) -> Result:
     started_s = time.monotonic()
     try:
         result = _run(task)
+    except DisagreementError as error:
+        result = Result(
+            task.seed, "unknown", signature=DISAGREEMENT, evidence=(str(error),), run_dir=error.run_dir
+        )
     except Exception as error:  # noqa: BLE001 - rule 2
         result = failed(task, f"{type(error).__name__}: {error}")
     wall_s = round(time.monotonic() - started_s, 3)
@@ -153,6 +159,10 @@ def _run(task: Task) -> Result:
         record = runner.run(plan, cluster, system, recorder, QuietProgress())
     checks = judge.judge(recorder.ops, config, recorder, record)
     verdict = judge.merged(checks)
+    if disputed := next((check for check in checks if check.is_disagreement), None):
+        # Storing the run raises the same error, with the run directory.
+        _, trouble = store_failure(plan, verdict)
+        raise DisagreementError("; ".join([disputed.details["cause"], *trouble]))
     bad = [check for check in checks if check.valid != "valid"]
     # Without a verdict, but a node that ends by itself has a bug.
     is_failure = verdict == "invalid" or bool(cluster.deaths())

@@ -16,3 +16,8 @@ class Check:
     valid: Valid
     lines: tuple[str, ...] = ()
     details: dict[str, Any] = field(default_factory=dict)
+
+    @property
+    def is_disagreement(self) -> bool:
+        """Whether the graph checker contradicted a fast checker, which is an internal error."""
+        return bool(self.details.get("confirmation", {}).get("is_disagreement"))

@@ -35,6 +35,7 @@ from splitbrain.checkers import (
 )
 from splitbrain.checkers.catalogue import CheckerCall, run_checker
 from splitbrain.checkers.linear.committed import CHECKER, LoggedRequest, check_with_log
+from splitbrain.checkers.verdict import ConfirmationScope
 from splitbrain.harness import systems, workloads
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import Valid
@@ -52,16 +53,23 @@ from splitbrain.nemesis.plan.composition import kinds_in, parse
 PROBLEMS_SHOWN = 10
 
 
-def judge(ops: Sequence[Op], config: Config, recorder: Recorder, record: RunRecord) -> tuple[Check, ...]:
-    """All checks of a run."""
+def judge(
+    ops: Sequence[Op],
+    config: Config,
+    recorder: Recorder,
+    record: RunRecord,
+    *,
+    confirm: ConfirmationScope = "counterexample",
+) -> tuple[Check, ...]:
+    """All checks of a run; `confirm` is what the graph checker decides a second time."""
     checks = (
-        *check_workload(ops, config),
+        *check_workload(ops, config, confirm=confirm),
         *check_invariants(record),
         *check_replicas(record),
         check_operations(ops),
         check_harness(record),
     )
-    checks = (*checks, *check_online(recorder, config), *check_log(ops, config, record))
+    checks = (*checks, *check_online(recorder, config), *check_log(ops, config, record, confirm=confirm))
     spans = effect.spans_of(ops)
     checks = (*checks, check_availability(spans, config, record))
     if config.faults or record.faults:
@@ -69,15 +77,17 @@ def judge(ops: Sequence[Op], config: Config, recorder: Recorder, record: RunReco
     return (*checks, check_liveness(record.liveness)) if record.liveness is not None else checks
 
 
-def check_workload(ops: Sequence[Op], config: Config) -> tuple[Check, ...]:
+def check_workload(
+    ops: Sequence[Op], config: Config, *, confirm: ConfirmationScope = "none"
+) -> tuple[Check, ...]:
     """What the workload's model and its checkers say of the history."""
     workload = workloads.by_name(config.workload)
-    checks = [check_model(ops, workload.model)] if workload.model else []
+    checks = [check_model(ops, workload.model, confirm=confirm)] if workload.model else []
     own = {call.name for call in workloads.checkers_of(config)}
     for call in checkers_of(config):
         if call.name not in own and all(op.revision is None for op in ops):
             continue  # as where every read found nothing
-        check = check_with(ops, call)
+        check = check_with(ops, call, confirm=confirm)
         is_told = call.name in own or (check.valid != "valid" and merged(checks) != "invalid")
         checks.append(check if is_told else replace(check, lines=()))
     return tuple(checks)
@@ -104,10 +114,10 @@ def checkers_of(config: Config) -> tuple[CheckerCall, ...]:
     return (*calls, beside)
 
 
-def check_with(ops: Sequence[Op], call: CheckerCall) -> Check:
+def check_with(ops: Sequence[Op], call: CheckerCall, *, confirm: ConfirmationScope = "none") -> Check:
     """What one checker of the catalogue says."""
     try:
-        verdict = run_checker(call, History.of(ops))
+        verdict = run_checker(call, History.of(ops), confirm=confirm)
     except Exception as error:  # noqa: BLE001 - whatever a checker dies of, the answer is unknown
         return crashed(call.name, error)
     return Check(call.name, verdict.valid, tuple(verdict.lines()), details(verdict))
@@ -129,7 +139,9 @@ def log_of(record: RunRecord) -> tuple[LoggedRequest, ...] | str:
     return tuple(LoggedRequest(op, client, seq, *(place or ())) for op, client, seq, place in places)
 
 
-def check_log(ops: Sequence[Op], config: Config, record: RunRecord) -> tuple[Check, ...]:
+def check_log(
+    ops: Sequence[Op], config: Config, record: RunRecord, *, confirm: ConfirmationScope = "none"
+) -> tuple[Check, ...]:
     """Is the history linearizable if the system's log is believed? Nothing where that was not asked for."""
     if not config.with_log:
         return ()
@@ -138,7 +150,7 @@ def check_log(ops: Sequence[Op], config: Config, record: RunRecord) -> tuple[Che
         return (Check(CHECKER, "unknown", (f"there is no complete log: {log}",)),)
     model = model_by_name(workloads.by_name(config.workload).model)
     try:
-        verdict = check_with_log(History.of(ops), model, log, budget=Budget())
+        verdict = check_with_log(History.of(ops), model, log, budget=Budget(), confirm=confirm)
     except Exception as error:  # noqa: BLE001 - whatever a checker dies of, the answer is unknown
         return (crashed(CHECKER, error),)
     return (Check(CHECKER, verdict.valid, tuple(verdict.lines()), details(verdict)),)

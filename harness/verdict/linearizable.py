@@ -10,12 +10,14 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers import Budget, History, HistoryError, Op, Verdict, check_linearizable, model_by_name
+from splitbrain.checkers.drawing import abridged
+from splitbrain.checkers.verdict import ConfirmationScope
 from splitbrain.harness.verdict.checks import Check
 
 
 def details(verdict: Verdict) -> dict[str, Any]:
     """As JSON, with the counterexample's picture, which the page of a run draws."""
-    drawn = {} if verdict.figure is None else {"figure": msgspec.to_builtins(verdict.figure)}
+    drawn = {} if verdict.figure is None else {"figure": msgspec.to_builtins(abridged(verdict.figure))}
     return verdict.to_json() | drawn
 
 
@@ -25,14 +27,16 @@ def crashed(name: str, error: Exception) -> Check:
     return Check(name, "unknown", (f"the checker crashed: {error!r}", *trace))
 
 
-def check_model(ops: Sequence[Op], model: str, *, of_user: bool = False) -> Check:
+def check_model(
+    ops: Sequence[Op], model: str, *, of_user: bool = False, confirm: ConfirmationScope = "counterexample"
+) -> Check:
     """Is the history linearizable?
 
     Raises:
         HistoryError: it is none of this model's, and was recorded by a user's own test.
     """
     try:
-        verdict: Verdict = check_linearizable(ops, model_by_name(model), budget=Budget())
+        verdict: Verdict = check_linearizable(ops, model_by_name(model), budget=Budget(), confirm=confirm)
     except HistoryError as error:
         if of_user:
             raise

@@ -113,4 +113,4 @@ def test_the_command_draws(tmp_path, capsys):
         assert main(["check", str(history), "--model", "register", "--drawing", str(tmp_path / name)]) == 1
         assert (tmp_path / name).stat().st_size > 200
     assert main(["check", str(history), "--model", "register", "--drawing", str(tmp_path / "why.png")]) == 254
-    assert "neither .svg nor .dot" in capsys.readouterr().err
+    assert "ends in .svg, .dot, .graphml" in capsys.readouterr().err

@@ -1,4 +1,4 @@
-"""Random small histories of every model against brute force and the networkx oracle: a slice of the whole.
+"""Random small histories of every model against brute force and the graph checker: a slice of the whole.
 
 The whole is ``python benchmarks/linearizability_fuzz.py --histories 1000000``, or this file with
 ``SPLITBRAIN_FUZZ_HISTORIES=1000000``.
@@ -24,7 +24,7 @@ def load_fuzz():
 @pytest.mark.slow
 @pytest.mark.timeout(0 if HISTORIES > 5_000 else 300)
 def test_no_disagreement():
-    """The checker, brute force, and now and then the networkx oracle."""
+    """The checker, brute force, and the graph checker."""
     fuzz = load_fuzz()
     seen = set()
     for seed in range(HISTORIES):

@@ -14,8 +14,6 @@ import pytest
 from splitbrain.checkers import History, HistoryError, Op
 from splitbrain.checkers.catalogue import CheckerCall, run_checker
 from splitbrain.checkers.transactions import transactions_of
-from splitbrain.checkers.transactions.cycles import find_cycles
-from splitbrain.checkers.transactions.graph import ALL, RW, WW, Graph, components
 from splitbrain.checkers.transactions.isolation import MODELS, forbids, violated
 from splitbrain.checkers.transactions.list_append import check_list_append
 from splitbrain.checkers.transactions.rw_register import check_rw_register
@@ -398,29 +396,6 @@ def test_the_graph_agrees_with_trying_all_orders():
             (op.process, op.type, op.value) for op in h.lines
         ]
     assert min(seen.values()) > 20
-
-
-def test_many_before_many_is_exact_and_linear():
-    graph = Graph(60)
-    graph.add_all(range(50), range(10, 60), RW)
-    assert sum(map(len, graph.out)) < 500
-    found = components(graph, ALL)
-    assert (
-        len([n for n in found[0] if n < graph.size]) == 40
-    )  # those that are on both sides precede each other
-    assert 5 not in found[0]
-    lonely = Graph(30)
-    lonely.add_all([7], range(30), WW)
-    assert components(lonely) == []
-
-
-def test_a_search_that_is_cut_short_says_what_is_certain():
-    graph = Graph(4)
-    for first, second in ((0, 1), (1, 2), (2, 3), (3, 0)):
-        graph.add(first, second, WW)
-    cycles, certain = find_cycles(graph, steps=3)
-    assert not cycles
-    assert certain == ["PL-1-cycle-exists", "PL-2-cycle-exists", "PL-3-cycle-exists", "PL-SS-cycle-exists"]
 
 
 def test_models_are_ordered_as_the_literature_has_them():

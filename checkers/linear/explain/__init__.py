@@ -35,7 +35,6 @@ from typing import Any, cast
 from splitbrain.checkers.drawing import START, Arrow, Box, Figure
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.linear.explain.clashing_writes import clashing
-from splitbrain.checkers.linear.explain.order_graph import contradiction
 from splitbrain.checkers.linear.explain.weaken import between, first_impossible, give_up
 from splitbrain.checkers.linear.problem import (
     Exhausted,
@@ -66,7 +65,6 @@ _WINDOWS = (1, 2, 3, 4, 6, 8, 12, 16, 24, 32, 48, 64, 96, 128, 192, 255)
 _OPERATIONS_SHOWN, _OPERATIONS_MIN = 9, 5
 _EARLIER_SHOWN = 2
 _VALUES_SHOWN = 4
-_BOXES_MAX = 16
 _REASONS_SHOWN, _STEPS_SHOWN, _LINE_CHARS = 6, 3, 160
 _NOT_FIRST = " cannot come before it: "
 _VALUE_CHARS = 48
@@ -160,7 +158,7 @@ def explain(operations: Sequence[Operation], model: Model, key: Hashable, outcom
     figure = Figure(
         headline[0],
         f"held {' or '.join(show(start, _VALUE_CHARS) for start in window.starts)}",
-        tuple(_box(operation) for operation in shown[:_BOXES_MAX]),
+        tuple(_box(operation) for operation in shown),
         arrows,
         tuple(endings),
         _summary(arrows, endings, originals, originals[failing.invoke_index]),
@@ -307,7 +305,7 @@ def explain_told(
     where = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
     first = f"{where}of {counted(count, 'operation')} these contradict each other (model {model.name})"
     shown = sorted(part, key=lambda operation: operation.call)
-    figure = Figure(first, "", tuple(map(_box, shown[:_BOXES_MAX])), arrows, tuple(why), summary)
+    figure = Figure(first, "", tuple(map(_box, shown)), arrows, tuple(why), summary)
     return Explanation((first, *_table(shown), *why), figure)
 
 
@@ -445,6 +443,8 @@ def _reasons(
 ) -> tuple[Sequence[str], tuple[Arrow, ...], Sequence[str]]:
     """In words, as arrows, and as endings of a figure."""
     if len(window.starts) == 1:
+        from splitbrain.checkers.linear.explain.order_graph import contradiction  # noqa: PLC0415 - imports networkx
+
         value = (
             "the initial value"
             if window.after is None
@@ -452,7 +452,7 @@ def _reasons(
         )
         told = contradiction(core, shown, _From(model, window.starts[0]), value)
         if told.lines:
-            known = {START, *(operation.invoke_index for operation in shown[:_BOXES_MAX])}
+            known = {START, *(operation.invoke_index for operation in shown)}
             arrows = tuple(arrow for arrow in told.arrows if {arrow.before, arrow.after} <= known)
             return told.lines, arrows, told.lines[-1:]
     dead_ends = _dead_ends(core, window.starts, model, {operation.invoke_index for operation in shown})

@@ -3,7 +3,7 @@
 Rules of this module
     1. Every edge is forced, with its reason, by the operations given; so a cycle is a proof.
     2. Values that more than one operation writes give no edge: nobody knows whose value was read.
-    3. There are at most `_NODES_MAX` nodes; importing networkx would take longer than most checks.
+    3. There are at most `_NODES_MAX` nodes.
 """
 
 from __future__ import annotations
@@ -11,8 +11,10 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
-from typing import NamedTuple
 
+import networkx as nx
+
+from splitbrain.checkers.digraphs import shortest_cycle, shortest_path
 from splitbrain.checkers.drawing import START, Arrow
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.models import Model, RegisterCode, register_code
@@ -25,47 +27,12 @@ _NODES_MAX = 40
 _LINES_MAX = 9
 
 
-class _Edge(NamedTuple):
-    kind: str
-    text: str
-    because: tuple[tuple[int, int], ...]
-
-
-class _Graph:
-    """Edges with their reasons, and the shortest paths over them."""
-
-    def __init__(self) -> None:
-        self.edges: dict[tuple[int, int], _Edge] = {}
-        self._after: dict[int, list[int]] = {}
-
-    def add(self, before: int, after: int, edge: _Edge) -> None:
-        self.edges[before, after] = edge
-        self._after.setdefault(before, []).append(after)
-
-    def reached(self, source: int) -> dict[int, int]:
-        """All that comes after the source, each with what stands before it on a shortest path."""
-        came_from: dict[int, int] = {}
-        todo = [source]
-        for node in todo:  # it grows
-            for after in self._after.get(node, ()):
-                if after not in came_from:
-                    came_from[after] = node
-                    todo.append(after)
-        return came_from
-
-    def path(self, source: int, target: int) -> tuple[tuple[int, int], ...]:
-        """The edges of a shortest path; none where there is no path."""
-        came_from, nodes = self.reached(source), [target]
-        while target in came_from and (nodes[-1] != source or len(nodes) == 1):
-            nodes.append(came_from[nodes[-1]])
-        return tuple(pairwise(reversed(nodes)))
-
-
 @dataclass(slots=True)
 class _Facts:
     """Who writes what and who saw whose value, of operations that certainly took effect."""
 
-    graph: _Graph = field(default_factory=_Graph)
+    #: An edge has a ``kind``, its reason as ``text``, and the edges that it follows from as ``because``.
+    graph: nx.DiGraph = field(default_factory=nx.DiGraph)
     #: (reader, writer whose value it saw)
     saw: list[tuple[int, int]] = field(default_factory=list)
     writers: list[int] = field(default_factory=list)
@@ -75,8 +42,11 @@ class _Facts:
     ) -> bool:
         if before == after or (before, after) in self.graph.edges:
             return False
-        self.graph.add(before, after, _Edge(kind, text, because))
+        self.graph.add_edge(before, after, kind=kind, text=text, because=because)
         return True
+
+    def path(self, source: int, target: int) -> tuple[tuple[int, int], ...]:
+        return tuple(pairwise(shortest_path(self.graph, source, target)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,9 +82,9 @@ def contradiction(
         return Told(tuple(unwritten))
     facts = _facts(nodes, plain, model)
     for _ in range(_NODES_MAX * _NODES_MAX):
-        cycle = _shortest_cycle(facts.graph)
+        cycle = shortest_cycle(facts.graph, sorted(facts.graph))
         if cycle:
-            return _told(facts.graph, cycle, initial_name)
+            return _told(facts.graph, tuple(pairwise([*cycle, cycle[0]])), initial_name)
         if not _saturate(facts):
             break
     return Told()
@@ -182,7 +152,9 @@ def _real_time(facts: _Facts, firm: Sequence[Operation], certain: Sequence[Opera
 
 def _saturate(facts: _Facts) -> bool:
     """One round of the two rules of forced order, the easier one first; whether it found an edge."""
-    reach = {node: facts.graph.reached(node) for node in (INITIAL, *facts.writers)}
+    reach = {
+        node: nx.descendants(facts.graph, node) for node in (INITIAL, *facts.writers) if node in facts.graph
+    }
     pairs = [
         (reader, writer, other)
         for reader, writer in facts.saw
@@ -196,31 +168,27 @@ def _saturate(facts: _Facts) -> bool:
                 f"[{reader}] comes before [{other}]: it saw {_value_of(writer)}, "
                 f"and [{other}], which comes after {_name(writer)}, replaces that"
             )
-            found |= facts.edge(reader, other, "forced", text, facts.graph.path(writer, other))
+            found |= facts.edge(reader, other, "forced", text, facts.path(writer, other))
     for reader, writer, other in [] if found else pairs:
         if reader in reach.get(other, ()):
             text = (
                 f"[{other}] comes before {_name(writer)}: [{reader}] saw {_value_of(writer)}, "
                 f"which [{other}], coming before [{reader}], would have replaced"
             )
-            found |= facts.edge(other, writer, "forced", text, facts.graph.path(other, reader))
+            found |= facts.edge(other, writer, "forced", text, facts.path(other, reader))
     return found
 
 
-def _shortest_cycle(graph: _Graph) -> tuple[tuple[int, int], ...]:
-    paths = [graph.path(node, node) for node in sorted({before for before, _ in graph.edges})]
-    none: tuple[tuple[int, int], ...] = ()
-    return min(filter(None, paths), key=len, default=none)
-
-
-def _told(graph: _Graph, cycle: Sequence[tuple[int, int]], initial_name: str) -> Told:
+def _told(graph: nx.DiGraph, cycle: Sequence[tuple[int, int]], initial_name: str) -> Told:
     """The steps of the cycle, each after those that it rests on."""
     told: dict[tuple[int, int], None] = {}
     for edge in cycle:
         for step in _with_reasons(graph, edge, set()):
             told.setdefault(step)
-    text = {edge: graph.edges[edge].text.replace(_INITIAL_NAME, initial_name) for edge in told}
-    arrows = tuple(Arrow(*edge, graph.edges[edge].kind, text[edge], in_circle=edge in cycle) for edge in told)
+    text = {edge: graph.edges[edge]["text"].replace(_INITIAL_NAME, initial_name) for edge in told}
+    arrows = tuple(
+        Arrow(*edge, graph.edges[edge]["kind"], text[edge], in_circle=edge in cycle) for edge in told
+    )
     lines = [f"  {text[edge]}" for edge in told]
     ring = " before ".join(_name(before) for before, _ in cycle)
     tail = f"which is a circle: {ring} before {_name(cycle[0][0])}".replace(_INITIAL_NAME, initial_name)
@@ -230,12 +198,12 @@ def _told(graph: _Graph, cycle: Sequence[tuple[int, int]], initial_name: str) ->
 
 
 def _with_reasons(
-    graph: _Graph, edge: tuple[int, int], done: set[tuple[int, int]]
+    graph: nx.DiGraph, edge: tuple[int, int], done: set[tuple[int, int]]
 ) -> Iterator[tuple[int, int]]:
     if edge in done:
         return
     done.add(edge)
-    for reason in graph.edges[edge].because:
+    for reason in graph.edges[edge]["because"]:
         yield from _with_reasons(graph, reason, done)
     yield edge
 

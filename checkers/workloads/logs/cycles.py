@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import graphlib
 import itertools
-from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
@@ -122,25 +121,10 @@ def find_cycle(book: Book, between: Mapping[tuple[str, object], Between]) -> tup
 
 def _shortest(before: Sequence[Sequence[int]], cycle: Sequence[int]) -> list[int]:
     """A shortest cycle through one of the first nodes of this one, each node before the next."""
-    best = list(cycle)
-    for start in cycle[:_STARTS]:
-        after = {start: start}  # on the way to the start, which node comes next
-        queue = deque([start])
-        while queue:
-            node = queue.popleft()
-            if start in before[node]:
-                found = [start]
-                while node != start:
-                    found.append(node)
-                    node = after[node]
-                if len(found) < len(best):
-                    best = found
-                break
-            for one in before[node]:
-                if one not in after:
-                    after[one] = node
-                    queue.append(one)
-    return best
+    from splitbrain.checkers import digraphs  # noqa: PLC0415 - imports networkx
+
+    graph = digraphs.from_successors(dict(enumerate(before))).reverse(copy=True)
+    return digraphs.shortest_cycle(graph, cycle[:_STARTS])
 
 
 def _told(events: Sequence[_Event]) -> str:

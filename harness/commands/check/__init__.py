@@ -98,7 +98,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--drawing",
         type=Path,
         metavar="FILE",
-        help="draw the counterexample of an invalid history: a picture (.svg) or a graph (.dot)",
+        help="draw the counterexample of an invalid history: a picture (.svg) or a graph (.dot, .graphml)",
     )
     add(
         "--online",
@@ -135,7 +135,7 @@ def main(args: argparse.Namespace) -> int:
         task = one.Task(path, files)
     if args.drawing is not None and args.drawing.suffix not in one.DRAWINGS:
         raise ConfigError(
-            f"--drawing {args.drawing} is neither .svg nor .dot; give a file with one of these names"
+            f"--drawing {args.drawing} has an unknown format; give a file that ends in {', '.join(one.DRAWINGS)}"
         )
     if args.expect is not None:
         raise ConfigError(

@@ -14,7 +14,7 @@ from splitbrain.checkers.history import NoHistoryError
 from splitbrain.checkers.verdict import worst
 from splitbrain.checkers.words import counted
 from splitbrain.harness.commands.check.one import Checked, Task, check
-from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_CODES, ConfigError
+from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_CODES, EXIT_INTERNAL, ConfigError
 
 _EXPECTED = {"linearizable": "valid", "nonlinearizable": "invalid", "valid": "valid", "invalid": "invalid"}
 
@@ -40,7 +40,7 @@ def check_folder(args: argparse.Namespace, path: Path) -> int:
         stream.write(f"{checked.verdict.valid:8} {checked.wall_s:7.3f} s  {name}\n")
         if task.expected not in {None, checked.verdict.valid}:
             surprises.append(f"{name}: expected {task.expected}, found {checked.verdict.valid}")
-        elif task.expected is None and checked.verdict.valid != "valid":
+        if checked.verdict.has_disagreement or (task.expected is None and checked.verdict.valid != "valid"):
             stream.writelines(f"    {line}\n" for line in checked.verdict.lines())
     if not done and not faulty:
         raise ConfigError(
@@ -67,7 +67,9 @@ def check_folder(args: argparse.Namespace, path: Path) -> int:
 
 
 def _code_of(done: Sequence[Checked], *, expected: bool, faulty: bool, surprised: bool) -> int:
-    """A violation counts most, then what could not be read."""
+    """An internal error counts most, then a violation, then what could not be read."""
+    if any(checked.verdict.has_disagreement for checked in done):
+        return EXIT_INTERNAL
     if any(checked.cut_short for checked in done) and (
         expected or not any(c.verdict.valid == "invalid" for c in done)
     ):

@@ -27,12 +27,12 @@ from splitbrain.checkers.formats.records import ALONE
 from splitbrain.checkers.history import CheckerCallError
 from splitbrain.checkers.own_code import is_place
 from splitbrain.checkers.values import show
-from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_CODES, ConfigError
+from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_CODES, EXIT_INTERNAL, ConfigError
 
 if TYPE_CHECKING:
     from splitbrain.checkers.formats.stores import Place
 
-DRAWINGS = {".svg": drawing.svg, ".dot": drawing.dot}
+DRAWINGS = (".svg", ".dot", ".graphml")
 _RUN_LOG = "log.jsonl"
 #: So many operations of an order are shown of each key, and of so many keys.
 _ORDER_SHOWN, _KEYS_SHOWN = 1000, 20
@@ -75,6 +75,8 @@ class Checked:
     @property
     def exit_code(self) -> int:
         """Of the command."""
+        if self.verdict.has_disagreement:
+            return EXIT_INTERNAL
         return EXIT_BAD_INPUT if self.cut_short else EXIT_CODES[self.verdict.valid]
 
     def to_json(self) -> dict[str, Any]:
@@ -221,8 +223,11 @@ def draw(path: Path, checked: Checked) -> None:
     if checked.verdict.figure is None:
         sys.stderr.write(f"note: there is no counterexample to draw, so {path} is not written\n")
         return
+    from splitbrain.checkers import digraphs  # noqa: PLC0415 - imports networkx
+
+    render = {".svg": drawing.svg, ".dot": digraphs.dot, ".graphml": digraphs.graphml}[path.suffix]
     try:
-        path.write_text(DRAWINGS[path.suffix](checked.verdict.figure))
+        path.write_text(render(checked.verdict.figure), encoding="utf-8")
     except OSError as error:
         raise ConfigError(
             f"--drawing {path} cannot be written ({error.strerror}); give another place"

@@ -1,0 +1,173 @@
+"""The second opinion on a linearizability verdict: the graph checker decides the same keys again.
+
+Invariants
+    1. The bounds count steps and estimated bytes, never seconds, so the same history gives the same text.
+    2. Where a bound is reached the fast verdict stands, and the `Confirmation` says how much was confirmed.
+    3. A disagreement makes the verdict ``unknown``: one of the checkers has a bug, and neither result can be used.
+
+Theory of operation
+    Refuting a long history takes a search of everything before the violation. So a counterexample is first tried in
+    a window around it. After an operation that overwrites the state (`Effect.OVERWRITE`) the state is known, whatever
+    came before. The window starts at such an *anchor* and ends at the last return of the counterexample:
+
+        |-- a --|   |-- anchor --|   |-- c --|   |-- stale read --|
+                 |------ b ------|                        |------- d -------|
+         dropped      optional       required        required      optional
+
+    Every linearization of the history contains one of the window, so a window without one refutes the history. The
+    counterexample only chooses the window: a wrong one cannot be confirmed. If the window is linearizable, an earlier
+    anchor is tried, and at last the whole history.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from splitbrain.checkers.history import History, Operation
+from splitbrain.checkers.linear.graph import Window, search
+from splitbrain.checkers.models import Model, by_key, effect_of, uses_mismatch
+from splitbrain.checkers.models.effects import Effect, Inconsistent
+from splitbrain.checkers.models.vetted import ImpureError
+from splitbrain.checkers.values import show
+from splitbrain.checkers.verdict import KEY_CHARS, Confirmation, ConfirmationScope, Verdict
+
+#: Steps of the model that each key may take for each of its operations.
+STEPS_PER_OPERATION = 20
+#: Further steps that all keys share, and that the key of the counterexample has for itself.
+SHARED_STEPS, COUNTEREXAMPLE_STEPS = 200_000, 1_000_000
+BYTES_MAX = 1 << 28
+
+
+def confirmed(verdict: Verdict, history: History, model: Model, scope: ConfirmationScope) -> Verdict:
+    """The verdict with its `Verdict.confirmation`; ``unknown`` if the graph checker contradicts it.
+
+    Raises:
+        ImpureError: a user's model is not deterministic, so that no verdict stands.
+    """
+    objects = operations_by_object(history, model)
+    names = {key: show(key, KEY_CHARS) for key in objects}
+    failing, undecided = set(verdict.failing_keys), set(verdict.unknown_keys)
+    # A verdict that names no key says that some key is invalid.
+    suspects = {
+        key for key in objects if verdict.valid == "invalid" and (not failing or names[key] in failing)
+    }
+    if scope == "all":
+        objects = {key: objects[key] for key in objects if key in suspects or names[key] not in undecided}
+    else:
+        objects = {key: objects[key] for key in objects if key in suspects}
+    shown = {box.index for box in verdict.figure.boxes} if verdict.figure else set()
+    example_keys = [key for key in objects if any(op.invoke_index in shown for op in objects[key])]
+    try:
+        results = _decide(objects, model, example_keys[:1], shown)
+    except ImpureError:
+        raise
+    except Exception as error:  # noqa: BLE001 - as where a bound is reached
+        reason = f"it failed with {type(error).__name__}: {error}"
+        return replace(verdict, confirmation=Confirmation(len(objects), 0, scope=scope, reason=reason))
+    if disagreement := _disagreement(results, suspects, names, failing):
+        cause = (
+            f"internal error: the checkers disagree: {verdict.algorithm or 'the fast checker'} {disagreement}; "
+            "this is a bug of splitbrain, please report it with the history"
+        )
+        confirmation = Confirmation(len(objects), 0, scope=scope, is_disagreement=True)
+        return replace(verdict, valid="unknown", cause=cause, failing_keys=(), confirmation=confirmation)
+    decided = sum(result is not None for result in results.values())
+    confirmation = Confirmation(
+        len(objects),
+        decided,
+        scope=scope,
+        counterexample=any(results[key] is False for key in example_keys or suspects) if suspects else None,
+        reason="" if decided == len(objects) else "its search reached the bound",
+    )
+    return replace(verdict, confirmation=confirmation)
+
+
+def operations_by_object(history: History, model: Model) -> dict[Hashable, list[Operation]]:
+    """The operations that the model constrains, for each object that is checked separately."""
+    is_split, keeps_mismatches = by_key(model), uses_mismatch(model)
+    objects: dict[Hashable, list[Operation]] = {}
+    for operation in history.operations:
+        if keeps_mismatches or operation.status != "mismatch":
+            objects.setdefault(operation.key if is_split else None, []).append(operation)
+    return objects
+
+
+def _decide(
+    objects: Mapping[Hashable, Sequence[Operation]],
+    model: Model,
+    example_keys: Collection[Hashable],
+    shown: Collection[int],
+) -> dict[Hashable, bool | None]:
+    """Whether each object is linearizable; None where the bound was reached."""
+    results: dict[Hashable, bool | None] = {}
+    shared = SHARED_STEPS
+    for key, operations in objects.items():
+        own = STEPS_PER_OPERATION * len(operations)
+        if key in example_keys:
+            if _is_refuted_by_a_window(operations, model, shown):
+                results[key] = False
+                continue
+            own += COUNTEREXAMPLE_STEPS
+        # One hard key leaves half of the shared steps to the keys after it.
+        result = search(
+            Window.whole(operations, model), model, steps_max=own + shared // 2, bytes_max=BYTES_MAX
+        )
+        shared -= max(0, result.steps - own)
+        results[key] = result.is_linearizable
+    return results
+
+
+def _is_refuted_by_a_window(operations: Sequence[Operation], model: Model, shown: Collection[int]) -> bool:
+    steps_left = COUNTEREXAMPLE_STEPS
+    for window in _windows(operations, model, shown):
+        result = search(window, model, steps_max=steps_left, bytes_max=BYTES_MAX)
+        if not result.is_linearizable:
+            return result.is_linearizable is False
+        steps_left -= result.steps
+    return False
+
+
+def _windows(operations: Sequence[Operation], model: Model, shown: Collection[int]) -> Iterator[Window]:
+    """Windows that end with the counterexample, from the 1st, 2nd, 4th, ... anchor before its end."""
+    completed = [(op.ret, op) for op in operations if op.ret is not None]
+    end = max((ret for ret, op in completed if op.invoke_index in shown), default=-1)
+    anchors = [op for ret, op in completed if ret < end and effect_of(model, op) is Effect.OVERWRITE]
+    distance = 1
+    while distance <= len(anchors):
+        anchor = anchors[-distance]
+        start = model.step(model.initial(), anchor)
+        if isinstance(start, Inconsistent):
+            return
+        assert anchor.ret is not None, "an anchor has returned"
+        required, optional = [], []
+        for op in operations:
+            if op.ret is not None and anchor.ret < op.call and op.ret <= end:
+                required.append(op)
+            elif op is not anchor and op.call < end and (op.ret is None or op.ret > anchor.call):
+                optional.append(op)
+        yield Window(start, required, optional)
+        distance *= 2
+
+
+def _disagreement(
+    results: Mapping[Hashable, bool | None],
+    suspects: Collection[Hashable],
+    names: Mapping[Hashable, str],
+    failing: Collection[str],
+) -> str:
+    """How the fast verdict contradicts the graph checker's results, as a clause; "" if it does not."""
+    accused: dict[str, list[bool | None]] = {name: [] for name in failing}  # long keys can share a name
+    for key, result in results.items():
+        if key in suspects:
+            accused.setdefault(names[key] if failing else "", []).append(result)
+        elif result is False:
+            return f"found {_subject(names[key])} linearizable, and the graph checker did not"
+    for name, answers in accused.items():
+        if all(answers):
+            return f"found {_subject(name)} not linearizable, and the graph checker found a linearization"
+    return ""
+
+
+def _subject(name: str) -> str:
+    return "the history" if name in ("", show(None)) else f"key {name}"

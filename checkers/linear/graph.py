@@ -1,0 +1,284 @@
+"""Linearizability as reachability in a networkx graph of configurations, in the manner of Knossos.
+
+Invariants
+    1. Only the model and the history format are shared with the fast checkers; import-linter enforces it. A bug in one
+       of them therefore shows as a disagreement (`checkers.linear.confirmation`).
+    2. Work is counted in steps of the model and in estimated bytes. Without a deadline the result is deterministic.
+
+Theory of operation
+    A node is a `Configuration`: which operations have taken effect, and the state that they left. An edge applies one
+    more operation that the model allows and that no remaining operation precedes in real time. The operations are
+    linearizable iff a node is reachable in which every *required* operation has taken effect. *Optional* operations
+    (indeterminate ones) may take effect at any time after their call, or never.
+
+        p0  |-- write 1 --|                      ({}, 0) --write 1--> ({w}, 1) --read 1--> ({w, r}, 1)   linearizable
+        p1        |-- read 1 --|                    `-- read 1 is inconsistent with the state 0: no edge
+
+    The graph is exponential, so it is built while networkx searches it depth first: a node gets its edges when the
+    search arrives at it. Three kinds of edges are left out. None of them changes the answer:
+
+    - If a required operation is read-only (`Effect.PURE`) and fits the state, it gets the only edge. In any
+      linearization it can be moved to this point: no state changes, and nothing that remains precedes it.
+    - A node is not added if the graph has one that differs only in having used a subset of its optional operations.
+      That node has every path that this one has.
+    - Of optional operations that a built-in model cannot tell apart, only the earliest unused one is tried.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Hashable, Iterator, Sequence, Sized
+from dataclasses import dataclass
+from typing import Literal, NamedTuple
+
+import networkx as nx
+
+from splitbrain.checkers.history import Operation
+from splitbrain.checkers.models import Model, effect_of
+from splitbrain.checkers.models.effects import Effect, Inconsistent, State
+from splitbrain.checkers.models.vetted import OwnModel
+
+Limit = Literal["configurations", "bytes", "seconds"]
+
+#: Estimated memory of a node with its edge, and of one element of a state.
+_NODE_BYTES, _ELEMENT_BYTES = 1_000, 16
+#: A new node is compared with at most so many nodes that differ from it only in their optional operations.
+_SUBSETS_MAX = 64
+_STEPS_BETWEEN_CLOCK_READS = 256
+
+
+class Configuration(NamedTuple):
+    """A node of the graph.
+
+    Attributes:
+        position: with the required operations in the order of their returns, the first that has not taken effect.
+        ahead: bit i is set if the required operation at `position` + i has taken effect.
+        state: index of the model's state in `_Graph.states`.
+        optional: bit i is set if optional operation i has taken effect.
+        is_fallback: marks the auxiliary node that holds a configuration's edges for optional operations. The search
+            visits it last, so that a history that needs few of them does not pay for all.
+    """
+
+    position: int
+    ahead: int
+    state: int
+    optional: int
+    is_fallback: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Window:
+    """Operations of one object that are to be linearized from a known state.
+
+    Attributes:
+        start: the state before them.
+        required: each takes effect between its call and its return.
+        optional: each takes effect at some time after its call, or never.
+    """
+
+    start: State
+    required: Sequence[Operation]
+    optional: Sequence[Operation]
+
+    @classmethod
+    def whole(cls, operations: Sequence[Operation], model: Model) -> Window:
+        """The complete history of an object."""
+        required = [operation for operation in operations if operation.ret is not None]
+        return cls(
+            model.initial(), required, [operation for operation in operations if operation.ret is None]
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class SearchResult:
+    """The result of one search.
+
+    Attributes:
+        is_linearizable: None if the search reached `limit` first.
+        steps: how many steps of the model it tried.
+        completions: the longest linearizable prefix that it found, in completions.
+        blocked: the operation whose completion ends that prefix; None if there is none.
+    """
+
+    is_linearizable: bool | None
+    steps: int
+    completions: int
+    blocked: Operation | None
+    limit: Limit | None = None
+
+
+def search(
+    window: Window, model: Model, *, steps_max: int, bytes_max: int, deadline_s: float = math.inf
+) -> SearchResult:
+    """Decide whether the window is linearizable.
+
+    Args:
+        window: the operations.
+        model: the sequential specification.
+        steps_max: how many steps of the model may be tried.
+        bytes_max: how much memory the graph may take, by estimate.
+        deadline_s: the `time.process_time` at which to give up.
+
+    >>> from splitbrain.checkers.models import model_by_name
+    >>> model = model_by_name("register", initial=0)
+    >>> write = Operation(0, "write", None, 1, 1, "ok", call=0, ret=1, invoke_index=0)
+    >>> stale_read = Operation(1, "read", None, None, 0, "ok", call=2, ret=3, invoke_index=2)
+    >>> search(Window.whole([write, stale_read], model), model, steps_max=10, bytes_max=1 << 20).is_linearizable
+    False
+    """
+    graph = _Graph(window, model, steps_max, bytes_max, deadline_s)
+    furthest, expanded = 0, 0
+    # A path applies each operation once, and passes one auxiliary node before each optional one.
+    longest_path = len(window.required) + 2 * len(window.optional) + 2
+    try:
+        for node in nx.dfs_preorder_nodes(graph.digraph, graph.start, depth_limit=longest_path):
+            if node.position == len(graph.required):
+                return SearchResult(True, graph.steps, node.position, None)
+            furthest = max(furthest, node.position)
+            graph.expand(node)
+            expanded += 1
+    except _LimitReached as reached:
+        return SearchResult(None, graph.steps, furthest, graph.required[furthest], reached.limit)
+    if expanded != len(graph.digraph):
+        raise RuntimeError("networkx did not follow the edges that were added during its search")
+    return SearchResult(False, graph.steps, furthest, graph.required[furthest])
+
+
+class _LimitReached(Exception):
+    def __init__(self, limit: Limit) -> None:
+        super().__init__(limit)
+        self.limit = limit
+
+
+class _Graph:
+    """The part of the graph of configurations that the search has seen."""
+
+    def __init__(
+        self, window: Window, model: Model, steps_max: int, bytes_max: int, deadline_s: float
+    ) -> None:
+        self.model = model
+        self.required = sorted(window.required, key=_return_of)
+        self.optional = sorted(
+            (operation for operation in window.optional if effect_of(model, operation) is not Effect.PURE),
+            key=lambda operation: operation.call,
+        )
+        self.states: list[State] = [window.start]
+        self.start = Configuration(0, 0, 0, 0)
+        self.digraph: nx.DiGraph = nx.DiGraph()
+        self.digraph.add_node(self.start)
+        self.steps = 0
+        self._steps_max = steps_max
+        self._bytes_left = bytes_max
+        self._deadline_s = deadline_s
+        self._state_indexes: dict[State, int] = {window.start: 0}
+        self._is_pure = [effect_of(model, operation) is Effect.PURE for operation in self.required]
+        self._interchangeable = _interchangeable(self.optional, model)
+        self._optional_sets: dict[tuple[int, int, int], list[int]] = {(0, 0, 0): [0]}
+        self._pending: list[list[int]] = []
+        self._pending_source = _pending_at_each_return(self.required)
+
+    def expand(self, node: Configuration) -> None:
+        """Add the edges that leave the node."""
+        if node.is_fallback:
+            self._add_optional_edges(node)
+            return
+        while len(self._pending) <= node.position:
+            self._pending.append(next(self._pending_source))
+            self._allocate(_ELEMENT_BYTES * len(self._pending[-1]))
+        remaining = [i for i in self._pending[node.position] if not node.ahead >> (i - node.position) & 1]
+        for index in remaining:
+            if self._is_pure[index] and self._step(node, self.required[index]) is not None:
+                self._add_edge(node, _after_required(node, index, node.state))
+                return
+        for index in remaining:
+            if not self._is_pure[index] and (state := self._step(node, self.required[index])) is not None:
+                self._add_edge(node, _after_required(node, index, state))
+        if self.optional and self.optional[0].call < _return_of(self.required[node.position]):
+            self._allocate(_NODE_BYTES)
+            self.digraph.add_edge(node, node._replace(is_fallback=True))
+
+    def _add_optional_edges(self, node: Configuration) -> None:
+        next_return = _return_of(self.required[node.position])
+        for group in self._interchangeable:
+            if self.optional[group[0]].call > next_return:
+                break
+            index = next((i for i in group if not node.optional >> i & 1), None)
+            if index is None or self.optional[index].call > next_return:
+                continue
+            state = self._step(node, self.optional[index])
+            if state is not None:
+                self._add_edge(
+                    node, Configuration(node.position, node.ahead, state, node.optional | 1 << index)
+                )
+
+    def _add_edge(self, source: Configuration, target: Configuration) -> None:
+        known = self._optional_sets.setdefault((target.position, target.ahead, target.state), [])
+        if any(optional & target.optional == optional for optional in known):
+            return
+        if len(known) < _SUBSETS_MAX:
+            known.append(target.optional)
+        self._allocate(_NODE_BYTES + (target.ahead.bit_length() + target.optional.bit_length()) // 8)
+        self.digraph.add_edge(source, target)
+
+    def _step(self, node: Configuration, operation: Operation) -> int | None:
+        """The index of the state after the operation; None if the model rejects it."""
+        if self.steps >= self._steps_max:
+            raise _LimitReached("configurations")
+        if self.steps % _STEPS_BETWEEN_CLOCK_READS == 0 and time.process_time() > self._deadline_s:
+            raise _LimitReached("seconds")
+        self.steps += 1
+        state = self.model.step(self.states[node.state], operation)
+        if isinstance(state, Inconsistent):
+            return None
+        index = self._state_indexes.setdefault(state, len(self.states))
+        if index == len(self.states):
+            self.states.append(state)
+            self._allocate(_ELEMENT_BYTES * _elements(state))
+        return index
+
+    def _allocate(self, size: int) -> None:
+        self._bytes_left -= size
+        if self._bytes_left < 0:
+            raise _LimitReached("bytes")
+
+
+def _return_of(operation: Operation) -> int:
+    assert operation.ret is not None, "a required operation has returned"
+    return operation.ret
+
+
+def _after_required(node: Configuration, index: int, state: int) -> Configuration:
+    position, ahead = node.position, node.ahead | 1 << (index - node.position)
+    while ahead & 1:
+        position, ahead = position + 1, ahead >> 1
+    return Configuration(position, ahead, state, node.optional)
+
+
+def _pending_at_each_return(required: Sequence[Operation]) -> Iterator[list[int]]:
+    """For each return in turn, the indexes of the operations that are in flight just before it, in order."""
+    uncalled = sorted(range(len(required)), key=lambda index: required[index].call, reverse=True)
+    pending: list[int] = []
+    for operation in required:
+        while uncalled and required[uncalled[-1]].call < _return_of(operation):
+            pending.append(uncalled.pop())
+        pending.sort()
+        yield pending
+        pending = pending[1:]
+
+
+def _interchangeable(optional: Sequence[Operation], model: Model) -> list[list[int]]:
+    """Indexes of optional operations that differ only in process and time. A user's model may read those too."""
+    if isinstance(model, OwnModel):
+        return [[index] for index in range(len(optional))]
+    groups: dict[Hashable, list[int]] = {}
+    for index, op in enumerate(optional):
+        groups.setdefault((op.f, op.key, op.argument, op.result, op.status, op.revision), []).append(index)
+    return list(groups.values())
+
+
+def _elements(state: State) -> int:
+    """An estimate of the size of a state; the members of a short tuple count as its fields."""
+    if isinstance(state, tuple) and len(state) <= 4:
+        return sum(len(field) if isinstance(field, Sized) else 1 for field in state)
+    return len(state) if isinstance(state, Sized) else 1
