@@ -98,13 +98,52 @@ def test_faults_bite_and_the_verdict_is_valid(engine, tmp_path, until_all_was_se
     assert all((run_dir / "nodes" / f"n{number}.log").stat().st_size for number in (1, 2, 3))
 
 
-@pytest.mark.timeout(900)
-def test_votes_that_are_forgotten_are_found_by_what_nodes_say_of_themselves(
-    engine, tmp_path, until_all_was_seen
-):
+def double_vote_options(directory):
+    """Options of a run in which a node that forgets its vote must vote twice in one term.
+
+    With all links cut, the disks are stalled. After the heal a correct node cannot vote, since it cannot write. A node
+    that does not write its vote elects a leader, and nothing of that term reaches a disk. That leader is isolated and
+    all nodes restart, so the other two elect a second leader of the same term. Election timeouts are random, and a
+    split vote would skip the term: they are spread widely, and the schedule runs twice.
+    """
+    nodes = ["n1", "n2", "n3"]
+    everyone = {"aim": "named", "nodes": nodes}
+    grudge = {node: [other for other in nodes if other != node] for node in nodes}
+    schedule = (
+        (500, 2500, {"fault": "partition", "topology": "custom", "grudge": grudge}),
+        (1500, 7000, {"fault": "disk", "stalled": True, **everyone}),
+        (5000, 12000, {"fault": "partition", "topology": "leader", "nodes": ["n1"]}),
+        (6000, 7500, {"fault": "kill", **everyone}),
+    )
+    faults = [
+        {"id": f"f{offset + start}", "start_ms": offset + start, "stop_ms": offset + stop, "fault": fault}
+        for offset in (0, 13000)
+        for start, stop, fault in schedule
+    ]
+    (directory / "faults.json").write_text(json.dumps(faults))
+    options = ["--nodes", "3", "--time-limit", "26", "--rate", "20", "--seed", "1", "--json"]
+    return [
+        *options,
+        "--fault-plan",
+        str(directory / "faults.json"),
+        "--system-option",
+        "election_timeout_ms_max=1000",
+    ]
+
+
+@pytest.mark.long
+def test_a_correct_store_elects_one_leader_per_term_under_the_double_vote_schedule(engine, tmp_path):
+    options = double_vote_options(tmp_path)
+    done = subprocess.run(
+        command(tmp_path, *options), capture_output=True, text=True, check=False, timeout=280
+    )
+    checks = results_of(json.loads(done.stdout.splitlines()[-1]))["checks"]
+    assert (checks["invariants"]["valid"], checks["linearizable"]["valid"]) == (True, True), done.stderr
+
+
+def test_votes_that_are_forgotten_are_found_by_what_nodes_say_of_themselves(engine, tmp_path):
     """Clients seldom see two leaders of one term, but each says that it leads."""
-    options = ["--bug", "vote-not-persisted", "--time-limit", "90", "--rate", "50", "--seed", "1", "--json"]
-    options += ["--fault", "kill", "--fault", "partition", "--fault-interval", "3"]
+    options = ["--bug", "vote-not-persisted", *double_vote_options(tmp_path)]
     done = subprocess.run(
         command(tmp_path, *options), capture_output=True, text=True, check=False, timeout=280
     )
