@@ -9,10 +9,13 @@ ARGS   ?=
 CORE_TESTS := $(foreach part,elections log membership options progress quorum reads replication snapshots stability \
   scenarios,$(wildcard tests/unit/test_raft_$(part).py)) splitbrain/raft/core
 
-.PHONY: run test quick cover check site format clean
+.PHONY: run docker test quick cover check site format clean
 
 run: $(VENV)/.run       ## a fault-injected run of the reference Raft in the simulator, checked
 	$(BIN)/splitbrain run $(ARGS)
+
+docker: $(VENV)/.run    ## the same store in five containers, under partitions and latency by tc
+	$(BIN)/splitbrain run --cluster docker --fault partition --fault partition-leader --fault latency --time-limit 30 $(ARGS)
 
 # The tests that need something of the machine mostly wait, so they run beside the others, and are printed after them.
 test: $(VENV)/.dev      ## the whole test suite; what the machine lacks is skipped and named

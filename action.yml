@@ -8,8 +8,11 @@ inputs:
     description: How long it may take, as in 10m or 2h; by default as the settings say.
     default: ""
   install:
-    description: What pip installs, your driver among it.
-    default: splitbrain[fast]
+    description: What pip installs beside splitbrain, such as your driver.
+    default: ""
+  extras:
+    description: The extras of splitbrain, which is installed from the source of this action.
+    default: fast
   python-version:
     description: The version of Python.
     default: "3.12"
@@ -24,10 +27,11 @@ runs:
     - uses: actions/cache/restore@v4 # earlier nights, for `splitbrain serve`
       with: { path: "${{ inputs.directory }}/nightly/nights", key: "splitbrain-nights-${{ github.run_id }}", restore-keys: splitbrain-nights- }
     - shell: bash
-      env: { INSTALL: "${{ inputs.install }}" }
+      env: { INSTALL: "${{ inputs.install }}", EXTRAS: "${{ inputs.extras }}" }
       run: |
         read -ra packages <<< "$INSTALL"
-        pip install "${packages[@]}"
+        pip install "$GITHUB_ACTION_PATH${EXTRAS:+[$EXTRAS]}"
+        [ "${#packages[@]}" = 0 ] || pip install "${packages[@]}"
     - shell: bash
       working-directory: "${{ inputs.directory }}"
       env: { BUDGET: "${{ inputs.budget }}" }

@@ -20,6 +20,7 @@ validation:
 nav:
   - Start: index.md
   - Guides:
+      - install.md
       - tutorial.md
       - first-system.md
       - coming-from.md

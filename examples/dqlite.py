@@ -1,7 +1,7 @@
 """dqlite, which is SQLite replicated by Raft, as its demo program runs it: a database that splitbrain does not know.
 
 apt-get install go-dqlite
-pip install splitbrain dqlite-dbapi  # needs Python 3.13
+pip install dqlite-dbapi  # needs Python 3.13
 splitbrain run --system examples/dqlite.py:Dqlite --cluster local --nodes 3
 """
 

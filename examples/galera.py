@@ -1,7 +1,7 @@
 """MariaDB with Galera, whose nodes all take writes: a database that splitbrain does not know.
 
 apt-get install mariadb-server rsync
-pip install splitbrain pymysql
+pip install pymysql
 splitbrain run --system examples/galera.py:Galera --cluster local --nodes 3 --op-timeout 3000
 """
 

@@ -12,7 +12,7 @@ This module is what programs import; docs/python.md shows all of it. Beside it t
     splitbrain.faults       what can go wrong, for plans that are written in Python
     splitbrain.generators   which operation comes next, for workloads
     splitbrain.services     a Redis, a NATS and an HTTP service, for programs in the simulator
-    splitbrain.strategies   Hypothesis strategies (`pip install 'splitbrain[hypothesis]'`)
+    splitbrain.strategies   Hypothesis strategies (needs the extra `hypothesis`)
 
 What stands below `splitbrain.checkers`, `.harness`, `.nemesis` and `.raft` and not here may change with any version.
 

@@ -11,5 +11,4 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
-      - uses: ./ # in other repositories: OWNER/splitbrain@main
-        with: { install: ".[fast]" }
+      - uses: ./

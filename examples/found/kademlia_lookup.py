@@ -1,6 +1,6 @@
 """kademlia 2.2.3 does not find a value that it has stored, on a network without faults.
 
-    pip install 'splitbrain[found]'
+    pip install '.[found]'
     splitbrain sim run examples/found/kademlia_lookup.py:scenario --seeds 0:100
 
 Eight nodes keep running. One stores a value, and another asks for it. It answers that it knows nobody, although its

@@ -1,6 +1,6 @@
 """raftos 0.2.6, a Raft on asyncio, forgets the order of its writes when a leader dies.
 
-    pip install 'splitbrain[found]' && pip install --no-deps raftos==0.2.6
+    pip install '.[found]' && pip install --no-deps raftos==0.2.6
     splitbrain sim run examples/found/raftos_stale_read.py:scenario --fault kill
 
 Three servers keep one value. Clients read and write it through whichever server leads. The checker looks for an order

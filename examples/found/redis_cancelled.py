@@ -1,6 +1,6 @@
 """redis-py 4.5.1 gives the answer of a cancelled command to the next caller, who sees another user's data.
 
-    pip install 'splitbrain[found]'
+    pip install '.[found]'
     splitbrain sim run examples/found/redis_cancelled.py:scenario --fault latency
 
 A web server keeps the page of each user in a cache. A browser gives up after 50 ms, so the server cancels the command.

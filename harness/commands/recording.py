@@ -70,7 +70,7 @@ def kept(run_dir: Path) -> Iterator[None]:
 def _has_begun(run_dir: Path) -> bool:
     """Whether there is more than a plan and the first line of a history, which comes before all operations."""
     try:
-        if set(os.listdir(run_dir)) - {store.PLAN, store.HISTORY}:  # noqa: PTH208 - names only
+        if set(os.listdir(run_dir)) - {files.PLAN, files.VERSION, files.HISTORY}:  # noqa: PTH208 - names only
             return True
         with (run_dir / store.HISTORY).open("rb") as history:
             return len(list(itertools.islice(history, 2))) > 1

@@ -19,7 +19,7 @@ from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import store
+from splitbrain.harness.record import store, version
 from splitbrain.harness.record.older import same_values
 from splitbrain.harness.verdict import report
 
@@ -43,7 +43,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def main(args: argparse.Namespace) -> int:
-    """Replay and compare; the exit code is the verdict's, or 255 where the simulator did not repeat itself."""
+    """Replay and compare; the exit code is the verdict's, or 255 for nondeterminism within one version."""
     run_dir: Path = unpack.stored(args.run_dir)
     if not run_dir.exists():
         raise ConfigError(f"run {run_dir}: no such directory; give the directory of a stored run, or a plan")
@@ -60,12 +60,25 @@ def main(args: argparse.Namespace) -> int:
         identical = (
             None if recorded is None else _compare(plan, recorded, _read(new_dir / store.HISTORY), console)
         )
+        recorded_by = version.of_run(run_dir) if is_run else None
+        is_same_version = recorded_by == version.current()
+        if is_run and not is_same_version:
+            console.print(_other_version(recorded_by), highlight=False, markup=False, soft_wrap=True)
         if args.json:
             summary = {name: execution.result[name] for name in report.SUMMARY_FIELDS}
-            sys.stdout.write(json.dumps(summary | {"identical": identical}) + "\n")
-        if identical is False and plan.config.repeats_itself:
+            summary |= {"identical": identical, "same_version": is_same_version if is_run else None}
+            sys.stdout.write(json.dumps(summary) + "\n")
+        if identical is False and plan.config.repeats_itself and is_same_version:
             return EXIT_INTERNAL
         return EXIT_CODES[report.exit_verdict(execution.result)]
+
+
+def _other_version(recorded_by: version.Version | None) -> str:
+    which = "an older one, which stored no version" if recorded_by is None else str(recorded_by)
+    return (
+        f"replay: another version of splitbrain recorded this run: {which}; this is {version.current()}. "
+        "The history can differ, and the exit code is that of today's verdict"
+    )
 
 
 def _compare(plan: Plan, recorded: bytes, replayed: bytes, console: Console) -> bool:

@@ -258,9 +258,9 @@ def print_summary(execution: Execution, console: Console) -> None:
     result = execution.result
     verdict = report.exit_verdict(result)
     console.print()
-    for check in execution.checks:
-        for line in report.told(check):
-            console.print(line, highlight=False, markup=False, soft_wrap=True)
+    told = (line for check in execution.checks for line in report.told(check))
+    for line in (*told, *report.proofs(result)):
+        console.print(line, highlight=False, markup=False, soft_wrap=True)
     console.print()
     console.print(
         f"[{STYLES[verdict]}]{verdict.upper()}[/]  {result['ops']} ops: {result['ok']} ok, {result['fail']} fail, "

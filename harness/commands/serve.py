@@ -8,6 +8,7 @@ import socket
 import sys
 from pathlib import Path
 
+from splitbrain._origin import install_command
 from splitbrain.harness.errors import EXIT_VALID, ConfigError, SetupError
 
 PORT = 8420
@@ -46,7 +47,7 @@ def main(args: argparse.Namespace) -> int:
     except ModuleNotFoundError as error:
         if error.name not in ("uvicorn", "starlette", "jinja2"):
             raise
-        raise SetupError(f"serve needs the package {error.name}; pip install 'splitbrain[serve]'") from None
+        raise SetupError(f"serve needs the package {error.name}; {install_command('serve')}") from None
     app = make_app(Site(args.folders), {args.host, *LOOPBACK, *args.allow_host})
     listener = _listen(args.host, args.port)
     port = listener.getsockname()[1]

@@ -6,6 +6,7 @@ import argparse
 import sys
 
 from splitbrain import checkers
+from splitbrain._origin import install_command
 from splitbrain.checkers.compiled import jit
 
 
@@ -19,7 +20,7 @@ def main(args: argparse.Namespace) -> int:
     del args
     jit.announce = lambda sentence: print(sentence, flush=True)  # noqa: T201
     if not checkers.warm_up():
-        sys.stdout.write("numpy and numba are not installed: pip install 'splitbrain[fast]', then again\n")
+        sys.stdout.write(f"numpy and numba are not installed: {install_command('fast')}, then again\n")
         return 0
     sys.stdout.write("the fast checkers are compiled\n")
     return 0

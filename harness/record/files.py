@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 PLAN = "plan.json"
+VERSION = "version.json"
 HISTORY = "history.jsonl"
 LOG = "log.jsonl"
 RESULTS = "results.json"

@@ -2,6 +2,7 @@
 
 STORE/20260102T030405-raft-register-seed7/
     plan.json       what was to happen            (written before the run)
+    version.json    the version of splitbrain     (likewise)
     history.jsonl   what happened                 (written while it happens)
     log.jsonl       the system's committed log    (with --with-log, after the run)
     results.json    the verdict and all figures   (written after the check)
@@ -33,6 +34,7 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.own_code import short
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.record import version
 from splitbrain.harness.record.files import (
     EVENTS,
     HISTORY,
@@ -42,6 +44,7 @@ from splitbrain.harness.record.files import (
     PLOT,
     REPORT,
     RESULTS,
+    VERSION,
     is_under_way,
     under_way,
 )
@@ -88,6 +91,7 @@ def create(store: Path, plan: Plan) -> Path:
         raise unwritable(store, error) from None
     try:
         (run_dir / PLAN).write_bytes(plans.encode(plan))
+        (run_dir / VERSION).write_bytes(version.encode(version.current()))
     except OSError as error:
         discard(run_dir)
         raise unwritable(store, error) from None

@@ -16,6 +16,7 @@ from concurrent.futures import Executor
 from importlib import metadata
 from typing import Any
 
+from splitbrain._origin import install_command
 from splitbrain.harness.errors import ConfigError
 
 CONNECT_TIMEOUT_S = 5.0
@@ -37,7 +38,7 @@ def dask(address: str) -> Iterator[tuple[Executor, int]]:
     try:
         from distributed import Client  # noqa: PLC0415 - an optional extra
     except ImportError:
-        raise ConfigError("--dask needs the package distributed; pip install 'splitbrain[dask]'") from None
+        raise ConfigError(f"--dask needs the package distributed; {install_command('dask')}") from None
     try:
         client: Any = Client(address, timeout=CONNECT_TIMEOUT_S)  # type: ignore[no-untyped-call]
     except (OSError, TimeoutError, ValueError) as error:

@@ -19,6 +19,7 @@ from splitbrain.harness.verdict.effect import NEVER_NS, Overlaps, Span, spans_of
 from splitbrain.harness.verdict.judge import merged
 
 FAULTS_LISTED = 60
+_SHAPERS = {"netem": "tc netem", "nfqueue": "NFQUEUE (this kernel has no netem)"}
 
 SUMMARY_FIELDS = (
     "valid", "seed", "ops", "ok", "fail", "info", "faults", "run_dir", "sim_seconds", "wall_seconds", "history_sha256",
@@ -119,6 +120,29 @@ def told(check: Check) -> list[str]:
     if check.valid == "valid":
         return [f"note: {line}" for line in lines]
     return [f"{check.valid}: {lines[0]}", *(f"  {line}" for line in lines[1:])]
+
+
+def proofs(result: dict[str, Any]) -> list[str]:
+    """For a real cluster: how many faults of each kind a probe proved, and what injects network faults.
+
+    >>> events = [{"kind": "latency", "start_s": 1.0, "proof": proof} for proof in ("proved", "unproved")]
+    >>> proofs({"fault_events": events, "facts": {"network_backend": {"blocked": "tc", "shapes": "netem"}}})
+    ['faults proved: latency 1 of 2', '  partitions by tc, latency by tc netem']
+    """
+    backend = result["facts"].get("network_backend")
+    injected = [
+        event for event in result["fault_events"] if event["start_s"] is not None and "set_off" not in event
+    ]
+    if backend is None or not injected:
+        return []
+    total = Counter(event["kind"] for event in injected)
+    proved = Counter(event["kind"] for event in injected if event["proof"] == "proved")
+    lines = [
+        "faults proved: " + ", ".join(f"{kind} {proved[kind]} of {total[kind]}" for kind in sorted(total))
+    ]
+    if backend["blocked"] and backend["shapes"]:
+        lines.append(f"  partitions by {backend['blocked']}, latency by {_SHAPERS[backend['shapes']]}")
+    return lines
 
 
 def _steps(line: str) -> list[str]:

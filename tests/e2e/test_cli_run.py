@@ -58,6 +58,7 @@ def test_a_run_of_the_correct_system_is_valid_and_stored(capsys, tmp_path):
         "report.html",
         "report.txt",
         "results.json",
+        "version.json",
     ]
     history = (run_dir / "history.jsonl").read_bytes()
     assert hashlib.sha256(history).hexdigest() == result["history_sha256"]
@@ -409,3 +410,31 @@ def test_bugs_are_listed(capsys):
     code, out, _ = splitbrain(capsys, "bugs")
     assert code == 0
     assert "commit-prior-term" in out
+
+
+@pytest.mark.parametrize(
+    ("recorded_by", "code", "named"),
+    [
+        ({}, 255, None),
+        ({"commit": "f" * 40}, 0, "commit fffffff"),
+        ({"source_sha256": "e" * 64}, 0, "source eeeeeee"),
+        ({"version": "0.0.1"}, 0, "0.0.1"),
+        (None, 0, "an older one"),
+    ],
+)
+def test_a_different_history_is_an_internal_error_only_within_one_version(
+    capsys, tmp_path, recorded_by, code, named
+):
+    _, result, _ = run_json(capsys, tmp_path, "--seed", "5", "--time-limit", "3")
+    history, version = (Path(result["run_dir"]) / name for name in ("history.jsonl", "version.json"))
+    history.write_text(history.read_text().replace('"process":1,', '"process":91,'))
+    stored = json.loads(version.read_text())
+    assert set(stored) == {"version", "commit", "source_sha256"}
+    version.unlink()
+    if recorded_by is not None:
+        version.write_text(json.dumps(stored | recorded_by))
+    replayed, out, err = splitbrain(capsys, "replay", result["run_dir"], "--json")
+    summary = json.loads(out.splitlines()[-1])
+    assert (replayed, summary["identical"], summary["same_version"]) == (code, False, named is None)
+    assert ("another version of splitbrain recorded this run" in err) is (named is not None)
+    assert (named or "differ from line") in err

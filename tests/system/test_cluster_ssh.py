@@ -23,7 +23,7 @@ from splitbrain.harness.errors import SetupError
 from tests.system.verdicts import demand_valid, one_after_another
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(900)]
-pytest.importorskip("paramiko", reason="no paramiko; pip install 'splitbrain[ssh]'")
+pytest.importorskip("paramiko", reason="no paramiko; install the extra ssh")
 
 IMAGE = "splitbrain-test-sshd"
 NODES = ("n1", "n2", "n3")

@@ -11,7 +11,7 @@ import pytest
 
 from splitbrain.raft.testing.processes import free_ports
 
-pytest.importorskip("distributed", reason="needs the package distributed; pip install 'splitbrain[dask]'")
+pytest.importorskip("distributed", reason="needs the package distributed; install the extra dask")
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

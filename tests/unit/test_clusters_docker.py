@@ -42,7 +42,7 @@ def with_image(labels):
 
 def test_without_the_sdk_the_remedy_is_named(monkeypatch):
     monkeypatch.setattr(containers.importlib, "import_module", lambda name: exec("import no_such_module"))
-    with pytest.raises(SetupError, match=r"the Docker SDK is missing; pip install 'splitbrain\[docker\]'"):
+    with pytest.raises(SetupError, match=r"the Docker SDK is missing; pip install .*\[docker\]"):
         containers.engine()
 
 

@@ -9,7 +9,7 @@ from splitbrain.harness.clusters.ssh.site import Site
 from splitbrain.harness.errors import ConfigError
 from splitbrain.nemesis.linux.network import Staying
 
-pytest.importorskip("paramiko", reason="no paramiko; pip install 'splitbrain[ssh]'")
+pytest.importorskip("paramiko", reason="no paramiko; install the extra ssh")
 
 
 @pytest.fixture

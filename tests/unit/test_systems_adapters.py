@@ -39,7 +39,7 @@ def test_a_driver_that_is_missing_is_named(monkeypatch):
     monkeypatch.setitem(sys.modules, "psycopg", None)
     for module in ("sql", "postgresql"):
         monkeypatch.delitem(sys.modules, f"{adapters.__name__}.{module}", raising=False)
-    with pytest.raises(SetupError, match=r"needs the package psycopg; pip install 'splitbrain\[databases\]'"):
+    with pytest.raises(SetupError, match=r"needs the package psycopg; pip install .*\[databases\]"):
         adapters.system_at("postgresql")
     monkeypatch.undo()
     importlib.import_module(f"{adapters.__name__}.postgresql")

@@ -28,6 +28,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path, PurePosixPath
 from typing import Any
 
+from splitbrain._origin import install_command
 from splitbrain.harness.clusters.docker import addresses
 from splitbrain.harness.clusters.real.cgroups import Limits
 from splitbrain.harness.errors import SetupError
@@ -61,7 +62,7 @@ def engine() -> Any:
         client = sdk.from_env(timeout=CALL_TIMEOUT_S, max_pool_size=CONNECTIONS_MAX)
     except (ImportError, AttributeError):
         raise SetupError(
-            "cluster 'docker': the Docker SDK is missing; pip install 'splitbrain[docker]'"
+            f"cluster 'docker': the Docker SDK is missing; {install_command('docker')}"
         ) from None
     except Exception as error:  # noqa: BLE001 - the SDK raises its own kinds, which we may not import
         said = system_reason(error) or short(error)
@@ -77,9 +78,15 @@ def engine() -> Any:
             ) from None
         raise SetupError(
             f"cluster 'docker': no Docker engine answers at {os.environ.get('DOCKER_HOST') or DEFAULT_ENGINE} "
-            f"({said}); start one, or name it in DOCKER_HOST"
+            f"({said}); {_remedy()}"
         ) from None
     return client
+
+
+def _remedy() -> str:
+    if os.environ.get("DOCKER_HOST") or shutil.which("docker") or shutil.which("podman"):
+        return "start one, or name it in DOCKER_HOST"
+    return "Docker is not installed: install Docker Engine, or use the simulator (--cluster sim), which needs nothing"
 
 
 def system_reason(error: BaseException | None) -> str:

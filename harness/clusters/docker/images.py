@@ -6,6 +6,7 @@ Rules of this module
        another checkout builds meanwhile; `latest` is for people. The last `KEPT` are kept.
     3. The base is what `--base` names; else the one that docker/make-base made before; else the one of the Dockerfile,
        from a registry; and where none can be reached, one that docker/make-base makes now, which is said.
+    4. Each step of a build is reported when it begins, and again every `PROGRESS_INTERVAL_S` until it ends.
 """
 
 from __future__ import annotations
@@ -16,6 +17,8 @@ import hashlib
 import platform
 import shutil
 import subprocess
+import threading
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path, PurePosixPath
 from typing import Any
@@ -35,6 +38,7 @@ BASE, REGISTRY_BASE = "splitbrain-base", "python:3.11-slim"
 ROOT = PurePosixPath("/opt/splitbrain")
 IMAGE_PYTHON = "3.11"
 BASE_TIMEOUT_S = 900
+PROGRESS_INTERVAL_S = 10.0
 
 Say = Callable[[str], None]
 
@@ -90,7 +94,30 @@ def ensure(client: Any, say: Say, *, balancer: bool = False) -> None:
     for image in (node_image(), LB_IMAGE)[: 1 + balancer]:
         if (why := problem(client, image)) is not None:
             say(f"{why}; building it")
-            build(client, image, find_base(client, None, say))
+            base = find_base(client, None, say)
+            with progress(say, f"building {image} on {base}"):
+                build(client, image, base)
+
+
+@contextlib.contextmanager
+def progress(say: Say, step: str) -> Iterator[None]:
+    """Report that a slow step has begun, that it is still running, and how long it took."""
+    started_s = time.monotonic()
+    is_over = threading.Event()
+
+    def report() -> None:
+        while not is_over.wait(PROGRESS_INTERVAL_S):
+            say(f"{step}: {time.monotonic() - started_s:.0f} s")
+
+    say(step)
+    reporter = threading.Thread(target=report, daemon=True)
+    reporter.start()
+    try:
+        yield
+    finally:
+        is_over.set()
+        reporter.join()
+    say(f"{step}: done in {time.monotonic() - started_s:.0f} s")
 
 
 def find_base(client: Any, wanted: str | None, say: Say) -> str:
@@ -104,10 +131,12 @@ def find_base(client: Any, wanted: str | None, say: Say) -> str:
     if client.images.list(name=BASE):
         return BASE
     try:
-        client.images.pull(*REGISTRY_BASE.split(":"))
+        with progress(say, f"pulling {REGISTRY_BASE}"):
+            client.images.pull(*REGISTRY_BASE.split(":"))
     except Exception as error:  # noqa: BLE001 - as above
         say(f"no {REGISTRY_BASE} from a registry ({short(error)}); making {BASE} of Debian packages instead")
-        _make_base()
+        with progress(say, f"making {BASE}, which takes a few minutes, once"):
+            _make_base()
         return BASE
     return REGISTRY_BASE
 
@@ -166,6 +195,7 @@ def build_all(base: str | None, say: Say) -> list[str]:
     with contextlib.closing(engine()) as client:
         on = find_base(client, base, say)
         for image in (node_image(), LB_IMAGE):
-            build(client, image, on)
+            with progress(say, f"building {image} on {on}"):
+                build(client, image, on)
             say(f"built {image} on {on}, {client.images.get(image).attrs['Size'] >> 20} MB")
     return [node_image(), LB_IMAGE]

@@ -60,9 +60,11 @@ def ensure(client: Any, service: object, say: images.Say) -> None:
     """
     if not isinstance(service, ForeignService) or images.problem(client, image_of(service)) is None:
         return
-    say(f"building the image of a node of {service.name}")
     try:
-        with _context(service) as context:
+        with (
+            images.progress(say, f"building the image of a node of {service.name}"),
+            _context(service) as context,
+        ):
             builder.build(client, context, image_of(service), {}, {images.NAME_LABEL: NAME})
     except builder.BuildError as error:
         raise SetupError(

@@ -22,6 +22,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path, PurePosixPath
 from typing import Any, NamedTuple, TypeVar
 
+from splitbrain._origin import install_command
 from splitbrain.harness.clusters.ssh.shell import Shells
 from splitbrain.harness.errors import ConfigError, SetupError
 
@@ -115,7 +116,7 @@ class Pool:
         try:
             self._ssh: Any = importlib.import_module("paramiko")
         except ImportError:
-            raise SetupError("cluster 'ssh': paramiko is missing; pip install 'splitbrain[ssh]'") from None
+            raise SetupError(f"cluster 'ssh': paramiko is missing; {install_command('ssh')}") from None
         self.hosts = dict(hosts)
         self._key = key
         self._known_hosts = known_hosts

@@ -10,6 +10,7 @@ from importlib import resources
 from pathlib import Path
 from string import Template
 
+from splitbrain._origin import requirement
 from splitbrain.harness.errors import EXIT_VALID, ConfigError, SetupError
 
 
@@ -40,9 +41,15 @@ def main(args: argparse.Namespace) -> int:
     if there:
         raise ConfigError(f"{args.directory / there[0]} is there already; remove it, or take another name")
     klass = "".join(part.capitalize() for part in name.split("_"))
+    source = requirement("fast")
+    fields = {"name": name, "klass": klass, "file": f"{name}.py", "requirement": shlex.quote(source)}
     for file, template in files.items():
         text = resources.files(__name__).joinpath(template).read_text(encoding="utf-8")
-        _write(args.directory / file, Template(text).substitute(name=name, klass=klass, file=f"{name}.py"))
+        _write(args.directory / file, Template(text).substitute(fields))
+    if "file://" in source:
+        sys.stdout.write(
+            f"note: the nightly job installs {source!r}; replace that by a URL that it can reach\n"
+        )
     adapter = args.directory / f"{name}.py"
     sys.stdout.write(f"fill in {adapter}, then: splitbrain verify {shlex.quote(f'{adapter}:{klass}')}\n")
     return EXIT_VALID

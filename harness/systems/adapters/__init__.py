@@ -8,6 +8,7 @@ from __future__ import annotations
 import importlib
 import pkgutil
 
+from splitbrain._origin import install_command
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.own_code import is_place, made
 from splitbrain.harness.systems.contract import System
@@ -50,7 +51,7 @@ def _ours(module: str, variant: str) -> System:
         there = vars(importlib.import_module(f"{__name__}.{module}"))
     except ModuleNotFoundError as error:
         raise SetupError(
-            f"--system {module} needs the package {error.name}; pip install 'splitbrain[databases]'"
+            f"--system {module} needs the package {error.name}; {install_command('databases')}"
         ) from None
     classes = {
         name: one

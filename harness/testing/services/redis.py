@@ -12,6 +12,7 @@ import contextlib
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any
 
+from splitbrain._origin import install_command
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.sim.world_host import Host
 
@@ -48,7 +49,7 @@ def redis(*, port: int = PORT, durable: bool = False) -> Callable[[Host], Corout
         import fakeredis  # noqa: PLC0415 - an extra of the package
     except ImportError:
         raise ConfigError(
-            "splitbrain.services.redis needs the package fakeredis; pip install 'splitbrain[services]'"
+            f"splitbrain.services.redis needs the package fakeredis; {install_command('services')}"
         ) from None
 
     async def serve(host: Host) -> None:

@@ -1,0 +1,67 @@
+"""The version of splitbrain that recorded a run, as stored in the run's `version.json`.
+
+A seed determines a simulated history only for one version of the code, so `replay` compares versions before it calls
+a different history nondeterminism.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+from pathlib import Path
+
+import msgspec
+
+import splitbrain
+from splitbrain import _origin
+from splitbrain.checkers import HistoryError
+from splitbrain.checkers.formats import unpack
+from splitbrain.harness.record import files
+
+_PACKAGES = ("checkers", "harness", "nemesis", "raft")
+_SHOWN_DIGITS = 7
+
+
+class Version(msgspec.Struct, frozen=True):
+    """One version of splitbrain's code.
+
+    Attributes:
+        version: the release number.
+        commit: the git commit; None for a copy that was made without git.
+        source_sha256: a digest of the Python source, which also covers uncommitted changes.
+    """
+
+    version: str
+    commit: str | None = None
+    source_sha256: str = ""
+
+    def __str__(self) -> str:
+        commit = f"commit {self.commit[:_SHOWN_DIGITS]}, " if self.commit else ""
+        return f"{self.version} ({commit}source {self.source_sha256[:_SHOWN_DIGITS]})"
+
+
+@functools.cache
+def current() -> Version:
+    """The version that is running."""
+    root = Path(__file__).resolve().parents[2]
+    digest = hashlib.sha256()
+    sources = {
+        file.relative_to(root).as_posix(): file for name in _PACKAGES for file in (root / name).rglob("*.py")
+    }
+    for name in sorted(sources):
+        digest.update(name.encode() + b"\0" + sources[name].read_bytes())
+    return Version(splitbrain.__version__, _origin.origin().commit, digest.hexdigest())
+
+
+def encode(version: Version) -> bytes:
+    """The content of `version.json`."""
+    return msgspec.json.format(msgspec.json.encode(version), indent=2) + b"\n"
+
+
+def of_run(run_dir: Path) -> Version | None:
+    """The version that recorded the run; None for a run that is older than `version.json`, or if that is damaged."""
+    file = run_dir / files.VERSION
+    try:
+        return msgspec.json.decode(unpack.read_text(file, str(file)).data, type=Version)
+    except (OSError, HistoryError, msgspec.DecodeError):
+        return None
