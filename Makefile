@@ -1,15 +1,16 @@
-# Two commands for everybody: `make run` and `make test`. The rest is for those who change the code.
-# Needs Python 3.11 or newer and make; everything else goes into .venv.
+# `make run` and `make test` need only Python 3.11 or newer and make; `make docker` also needs a Docker engine.
+# Everything is installed into .venv.
 PYTHON ?= python3
 VENV   := .venv
 BIN    := $(VENV)/bin
 JOBS   ?= auto
 ARGS   ?=
+PYTEST := $(BIN)/python -m pytest
 
 CORE_TESTS := $(foreach part,elections log membership options progress quorum reads replication snapshots stability \
-  scenarios,$(wildcard tests/unit/test_raft_$(part).py)) splitbrain/raft/core
+  scenarios,$(wildcard tests/unit/raft/test_$(part).py)) splitbrain/raft/core
 
-.PHONY: run docker test quick cover check site format clean
+.PHONY: run docker test test-system test-long test-corpus cover check site format clean
 
 run: $(VENV)/.run       ## a fault-injected run of the reference Raft in the simulator, checked
 	$(BIN)/splitbrain run $(ARGS)
@@ -17,19 +18,22 @@ run: $(VENV)/.run       ## a fault-injected run of the reference Raft in the sim
 docker: $(VENV)/.run    ## the same store in five containers, under partitions and latency by tc
 	$(BIN)/splitbrain run --cluster docker --fault partition --fault partition-leader --fault latency --time-limit 30 $(ARGS)
 
-# The tests that need something of the machine mostly wait, so they run beside the others, and are printed after them.
-test: $(VENV)/.dev      ## the whole test suite; what the machine lacks is skipped and named
-	@$(BIN)/python -m pytest -m system $(ARGS) tests/system > $(VENV)/system.txt 2>&1 & system=$$!; \
-	trap "kill -INT $$system 2>/dev/null; wait $$system" EXIT; trap 'exit 130' INT TERM; \
-	$(BIN)/python -m pytest -n $(JOBS) -m "not system" $(ARGS); others=$$?; \
-	wait $$system; status=$$?; trap - EXIT; cat $(VENV)/system.txt; \
-	[ $$others = 0 ] && exit $$status || exit $$others
+test: $(VENV)/.dev      ## every feature, in at most five minutes on two cores
+	$(PYTEST) -n $(JOBS) --dist worksteal -m "not system and not long" $(ARGS)
 
-quick: $(VENV)/.dev     ## the tests that take seconds
-	$(BIN)/python -m pytest -n $(JOBS) -m "not slow and not system" $(ARGS)
+test-system: $(VENV)/.dev  ## real processes, containers, databases and a browser; run nothing beside it
+	$(PYTEST) -m "system and not long" $(ARGS)
+
+test-long: $(VENV)/.dev    ## full seed counts, brute-force comparisons, mutants, the lowest versions of dependencies
+	$(PYTEST) -n $(JOBS) --dist worksteal -m "long and not system" $(ARGS)
+	$(PYTEST) -m "long and system" $(ARGS)
+
+test-corpus: $(VENV)/.dev  ## other projects' histories, which are not in this repository: make test-corpus CORPUS=DIR
+	$(if $(CORPUS),,$(error give the folder of the histories: make test-corpus CORPUS=DIR))
+	$(PYTEST) -m corpus --corpus="$(CORPUS)" tests/unit/checkers $(ARGS)
 
 cover: $(VENV)/.dev     ## the protocol core's own tests reach every branch of it
-	$(BIN)/python -m pytest -n $(JOBS) -q -m "not slow" --cov=splitbrain.raft.core --cov-branch --cov-fail-under=100 \
+	$(PYTEST) -n $(JOBS) -q -m "not long" --cov=splitbrain.raft.core --cov-branch --cov-fail-under=100 \
 	  --cov-report=term-missing:skip-covered $(CORE_TESTS)
 
 check: $(VENV)/.dev     ## static checks: style, types, architecture

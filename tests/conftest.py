@@ -1,8 +1,19 @@
-"""What all tests share."""
+"""What all tests share: the tiers, the rule for skips, and the settings of Hypothesis."""
 
+import os
+import re
 import signal
+from pathlib import Path
 
+import pytest
 from hypothesis import HealthCheck, settings
+
+#: In CI a skip is a failure, unless its message matches one of these patterns. The value says why it is allowed.
+ALLOWED_SKIPS = {
+    r"this kernel has netem": "the test is about kernels without netem",
+    r"(netem|duplicate): ": "a kernel without netem runs these tests in a guest (test_nemesis_uml.py)",
+    r"systemd removes its scopes itself": "the test is about machines without systemd",
+}
 
 # A shell starts what it runs in the background with Ctrl-C ignored, and so would be all that the tests start.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -14,3 +25,43 @@ PATIENT = {"deadline": None, "suppress_health_check": [HealthCheck.too_slow]}
 settings.register_profile("splitbrain", derandomize=True, **PATIENT)
 settings.register_profile("other-examples", max_examples=1_000, **PATIENT)
 settings.load_profile("splitbrain")
+
+
+def pytest_addoption(parser):
+    parser.addoption(
+        "--corpus", type=Path, metavar="DIR", help="other projects' histories, for `make test-corpus`"
+    )
+
+
+def pytest_collection_modifyitems(config, items):
+    """Tests of other projects' histories exist only where `--corpus` names them."""
+    if config.getoption("--corpus") is None:
+        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("corpus")])
+        items[:] = [item for item in items if not item.get_closest_marker("corpus")]
+
+
+@pytest.fixture
+def corpus(request):
+    """The folder of other projects' histories."""
+    return request.config.getoption("--corpus")
+
+
+def fail_unlisted_skip(report):
+    if os.environ.get("CI") and report.skipped and not hasattr(report, "wasxfail"):
+        message = report.longrepr[2]
+        if not any(re.search(pattern, message) for pattern in ALLOWED_SKIPS):
+            report.outcome = "failed"
+            report.longrepr = (
+                f"{message}\nIn CI a skip is a failure: install what is missing, or list it in ALLOWED_SKIPS"
+            )
+    return report
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport():
+    return fail_unlisted_skip((yield))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report():
+    return fail_unlisted_skip((yield))

@@ -12,3 +12,15 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: ./
+  long-tests:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    permissions: { contents: read }
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with: { python-version: "3.11" }
+      # The tests of real clusters need root. Ubuntu has no Debian sources, from which the base image is made.
+      - run: sudo apt-get update && sudo apt-get install -y debian-archive-keyring
+      - run: sudo env "PATH=$PATH" MIRROR=https://deb.debian.org/debian .ci/prepare images
+      - run: sudo env "PATH=$PATH" CI=true make test-long

@@ -97,7 +97,7 @@ def run_in_process(tmp_path, hash_seed, *args):
     return json.loads(done.stdout.splitlines()[-1])
 
 
-@pytest.mark.parametrize("bug", [[], ["--bug", "stale-read"]])
+@pytest.mark.parametrize("bug", [pytest.param([], marks=pytest.mark.long), ["--bug", "stale-read"]])
 def test_two_processes_with_different_hash_seeds_record_the_same_bytes(tmp_path, bug):
     """One root seed fixes everything."""
     a = run_in_process(tmp_path / "a", 1, "--seed", "7", "--time-limit", "20", *bug)

@@ -159,3 +159,4 @@ def test_check_exports_the_counterexample_of_a_file_and_of_a_run(capsys):
     seed_with_a_stale_read(capsys)
     assert main(["check", "search/latest", "--drawing", "why.dot"]) == 1
     assert " -> n" in Path("why.dot").read_text()
+    assert nx.find_cycle(splitbrain.check("search/latest/history.jsonl").digraph())

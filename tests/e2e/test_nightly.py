@@ -19,6 +19,7 @@ from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.record.files import taken
 from splitbrain.harness.sweep.one import Result, Task, run_one
 from splitbrain.harness.verdict.checks import Check
+from tests.tiers import failing_plan
 
 SETTINGS = """
 budget = "10m"
@@ -237,7 +238,7 @@ def test_a_failure_that_cannot_be_stored_is_one_all_the_same(tmp_path):
         nodes=3, rate_hz=150, time_limit_s=3, keys=2, faults=("partition-leader",), fault_interval_s=1,
         bug="stale-read", store=str(tmp_path / "full/store"),
     )  # fmt: skip
-    result = run_one(Task(config, 3))
+    result = run_one(Task(config, failing_plan(config).seed))
     assert (result.valid, result.run_dir) == ("invalid", None)
     assert "the run is not stored" in result.evidence[-1]
 

@@ -50,7 +50,7 @@ def test_a_run_ends_as_shown(capsys, monkeypatch, tmp_path):
     ] == shown
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_tutorial_shows_what_is_printed(capsys, monkeypatch, tmp_path):
     """Each line of its output; columns may be wider."""
     monkeypatch.chdir(tmp_path)

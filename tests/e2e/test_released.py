@@ -1,4 +1,4 @@
-"""Programs and files of the version at 5c7fc1b: the programs run, and the files open whole."""
+"""Programs and files of the released versions (`tests/released`): the programs run, and the files open whole."""
 
 from __future__ import annotations
 
@@ -6,17 +6,16 @@ import json
 import subprocess
 import sys
 import tarfile
+import time
+import urllib.error
+import urllib.request
 from pathlib import Path
 
 import pytest
 
-SHARED = Path(__file__).parents[3] / "shared"
-PROGRAMS, STORED = SHARED / "programs/released", SHARED / "released/5c7fc1b"
+RELEASED = Path(__file__).parents[1] / "released"
+PROGRAMS = RELEASED / "programs"
 WARNING = "the old names will go in version 1.0"
-
-pytestmark = pytest.mark.skipif(
-    not STORED.exists(), reason="needs ../shared with what earlier versions stored"
-)
 
 
 def python(*args, cwd):
@@ -33,7 +32,8 @@ def stored(tmp_path):
     """Unpacks what was stored."""
 
     def unpack(name):
-        with tarfile.open(STORED / f"{name}.tar.gz") as packed:
+        (archive,) = RELEASED.glob(f"*/{name}.tar.gz")
+        with tarfile.open(archive) as packed:
             packed.extractall(tmp_path, filter="data")
         return tmp_path
 
@@ -93,6 +93,7 @@ def test_a_sweep_resumes(stored):
     assert (summary["resumed"], summary["seeds"]) == (len(lines) - 3, len(lines) - 1)
 
 
+@pytest.mark.system  # the data names fixed ports
 def test_data_directories_of_the_store_have_all_keys(stored):
     place = stored("raft-data")
     members = [f"--member=n{i}=127.0.0.1:{7100 + i},127.0.0.1:{8100 + i}" for i in (1, 2, 3)]
@@ -119,12 +120,39 @@ def test_data_directories_of_the_store_have_all_keys(stored):
 
 
 def everything(port):
-    command = ["curl", "-sfL", "--retry", "60", "--retry-delay", "1", "--retry-all-errors"]
-    done = subprocess.run(
-        [*command, f"http://127.0.0.1:{port}/v1/keys?limit=500"],
-        capture_output=True,
-        text=True,
-        check=True,
-        timeout=120,
-    )
-    return {row["key"]: row for row in json.loads(done.stdout)["records"]}
+    """All records of the store, as soon as a node leads; redirects to the leader are followed."""
+    opener, deadline_s = urllib.request.build_opener(urllib.request.ProxyHandler({})), time.monotonic() + 120
+    while True:
+        try:
+            with opener.open(f"http://127.0.0.1:{port}/v1/keys?limit=500", timeout=30) as response:
+                return {row["key"]: row for row in json.load(response)["records"]}
+        except OSError as error:
+            if isinstance(error, urllib.error.HTTPError):
+                error.close()
+            assert time.monotonic() < deadline_s, error  # noqa: PT017 - polling
+            time.sleep(0.05)
+
+
+def test_a_project_of_f992f12_has_its_failures_rechecked_and_its_runs_replayed(stored):
+    place = stored("project")
+    settings = place / "splitbrain.toml"
+    settings.write_text(settings.read_text().replace("runs = 12", "runs = 1").replace('"15s"', '"5m"'))
+    saved = {failure.name for failure in (place / "failures").iterdir()}
+    night = splitbrain("nightly", "--seed", "1", "--jobs", "1", "--json", cwd=place)
+    states = {one["name"]: one["state"] for one in json.loads(night.stdout.splitlines()[-1])["findings"]}
+    assert (night.returncode, [states[name] for name in saved]) == (1, ["known", "known"])
+    assert len(list((place / "nightly/nights").iterdir())) == 2
+    assert splitbrain("store", "verify", cwd=place).returncode == 0
+    replay = splitbrain("replay", next((place / "store").glob("*append*")), cwd=place)
+    assert replay.returncode == 0, replay.stderr
+    assert "another version of splitbrain recorded this run" in replay.stdout
+
+
+def test_compressed_runs_an_export_and_saved_seeds_of_f992f12_are_read(stored):
+    place = stored("seeds-and-archives")
+    for run in (*(place / "store").glob("2026*"), "exported.zip"):
+        assert splitbrain("check", run, cwd=place).returncode == 0
+    assert splitbrain("replay", "store/latest", cwd=place).returncode == 0
+    tests = python("-m", "pytest", "-p", "no:cacheprovider", "test_counter.py", cwd=place)
+    assert tests.returncode == 1
+    assert "--splitbrain-seed=7" in tests.stdout

@@ -1,8 +1,4 @@
-"""Each seeded bug is found by the default run, from a seed below 50, with an explanation; and no bug finds nothing.
-
-The seeds are the first that find the bug. A change of schedules, of the simulator or of the store's timing may move
-them: find new ones with `splitbrain run --bug NAME --seed 0`, 1, 2 and so on.
-"""
+"""The default run finds each of these seeded bugs within 100 seeds and explains it; without the bug that seed is valid."""
 
 from __future__ import annotations
 
@@ -12,26 +8,33 @@ import re
 import pytest
 
 from splitbrain.harness.cli import main
+from tests.tiers import cases, found_within
 
-FOUND_BY = {
-    "stale-read": 1,
-    "ack-before-majority": 0,
-    "truncate-without-conflict": 0,
-    "retry-not-deduped": 0,
-    "commit-prior-term": 47,
-    "vote-not-persisted": 6,
-}
+BUGS = (
+    "stale-read", "ack-before-majority", "truncate-without-conflict", "retry-not-deduped", "commit-prior-term",
+    "vote-not-persisted",
+)  # fmt: skip
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("bug", "seed"), FOUND_BY.items())
-def test_a_seeded_bug_is_found_and_explained(capsys, tmp_path, bug, seed):
+@pytest.fixture
+def run(capsys, tmp_path):
+    def run(seed, *options):
+        code = main(["run", *options, "--seed", str(seed), "--store", str(tmp_path), "--json"])
+        return code, json.loads(capsys.readouterr().out.splitlines()[-1])
+
+    return run
+
+
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("bug", cases(BUGS, default=["ack-before-majority"]))
+def test_a_seeded_bug_is_found_and_explained(run, bug):
     """Exit 1, and at most twenty lines that name the key, the operations, and what no order allows."""
-    code = main(["run", "--bug", bug, "--seed", str(seed), "--store", str(tmp_path), "--json"])
-    out, err = capsys.readouterr()
-    result = json.loads(out.splitlines()[-1])
-    assert code == 1, err
-    assert result["valid"] is False
+    code, result = found_within(
+        100,
+        lambda seed: run(seed, "--bug", bug),
+        until=lambda ran: "invalid: not linear" in ran[1]["explanation"][0],
+    )
+    assert (code, result["valid"]) == (1, False)
     explanation = result["explanation"]
     assert len(explanation) <= 20
     text = "\n".join(explanation)
@@ -39,12 +42,11 @@ def test_a_seeded_bug_is_found_and_explained(capsys, tmp_path, bug, seed):
     named = re.findall(r"\[\d+\.\.\d*\]\s+process \d+\s+(read|write|cas)\b", text)
     assert len(named) >= 2, "it takes two operations to contradict each other"
     assert "impossible" in text or "cannot" in text or "must" in text
+    assert "including the counterexample" in text
+    assert run(result["seed"])[0] == 0, "what was found is the bug, not the harness"
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", sorted({*FOUND_BY.values(), 1, 2}))
-def test_without_the_bug_the_same_seeds_are_valid(capsys, tmp_path, seed):
-    """What was found above is the bug, not the harness."""
-    code = main(["run", "--seed", str(seed), "--store", str(tmp_path), "--json"])
-    _, err = capsys.readouterr()
-    assert code == 0, err
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [1, 2])
+def test_without_a_bug_other_seeds_are_valid_too(run, seed):
+    assert run(seed)[0] == 0

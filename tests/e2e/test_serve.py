@@ -17,6 +17,7 @@ from splitbrain.harness.archive import packing
 from splitbrain.harness.nightly import reports
 from splitbrain.harness.nightly.findings import Finding, Night
 from splitbrain.harness.record import files
+from tests.tiers import failing_plan
 
 pytest.importorskip("uvicorn", reason="needs the extra `serve`")
 from splitbrain.harness.serve.app import make_app
@@ -30,7 +31,7 @@ def folder(tmp_path_factory):
     """A valid run, a failure that is compressed, one that goes on, a night and a saved failure."""
     top = tmp_path_factory.mktemp("served")
     settings = {"nodes": 3, "rate_hz": 150, "time_limit_s": 3, "keys": 2, "fault_interval_s": 1}
-    test = splitbrain.Config(seed=3, bug="stale-read", faults=("partition-leader",), **settings)
+    test = failing_plan(splitbrain.Config(bug="stale-read", faults=("partition-leader",), **settings))
     made = splitbrain.run(test, store_in=top / "nightly/runs").directory
     (top / "nightly/runs/latest").unlink()
     good, going = (made.with_name(f"20260101T00000{n}-{name}") for n, name in enumerate(("good", "going")))

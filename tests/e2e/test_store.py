@@ -15,6 +15,7 @@ import splitbrain
 from splitbrain.harness.archive import listing, packing, prune
 from splitbrain.harness.cli import main
 from splitbrain.harness.record import store as runs
+from tests.tiers import failing_plan
 
 SETTINGS = {"nodes": 3, "rate_hz": 150, "time_limit_s": 3, "keys": 2, "faults": ("partition-leader",)}
 
@@ -24,7 +25,7 @@ def made(tmp_path_factory):
     """Two runs: the first valid, the second a failure."""
     folder = tmp_path_factory.mktemp("made")
     good = splitbrain.Config(seed=1, **SETTINGS, fault_interval_s=1)
-    bad = splitbrain.Config(seed=3, bug="stale-read", **SETTINGS, fault_interval_s=1)
+    bad = failing_plan(splitbrain.Config(bug="stale-read", **SETTINGS, fault_interval_s=1))
     found = [splitbrain.run(test, store_in=folder) for test in (good, bad)]
     assert [run.valid for run in found] == ["valid", "invalid"]
     return [run.directory for run in found]

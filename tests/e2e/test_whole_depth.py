@@ -43,7 +43,6 @@ def test_a_run_repeats_itself_in_another_process(capsys, tmp_path):
     assert "started term=0" in log
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("bug", ["stale-read", "vote-not-persisted"])
 def test_a_seeded_bug_is_found_in_the_real_program(capsys, tmp_path, bug):
     """Within ten seeds: which one moves with every change of the program, for it is the program that runs."""
@@ -56,8 +55,8 @@ def test_a_seeded_bug_is_found_in_the_real_program(capsys, tmp_path, bug):
     pytest.fail(f"{bug} was not found in ten seeds")
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(1800)  # on a busy machine
+@pytest.mark.long
 def test_two_hundred_seeds_of_the_real_program_break_nothing(capsys, tmp_path):
     """Short runs under the kinds of fault that a right program survives, with all that a run checks.
 

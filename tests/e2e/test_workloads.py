@@ -1,12 +1,9 @@
-"""Every workload holds on the reference system under faults, and finds a seeded bug of its own kind.
-
-The seeds of bugs are the first that find them (`splitbrain workloads --measure`); schedules that move may move them.
-"""
+"""Every workload holds on the reference system under faults, and finds a seeded bug of its own kind."""
 
 from __future__ import annotations
 
 import json
-from pathlib import Path
+from itertools import islice
 
 import pytest
 
@@ -19,6 +16,7 @@ from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.nemesis.plan.kinds import FAULTS
+from tests.tiers import cases, found_within
 
 
 def run(tmp_path, workload, *, bug=None, seed=0, seconds=6.0, **options):
@@ -32,7 +30,21 @@ def run(tmp_path, workload, *, bug=None, seed=0, seconds=6.0, **options):
     return execution, own
 
 
-@pytest.mark.slow
+def new_directory(parent, name):
+    (parent / str(name)).mkdir()
+    return parent / str(name)
+
+
+def failing_seeds(tmp_path, config, name, *, count, within):
+    """The first `count` seeds below `within` for which the check of that name is invalid."""
+
+    def fails(seed):
+        execution = execute(plans.draw(config, seed), new_directory(tmp_path, seed), QuietProgress())
+        return {check.name: check.valid for check in execution.checks}[name] == "invalid"
+
+    return list(islice(filter(fails, range(within)), count))
+
+
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_a_workload_is_valid_on_the_system_without_a_bug(tmp_path, workload):
     execution, _ = run(tmp_path, workload, seed=1)
@@ -41,31 +53,32 @@ def test_a_workload_is_valid_on_the_system_without_a_bug(tmp_path, workload):
 
 
 FOUND_BY = [
-    ("append", "txn-in-two-parts", 0, 6),
-    ("wr", "txn-in-two-parts", 0, 6),
-    ("bank", "txn-in-two-parts", 0, 6),
-    ("bank", "guards-unchecked", 0, 6),
-    ("counter", "guards-unchecked", 0, 6),
-    ("unique-ids", "guards-unchecked", 0, 6),
-    ("queue", "guards-unchecked", 0, 6),
-    ("total-queue", "guards-unchecked", 0, 6),
-    ("lock", "guards-unchecked", 0, 6),
-    ("log", "guards-unchecked", 0, 6),
-    ("g2", "guards-unchecked", 0, 6),
-    ("multi-register", "txn-in-two-parts", 0, 6),
-    ("set", "ack-before-majority", 0, 8),
-    ("set-full", "ack-before-majority", 0, 8),
-    ("watch", "watch-gap", 0, 15),
-    ("lease", "keep-alive-not-replicated", 0, 15),
+    ("append", "txn-in-two-parts", 6),
+    ("wr", "txn-in-two-parts", 6),
+    ("bank", "txn-in-two-parts", 6),
+    ("bank", "guards-unchecked", 6),
+    ("counter", "guards-unchecked", 6),
+    ("unique-ids", "guards-unchecked", 6),
+    ("queue", "guards-unchecked", 6),
+    ("total-queue", "guards-unchecked", 6),
+    ("lock", "guards-unchecked", 6),
+    ("log", "guards-unchecked", 6),
+    ("g2", "guards-unchecked", 6),
+    ("multi-register", "txn-in-two-parts", 6),
+    ("set", "ack-before-majority", 8),
+    ("set-full", "ack-before-majority", 8),
+    ("watch", "watch-gap", 15),
+    ("lease", "keep-alive-not-replicated", 15),
 ]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("workload", "bug", "seed", "seconds"), FOUND_BY)
-def test_a_workload_finds_a_bug_of_its_kind_and_explains_it(tmp_path, workload, bug, seed, seconds):
-    execution, own = run(tmp_path, workload, bug=bug, seed=seed, seconds=seconds)
-    bad = [check for check in own.values() if check.valid == "invalid"]
-    assert bad, execution.report
+@pytest.mark.parametrize(("workload", "bug", "seconds"), FOUND_BY)
+def test_a_workload_finds_a_bug_of_its_kind_and_explains_it(tmp_path, workload, bug, seconds):
+    def invalid_checks(seed):
+        _, own = run(new_directory(tmp_path, seed), workload, bug=bug, seed=seed, seconds=seconds)
+        return [check for check in own.values() if check.valid == "invalid"]
+
+    bad = found_within(5, invalid_checks, until=bool)
     told = [
         check for check in bad if check.name != "revisions" or len(bad) == 1
     ]  # which only confirms the others
@@ -75,8 +88,7 @@ def test_a_workload_finds_a_bug_of_its_kind_and_explains_it(tmp_path, workload, 
 SURVIVABLE = tuple(name for name, kind in FAULTS.items() if kind.survivable)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("workload", WORKLOADS)
+@pytest.mark.parametrize("workload", cases(WORKLOADS, default=["register", "lease", "membership"]))
 def test_a_workload_is_valid_under_the_whole_nemesis(tmp_path, workload):
     """With this seed a leader also dies of the change of membership that the nemesis asks it for."""
     config = Config(workload=workload, time_limit_s=5.0, faults=SURVIVABLE)
@@ -84,29 +96,23 @@ def test_a_workload_is_valid_under_the_whole_nemesis(tmp_path, workload):
     assert execution.result["valid"] is True, execution.report
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, 1])
-def test_a_lease_that_cut_off_nodes_ended_by_themselves_is_missed_when_one_of_them_leads(tmp_path, seed):
+def test_a_lease_that_cut_off_nodes_ended_by_themselves_is_missed_when_one_of_them_leads(tmp_path):
     config = Config(
         workload="lease", bug="lease-expired-locally", time_limit_s=8.0,
         faults=("partition-minority", "kill-leader"),
     )  # fmt: skip
-    execution = execute(plans.draw(config, seed), tmp_path, QuietProgress())
-    assert {check.name: check.valid for check in execution.checks}["lease"] == "invalid"
+    assert len(failing_seeds(tmp_path, config, "lease", count=2, within=10)) == 2
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", [14, 75])
-def test_membership_finds_that_one_majority_of_a_joint_configuration_decides(tmp_path, seed):
+@pytest.mark.long
+def test_membership_finds_that_one_majority_of_a_joint_configuration_decides(tmp_path):
     config = Config(
         workload="membership", bug="joint-one-majority", time_limit_s=15.0, faults=("partition-in-joint",),
         fault_intensity=3.0,
     )  # fmt: skip
-    execution = execute(plans.draw(config, seed), tmp_path, QuietProgress())
-    assert {check.name: check.valid for check in execution.checks}["linearizable"] == "invalid"
+    assert len(failing_seeds(tmp_path, config, "linearizable", count=2, within=200)) == 2
 
 
-@pytest.mark.slow
 def test_a_stored_history_is_judged_by_the_checker_that_its_header_names(tmp_path, capsys):
     """And by another one, if the user wants that."""
     _, own = run(tmp_path, "append", bug="txn-in-two-parts")
@@ -140,22 +146,17 @@ def test_a_history_of_jepsen_is_checked_by_name(tmp_path, capsys):
     assert main(["check", str(file), "--checker", "list-append:model=snapshot-isolation"]) == 0
 
 
-@pytest.mark.slow
 def test_a_lock_by_lease_without_fencing_loses_elements(tmp_path):
     """What etcd's documentation warns of; with fencing the same seed is valid."""
-    options = {"ttl_ms": 20}
-    fenced, _ = run(tmp_path / _made(tmp_path, "a"), "lock-set", seed=6, **options)
+    unfenced, _ = found_within(
+        20,
+        lambda seed: run(new_directory(tmp_path, seed), "lock-set", seed=seed, fencing=False, ttl_ms=20),
+        until=lambda ran: ran[1]["set-full"].valid == "invalid",
+    )
+    fenced, _ = run(new_directory(tmp_path, "fenced"), "lock-set", seed=unfenced.plan.seed, ttl_ms=20)
     assert fenced.result["valid"] is True, fenced.report
-    _, own = run(tmp_path / _made(tmp_path, "b"), "lock-set", seed=6, fencing=False, **options)
-    assert own["set-full"].valid == "invalid"
 
 
-def _made(tmp_path: Path, name: str) -> str:
-    (tmp_path / name).mkdir()
-    return name
-
-
-@pytest.mark.slow
 def test_what_finds_what_is_measured():
     """One cell with the bug and one without; what is printed of them."""
     base = Config(time_limit_s=4)

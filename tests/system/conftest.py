@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import subprocess
+import warnings
 from contextlib import closing
 from pathlib import Path
 
@@ -11,7 +12,7 @@ import pytest
 
 from splitbrain.harness.clusters.docker import containers, images
 from splitbrain.harness.errors import SetupError
-from tests.system.verdicts import TestedTooLittle
+from tests.system.verdicts import Repeated, TestedTooLittle
 
 RUNS_MAX = 3
 UML_MODULES = Path("/usr/lib/uml/modules")
@@ -71,24 +72,23 @@ def engine():
 
 @pytest.fixture
 def until_all_was_seen():
-    """Runs until all that is asked of one has happened: given `once`, and perhaps what a run has shown by `seen`.
+    """Repeats a run whose subject is random, until it shows all that `seen` asks for; `random` says what is random.
 
-    A busy machine comes late to faults, and a fault whose time is over is left out. So what happened may be seen in
-    the second run or in the third; what must hold in each is for `once` to check. So is a verdict (`demand_valid`).
+    Only coverage is retried: `once` asserts what must hold in every run, and a wrong verdict fails at once.
     """
 
-    def run(once, seen=lambda _: {}):
+    def run(once, seen, *, random):
         for _ in range(RUNS_MAX):
             try:
                 outcome = once()
             except TestedTooLittle as error:
                 found = error
-                print("not yet:", found)
+                warnings.warn(Repeated(f"{found}; random: {random}"), stacklevel=2)
                 continue
             found = seen(outcome)
             if all(found.values()):
                 return outcome
-            print("not yet:", found)
+            warnings.warn(Repeated(f"{found}; random: {random}"), stacklevel=2)
         pytest.fail(f"not in {RUNS_MAX} runs: {found}")
 
     return run
@@ -123,4 +123,5 @@ def run_with_faults_from_inside(until_all_was_seen):
             "members changed": any("joint" in event["caused"] for event in events),
         }
 
-    return lambda command, seed: until_all_was_seen(lambda: once(command, seed), seen)[0]
+    random = "whether a node reaches its crash point, and who leads when the members change"
+    return lambda command, seed: until_all_was_seen(lambda: once(command, seed), seen, random=random)[0]

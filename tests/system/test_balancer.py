@@ -9,7 +9,7 @@ from splitbrain.harness.clusters.real import balancer
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems.raft.service import RaftService
 
-pytestmark = [pytest.mark.system]
+pytestmark = pytest.mark.system
 
 
 def test_it_runs_where_few_files_may_be_open(tmp_path):

@@ -14,7 +14,7 @@ from splitbrain.harness.clusters.compose.project import LABEL, PREFIX, tool
 from splitbrain.harness.clusters.docker import containers, images
 from splitbrain.harness.errors import SetupError
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
 
 PEERS = ",".join(f"db{i}=http://db{i}:2380" for i in (1, 2, 3))
 START = (
@@ -122,4 +122,6 @@ def test_what_is_deployed_is_broken_and_left_as_it_was(file, tmp_path, until_all
             for one in results
         }
 
-    until_all_was_seen(once, seen)
+    until_all_was_seen(
+        once, seen, random="etcd draws its election timeouts, which decide how long it is unavailable"
+    )

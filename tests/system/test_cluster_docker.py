@@ -30,9 +30,9 @@ from splitbrain.nemesis.target import (
     LinkRule,
     Ruleset,
 )
-from tests.system.verdicts import demand_valid, one_after_another
+from tests.system.verdicts import demand_valid, one_after_another, wait_for_answers
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 
 
 @pytest.fixture(scope="module")
@@ -73,7 +73,7 @@ def results_of(summary):
     return json.loads((Path(summary["run_dir"]) / "results.json").read_text())
 
 
-def test_faults_bite_and_the_verdict_is_valid(engine, tmp_path, until_all_was_seen):
+def test_faults_bite_and_the_verdict_is_valid(engine, tmp_path):
     options = [*one_after_another(tmp_path), "--json"]
 
     def once():
@@ -94,7 +94,9 @@ def test_faults_bite_and_the_verdict_is_valid(engine, tmp_path, until_all_was_se
             "nodes started again": facts["processes_started"] > 3,
         }
 
-    run_dir = Path(until_all_was_seen(once, seen)["run_dir"])
+    outcome = once()
+    assert all(seen(outcome).values()), seen(outcome)
+    run_dir = Path(outcome["run_dir"])
     assert all((run_dir / "nodes" / f"n{number}.log").stat().st_size for number in (1, 2, 3))
 
 
@@ -161,7 +163,7 @@ sys.exit(main(sys.argv[1:]))
 """
 
 
-def test_without_root_and_nsenter_everything_goes_by_docker_exec(engine, tmp_path, until_all_was_seen):
+def test_without_root_and_nsenter_everything_goes_by_docker_exec(engine, tmp_path):
     """One fault after another: each way in takes a second there on a busy machine."""
     options = [*one_after_another(tmp_path), "--json"]
     argv = command(tmp_path / "store", *options)
@@ -183,7 +185,8 @@ def test_without_root_and_nsenter_everything_goes_by_docker_exec(engine, tmp_pat
             "four proved": proofs.count("proved") >= 4,
         }
 
-    until_all_was_seen(once, seen)
+    outcome = once()
+    assert all(seen(outcome).values()), seen(outcome)
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM])
@@ -203,10 +206,7 @@ def test_nothing_is_left_when_it_is_stopped(engine, tmp_path, number):
     with subprocess.Popen(
         command(tmp_path, *options), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True
     ) as process:
-        deadline = time.monotonic() + 120
-        while not list(tmp_path.glob("latest/nodes/status.jsonl")) and time.monotonic() < deadline:
-            time.sleep(0.1)
-        time.sleep(2)
+        wait_for_answers(tmp_path)
         assert len(left_by(engine, process.pid)) == 4, "three containers and a network"
         (os.killpg if number == signal.SIGINT else os.kill)(process.pid, number)
         process.communicate(timeout=60)
@@ -237,7 +237,9 @@ def test_clocks_and_disks_are_broken_behind_the_load_balancer(engine, tmp_path, 
         }
         return {"the leader changed under load, and nothing that was acknowledged was lost": len(leaders) > 1}
 
-    until_all_was_seen(once, seen)
+    until_all_was_seen(
+        once, seen, random="election timeouts decide which node leads when a drawn fault begins"
+    )
 
 
 def test_members_disks_and_crash_points_too_and_what_reacts(engine, tmp_path, run_with_faults_from_inside):

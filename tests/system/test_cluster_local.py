@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from splitbrain.nemesis.linux.netns import Netns, NetnsError
-from tests.system.verdicts import demand_valid
+from tests.system.verdicts import demand_valid, wait_for_answers
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 
 LABEL = b"SPLITBRAIN_OWNER="
 
@@ -92,7 +92,11 @@ def test_faults_bite_and_the_verdict_is_valid(tmp_path, until_all_was_seen):
             "nodes started again": facts["processes_started"] > 5,
         }
 
-    run_dir = Path(until_all_was_seen(once, seen)["run_dir"])
+    run_dir = Path(
+        until_all_was_seen(
+            once, seen, random="election timeouts decide which node leads when a drawn fault begins"
+        )["run_dir"]
+    )
     samples = [json.loads(line) for line in (run_dir / "nodes" / "status.jsonl").read_text().splitlines()]
     assert {sample["node"] for sample in samples} == {"n1", "n2", "n3", "n4", "n5"}
     assert any(sample["status"] and sample["status"]["role"] == "leader" for sample in samples)
@@ -119,10 +123,14 @@ def test_clocks_and_disks_are_broken_too(tmp_path, until_all_was_seen):
         demand_valid(code, summary, said)
         return summary
 
-    until_all_was_seen(once, lambda summary: {"faults": summary["faults"] >= 2})
+    until_all_was_seen(
+        once,
+        lambda summary: {"faults": summary["faults"] >= 2},
+        random="election timeouts decide which node leads when a drawn fault begins",
+    )
 
 
-def test_two_hundred_clients_of_one_harness(tmp_path, until_all_was_seen):
+def test_two_hundred_clients_of_one_harness(tmp_path):
     def once():
         code, summary, said = run(
             tmp_path, "--nodes", "3", "--fault", "none", "--concurrency", "200", "--rate", "50", "--time-limit",
@@ -137,7 +145,8 @@ def test_two_hundred_clients_of_one_harness(tmp_path, until_all_was_seen):
         answered = {line["process"] % 200 for line in lines if line["type"] == "ok"}
         return {"operations": summary["ok"] > 150, "clients": len(answered) > 100}
 
-    until_all_was_seen(once, seen)
+    outcome = once()
+    assert all(seen(outcome).values()), seen(outcome)
 
 
 ROOTLESS = """
@@ -187,7 +196,9 @@ def test_two_runs_at_once_one_of_them_in_a_user_namespace_behind_a_load_balancer
     def seen(summaries):
         return {one["run_dir"]: results_of(one)["facts"]["packets_met_by_faults"] > 0 for one in summaries}
 
-    until_all_was_seen(once, seen)
+    until_all_was_seen(
+        once, seen, random="election timeouts decide which node leads when a drawn fault begins"
+    )
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
@@ -208,8 +219,7 @@ def test_nothing_is_left_when_it_is_stopped(tmp_path, number):
         command(tmp_path, *options), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True
     ) as process:
         assert eventually(lambda: len(left_by(process.pid)) > 4, 60), "it runs"
-        assert eventually(lambda: list(tmp_path.glob("latest/nodes/status.jsonl")), 60), "it is ready"
-        time.sleep(2)
+        wait_for_answers(tmp_path)
         # As a terminal does it: to the whole group.
         (os.killpg if number == signal.SIGINT else os.kill)(process.pid, number)
         process.communicate(timeout=60)
@@ -236,7 +246,11 @@ def test_the_committed_log_of_real_nodes_bounds_what_is_unknown(tmp_path, until_
         with_log = results_of(summary)["checks"]["linearizable-with-log"]
         return {"valid": summary["valid"] is True, "valid with the log": with_log["valid"] is True}
 
-    run_dir = Path(until_all_was_seen(once, seen)["run_dir"])
+    run_dir = Path(
+        until_all_was_seen(
+            once, seen, random="whether a node leads within the two seconds in which the log is read"
+        )["run_dir"]
+    )
     requests = [json.loads(line) for line in (run_dir / "log.jsonl").read_text().splitlines()]
     assert sum(1 for request in requests if "index" in request) > 50, "most requests are found in it"
 
@@ -318,4 +332,6 @@ def test_every_other_kind_bites_for_real(tmp_path, until_all_was_seen):
             "members changed": any("joint" in event["caused"] for event in events),
         }
 
-    until_all_was_seen(once, seen)
+    until_all_was_seen(
+        once, seen, random="which node leads when the members change, and whether a crash point is reached"
+    )

@@ -20,9 +20,9 @@ from splitbrain.harness.clusters.docker.containers import Box
 from splitbrain.harness.clusters.ssh.connections import CommandError, Pool, parse_host, pool_for
 from splitbrain.harness.clusters.ssh.site import Site
 from splitbrain.harness.errors import SetupError
-from tests.system.verdicts import demand_valid, one_after_another
+from tests.system.verdicts import demand_valid, one_after_another, wait_for_answers
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 pytest.importorskip("paramiko", reason="no paramiko; install the extra ssh")
 
 IMAGE = "splitbrain-test-sshd"
@@ -90,7 +90,7 @@ def eventually(condition, seconds=30):
     return answer
 
 
-def test_faults_bite_and_the_verdict_is_valid(hosts, tmp_path, until_all_was_seen):
+def test_faults_bite_and_the_verdict_is_valid(hosts, tmp_path):
     options = [*one_after_another(tmp_path), "--json"]
 
     def once():
@@ -110,7 +110,8 @@ def test_faults_bite_and_the_verdict_is_valid(hosts, tmp_path, until_all_was_see
             "nodes started again": facts["processes_started"] > 3,
         }
 
-    run_dir = until_all_was_seen(once, seen)
+    run_dir = once()
+    assert all(seen(run_dir).values()), seen(run_dir)
     assert all("listens to clients" in (run_dir / "nodes" / f"{node}.log").read_text() for node in NODES)
 
 
@@ -137,7 +138,7 @@ def test_hosts_lose_power_with_what_was_not_synced(hosts, tmp_path, until_all_wa
     def seen(lines):
         return {words: any(words in line for line in lines) for words in ("bytes lost", "lost power")}
 
-    until_all_was_seen(once, seen)
+    until_all_was_seen(once, seen, random="whether a write is unsynced at the instant of the power loss")
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
@@ -149,8 +150,7 @@ def test_hosts_clean_up_by_themselves(hosts, tmp_path, number):
         stderr=subprocess.STDOUT,
         start_new_session=True,
     ) as process:
-        assert eventually(lambda: list(tmp_path.glob("latest/nodes/status.jsonl")), 60), "it is ready"
-        time.sleep(2)
+        wait_for_answers(tmp_path)
         assert set(left_on(hosts)) == set(NODES), "there is something to remove"
         (os.killpg if number == signal.SIGINT else os.kill)(process.pid, number)
         process.communicate(timeout=60)
@@ -295,4 +295,8 @@ def test_a_database_of_ones_own_with_the_server_that_was_built_here(hosts, tmp_p
         demand_valid(done.returncode, summary, done.stderr)
         return summary
 
-    until_all_was_seen(once, lambda summary: {"operations": summary["ok"] > 20})
+    until_all_was_seen(
+        once,
+        lambda summary: {"operations": summary["ok"] > 20},
+        random="etcd draws its election timeouts, which decide how long it is unavailable",
+    )

@@ -14,7 +14,7 @@ import pytest
 from splitbrain.harness.clusters.docker import containers, images
 from splitbrain.harness.errors import SetupError
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
 ROOT = Path(__file__).parents[2]
 MARK = "<!-- tests/system/test_compose.py performs this and compares -->"
@@ -94,7 +94,11 @@ def test_the_transcript_of_the_readme(environment, until_all_was_seen):
             "another one leads after the first was killed": len(set(leaders)) == 2,
         }
 
-    until_all_was_seen(lambda: performed(steps, environment), seen)
+    until_all_was_seen(
+        lambda: performed(steps, environment),
+        seen,
+        random="an election can be in progress at the instant at which the transcript asks for the leader",
+    )
 
 
 def test_others_whose_folder_has_the_same_name_do_not_remove_it(environment, tmp_path):

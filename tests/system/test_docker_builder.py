@@ -4,7 +4,7 @@ import pytest
 
 from splitbrain.harness.clusters.docker import builder, images
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
 
 NAME = "splitbrain-test-builder"
 RECIPE = """

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import subprocess
@@ -108,6 +109,9 @@ def test_a_wheel_holds_one_package_whatever_it_is_built_from(clone, wheel, tmp_p
         "splitbrain/docker/Dockerfile",
     } <= set(made)
     call("git", "clone", "-q", clone, tmp_path / "linked", cwd=tmp_path)  # with links
+    call("git", "remote", "set-url", "origin", f"file://{ROOT}", cwd=tmp_path / "linked")
+    commit = call("git", "rev-parse", "HEAD", cwd=clone).strip()
+    assert json.loads(made["splitbrain/_origin.json"]) == {"commit": commit, "repository": f"file://{ROOT}"}
     build = [sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "-w"]
     call(*build, tmp_path / "a", tmp_path / "linked", cwd=tmp_path)
     assert contents(next((tmp_path / "a").glob("*.whl"))) == made
@@ -127,6 +131,11 @@ def test_the_main_job_in_an_empty_environment(wheel, tmp_path, source, which):
     call(*pip, OTHERS[0], cwd=tmp_path)
     call(*pip, wheel if source == "wheel" else f"git+file://{ROOT}", cwd=tmp_path)
     assert "VALID" in call(command, "run", "--time-limit", "5", "--seed", "1", cwd=tmp_path)
+    commit = call("git", "rev-parse", "HEAD", cwd=ROOT).strip()
+    assert json.loads((tmp_path / "store/latest/version.json").read_text())["commit"] == commit
+    call(command, "init", "mydb", cwd=tmp_path)
+    assert f"@ git+file://{ROOT}@{commit}" in (tmp_path / ".github/workflows/mydb-nightly.yml").read_text()
+    call(python, "-c", "import docker", cwd=tmp_path)
     old = "import checkers, harness.config; print(checkers.__name__, harness.config.__name__)"
     assert call(python, "-c", old, cwd=tmp_path) == "splitbrain.checkers splitbrain.harness.config\n"
     call(*pip, *OTHERS[1:], cwd=tmp_path)

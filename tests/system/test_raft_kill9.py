@@ -19,7 +19,7 @@ from splitbrain.nemesis.plan.faults import Kill
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.raft.testing.processes import Processes, running
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
 
 ROUNDS = 5
 ROUND_MS = 4_000

@@ -13,7 +13,7 @@ from splitbrain.raft.testing.processes import free_ports
 
 pytest.importorskip("distributed", reason="needs the package distributed; install the extra dask")
 
-pytestmark = [pytest.mark.system, pytest.mark.slow]
+pytestmark = pytest.mark.system
 
 SEEDS = 40
 SMALL = ("--time-limit", "4", "--rate", "40", "--json")

@@ -10,7 +10,7 @@ from splitbrain.harness.systems import by_name
 from splitbrain.nemesis.linux.netns import Netns, NetnsError
 from tests.system.test_systems_etcd import left_by, run
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 
 LOAD = ("--cluster", "local", "--op-timeout", "2000")
 
@@ -50,7 +50,7 @@ def test_postgresql_with_standbys_is_strictly_serializable(tmp_path, until_all_w
             "faults": {"partition", "kill", "pause"} <= proved,
         }
 
-    until_all_was_seen(once, seen)
+    until_all_was_seen(once, seen, random="the seed, and which node is the primary when a fault begins")
 
 
 def test_postgresql_reads_committed_and_no_more(tmp_path, until_all_was_seen):
@@ -58,7 +58,11 @@ def test_postgresql_reads_committed_and_no_more(tmp_path, until_all_was_seen):
         load = ("--workload", "bank", "--time-limit", "8", "--rate", "100", "--keys", "1", "--fault", "none")
         return judged(tmp_path, "postgresql:ReadCommitted", *load, "--nodes", "1")
 
-    until_all_was_seen(once, lambda summary: {"a wrong total": "wrong-total" in json.dumps(results(summary))})
+    until_all_was_seen(
+        once,
+        lambda summary: {"a wrong total": "wrong-total" in json.dumps(results(summary))},
+        random="whether two transactions interleave",
+    )
 
 
 def test_redis_forgets_what_it_acknowledged(tmp_path, until_all_was_seen):
@@ -74,7 +78,11 @@ def test_redis_forgets_what_it_acknowledged(tmp_path, until_all_was_seen):
     def once():
         return judged(tmp_path, "redis", "--time-limit", "20", "--rate", "50", "--fault-plan", str(plan))
 
-    until_all_was_seen(once, lambda summary: {"a lost write": summary["valid"] is False})
+    until_all_was_seen(
+        once,
+        lambda summary: {"a lost write": summary["valid"] is False},
+        random="Sentinel delays its failover at random",
+    )
 
 
 def test_clients_of_cockroachdb_on_postgresql(tmp_path):

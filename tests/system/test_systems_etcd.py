@@ -11,7 +11,7 @@ import pytest
 
 from splitbrain.nemesis.linux.netns import Netns, NetnsError
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -65,7 +65,10 @@ def test_twenty_seconds_of_faults_are_valid_and_proved(tmp_path, until_all_was_s
             "faults": {"partition", "kill", "pause"} <= proved,
         }
 
-    nodes = Path(until_all_was_seen(once, seen)["run_dir"]) / "nodes"
+    nodes = (
+        Path(until_all_was_seen(once, seen, random="the seed, and etcd's election timeouts")["run_dir"])
+        / "nodes"
+    )
     assert sorted(path.name for path in nodes.iterdir()) == [
         "clients.log", "events.jsonl", "n1.log", "n2.log", "n3.log", "status.jsonl"
     ]  # fmt: skip

@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.nemesis.linux.netns import Netns, NetnsError
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 
 MISTAKES = '''
 import json, re, socket

@@ -1,6 +1,7 @@
 """What tests demand of the verdict of a run under faults, on machines that have other work as well."""
 
 import json
+import time
 from pathlib import Path
 
 PLANNED = (
@@ -14,9 +15,21 @@ OF_COVERAGE = {"availability", "faults", "stats"}
 
 
 class TestedTooLittle(Exception):
-    """A run without a verdict, since the machine was too busy for it; `until_all_was_seen` runs it again."""
+    """A run without a verdict, because too little was tested; `until_all_was_seen` runs it again."""
 
     __test__ = False
+
+
+class Repeated(UserWarning):
+    """A run was repeated; pytest lists these in its summary, so that retries are counted."""
+
+
+def wait_for_answers(store, seconds=120):
+    """Wait until the newest run in that store has recorded a successful operation."""
+    history, deadline_s = Path(store) / "latest" / "history.jsonl", time.monotonic() + seconds
+    while not (history.exists() and b'"type":"ok"' in history.read_bytes()):
+        assert time.monotonic() < deadline_s, "no operation succeeded"
+        time.sleep(0.05)
 
 
 def demand_valid(code, summary, said=""):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import csv
 import re
-from pathlib import Path
 
 import msgspec
 import pytest
@@ -165,18 +164,17 @@ def test_no_value_brings_a_checker_down(name):
                 assert verdict.lines()
 
 
-OUTSIDE = Path(__file__).parents[3] / "shared" / "histories" / "outside"
 OTHERWISE = {  # why is in docs/transactions.md, under Logs
     "kafka-json/g0.jsonl": "valid",
     "kafka/realtime-lag.edn": "invalid",
 }
 
 
-@pytest.mark.skipif(not OUTSIDE.is_dir(), reason="there are no histories beside the checkout")
-def test_cases_written_down_by_others():
+@pytest.mark.corpus
+def test_cases_written_down_by_others(corpus):
     """Test cases of Jepsen and others, with the answers that follow from the definitions."""
     answers, wrong, seen = {"0": "valid", "1": "invalid", "2": "unknown"}, [], 0
-    for row in csv.DictReader((OUTSIDE / "CASES.tsv").read_text().splitlines(), delimiter="\t"):
+    for row in csv.DictReader((corpus / "outside" / "CASES.tsv").read_text().splitlines(), delimiter="\t"):
         found = re.fullmatch(r"--checker (\S+)( --initial 0)?", row["options"])
         if (
             found is None
@@ -184,7 +182,7 @@ def test_cases_written_down_by_others():
             or found[1].startswith(("list-append", "rw-register"))
         ):
             continue
-        recorded = read_history(OUTSIDE / row["file"])
+        recorded = read_history(corpus / "outside" / row["file"])
         recorded.initial = 0 if found[2] else recorded.initial
         verdict = run_checker(call_of(found[1]), recorded)
         seen += 1

@@ -13,7 +13,6 @@ from splitbrain.checkers.linear.search import Levels, Meter, Searcher
 from splitbrain.checkers.linear.witness import replay, verify
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.skipif(not jit.installed(), reason="numpy and numba are not installed (extra 'fast')"),
 ]
 

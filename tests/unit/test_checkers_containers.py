@@ -100,6 +100,7 @@ MUTANTS = {
 
 
 @pytest.mark.parametrize("name", MUTANTS)
+@pytest.mark.long
 def test_mutants_are_caught(name):
     """Each rule that is broken on purpose is noticed."""
     assert disagreement(mutant(containers, *MUTANTS[name]))[0] is not None

@@ -52,7 +52,7 @@ def told_part(operations, evidence, model):
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_what_is_told_is_a_proof():
     """Of whatever model: at most twenty lines, a reason, and brute force finds no order of what is shown either."""
     fuzz, told = load_fuzz(), dict.fromkeys(load_fuzz().OPERATIONS, 0)

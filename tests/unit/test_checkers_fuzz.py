@@ -21,7 +21,6 @@ def load_fuzz():
     return module_from_file(Path(__file__).parents[2] / "benchmarks" / "linearizability_fuzz.py")
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(0 if HISTORIES > 5_000 else 300)
 def test_no_disagreement():
     """The checker, brute force, and the graph checker."""

@@ -70,7 +70,6 @@ def test_what_is_refuted_is_impossible(random_lines):
     assert 0.6 * impossible < refuted < impossible
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not jit.installed(), reason="numpy and numba are not installed (extra 'fast')")
 def test_compiled_says_the_same(random_lines):
     """Operation for operation."""

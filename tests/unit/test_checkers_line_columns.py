@@ -21,7 +21,6 @@ from splitbrain.checkers.history import CheckerCall
 from splitbrain.checkers.linear.columns import register_columns
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.skipif(not jit.installed(), reason="numpy and numba are not installed (extra 'fast')"),
 ]
 

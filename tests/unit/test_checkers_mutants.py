@@ -170,28 +170,25 @@ def caught_by_zones(module):
     return False
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", SEARCH)
+@pytest.mark.long
 def test_mutants_of_the_search_are_caught(name):
     """Each reduction done wrongly gives a wrong verdict somewhere."""
     assert caught_by_search(mutant(search, *SEARCH[name]), problem)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", PROBLEM)
 def test_mutants_of_what_is_left_out_are_caught(name):
     """Each thing left out wrongly gives a wrong verdict somewhere."""
     assert caught_by_search(search, mutant(problem, *PROBLEM[name]))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ZONES)
 def test_mutants_of_the_zones_are_caught(name):
     """By the oracle, or by the verification of the order."""
     assert caught_by_zones(mutant(zones, *ZONES[name]))
 
 
-@pytest.mark.slow
 def test_the_originals_are_not_caught():
     """Otherwise the tests above would say nothing."""
     assert not caught_by_search(search, problem)

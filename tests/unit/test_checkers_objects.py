@@ -128,8 +128,8 @@ def test_objects_agree_with_the_oracle(name):
     assert 60 < sum(verdicts) < 590
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(ASK))
+@pytest.mark.long
 def test_objects_agree_with_the_oracle_at_length(name):
     """The same, an order of magnitude more often."""
     for seed in range(1_000, 7_000):

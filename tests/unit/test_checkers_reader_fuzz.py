@@ -225,12 +225,12 @@ def compare_edn(seed):
     return True
 
 
+@pytest.mark.long
 def test_both_readers_of_edn_tell_the_same():
     """And of texts as odd as these more than a quarter are for the quick one."""
     assert sum(map(compare_edn, range(3000))) > 750
 
 
-@pytest.mark.slow
 def test_all_readers_tell_the_same(monkeypatch):
     """And the files are not all refused."""
     found = [compare(seed, monkeypatch) for seed in range(3000)]

@@ -12,8 +12,6 @@ from splitbrain.checkers.linear.problem import Levels, Meter, compile_exact, com
 from splitbrain.checkers.linear.reads_to_come import Ahead
 from splitbrain.checkers.linear.search import Searcher
 
-pytestmark = pytest.mark.slow
-
 _F = {"string-kv": ("get", "append", "put"), "append-list": ("read", "append")}
 
 

@@ -15,7 +15,6 @@ from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.search import Meter
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.skipif(not jit.installed(), reason="numpy and numba are not installed (extra 'fast')"),
 ]
 
@@ -67,6 +66,7 @@ def columns_search(history, model, orders):
     return searched.run(Meter(10**6, 1 << 28, time.process_time() + 1000), orders).valid
 
 
+@pytest.mark.long
 def test_what_fails_from_all_states_fails(monkeypatch):
     """A window that no state can pass: then no order exists; through columns and through a table."""
     from splitbrain.checkers.linear import compiled_search  # noqa: PLC0415  (imports numba)

@@ -147,6 +147,7 @@ MUTANTS = {
 
 
 @pytest.mark.parametrize("name", MUTANTS)
+@pytest.mark.long
 def test_mutants_are_caught(name):
     """Each rule that is broken on purpose is noticed, by a wrong answer, a wrong order or a crash."""
     broken = mutant(revisions, *MUTANTS[name])

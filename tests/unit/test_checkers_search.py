@@ -2,7 +2,6 @@
 
 import random
 import time
-from pathlib import Path
 
 import msgspec
 import pytest
@@ -168,8 +167,8 @@ def test_both_orders_agree_with_the_oracle(name):
     assert 100 < sum(verdicts) < 990, "both verdicts must be well represented"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(CASES))
+@pytest.mark.long
 def test_both_orders_agree_with_the_oracle_at_length(name):
     """The same, an order of magnitude more often."""
     for seed in range(1_000, 13_000):
@@ -236,20 +235,20 @@ def test_a_witness_that_does_not_hold_is_refused():
         verify([first, o("read", None, 2, 2, 3)], [first], model)
 
 
-CORPUS = Path(__file__).parents[3] / "shared" / "histories"
 INITIAL = {"cas-register": 0, "multi-register": {"x": 0, "y": 0}}
 
 
-@pytest.mark.skipif(
-    not CORPUS.exists(), reason="the corpus of third-party histories is not beside this checkout"
-)
-def test_the_corpus_has_its_known_verdicts():
+@pytest.mark.corpus
+@pytest.mark.parametrize("algorithm", ["auto", "graph"])
+def test_the_corpus_has_its_known_verdicts(corpus, algorithm):
     """Histories of Knossos and Porcupine get the verdicts that those tools give them."""
-    rows = [line.split("\t") for line in (CORPUS / "VERDICTS.tsv").read_text().splitlines()[1:]]
+    rows = [line.split("\t") for line in (corpus / "VERDICTS.tsv").read_text().splitlines()[1:]]
     assert len(rows) > 100
     for path, _, model, verdict, *_ in rows:
         name = model.split()[0]
-        found = check_linearizable(read_history(CORPUS / path), model_by_name(name, INITIAL.get(name)))
+        found = check_linearizable(
+            read_history(corpus / path), model_by_name(name, INITIAL.get(name)), algorithm=algorithm
+        )
         expected = "valid" if verdict == "linearizable" else "invalid"
         assert (path, found.valid) == (path, expected)
         assert len(found.evidence) <= 20

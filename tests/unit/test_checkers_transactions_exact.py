@@ -25,7 +25,6 @@ from splitbrain.checkers.transactions.oracle import allowed, by_definition
 from splitbrain.checkers.transactions.rw_register import check_rw_register
 from tests.mutants import mutant
 
-OUTSIDE = Path(__file__).parents[3] / "shared" / "histories" / "outside"
 BENCHMARKS = Path(__file__).parents[2] / "benchmarks"
 
 
@@ -256,16 +255,16 @@ def test_what_was_not_decided_is_unknown(monkeypatch):
     assert "it was not decided whether any order of versions explains" in verdict.cause
 
 
-@pytest.mark.skipif(not OUTSIDE.exists(), reason="the shared histories are not here")
-def test_cases_written_down_by_others():
+@pytest.mark.corpus
+def test_cases_written_down_by_others(corpus):
     """Test cases of Elle, dbcop, PolySI and others, with the answers that follow from the definitions."""
     wrong, seen = [], 0
-    for row in csv.DictReader((OUTSIDE / "CASES.tsv").read_text().splitlines(), delimiter="\t"):
+    for row in csv.DictReader((corpus / "outside" / "CASES.tsv").read_text().splitlines(), delimiter="\t"):
         name, _, option = row["options"].removeprefix("--checker ").partition(":model=")
         if name not in ("list-append", "rw-register"):
             continue
         try:
-            history = read_history(OUTSIDE / row["file"])
+            history = read_history(corpus / "outside" / row["file"])
         except HistoryError:  # the business of the readers
             continue
         call = CheckerCall(name, {"model": option} if option else {})

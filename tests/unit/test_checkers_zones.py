@@ -154,7 +154,7 @@ def test_compiled_zones_agree_with_the_oracle():
     assert tally[VIOLATION, False] > 300
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_zones_agree_with_the_oracle_at_length():
     """An order of magnitude more often."""
     tally = Counter()
@@ -326,7 +326,6 @@ def test_columns_leave_the_unusual_to_the_slow_way(change):
 
 
 @NEEDS_FAST
-@pytest.mark.slow
 def test_a_long_history_end_to_end():
     """Two hundred thousand lines of two keys: valid, and with one stale read invalid with a short story."""
     lines = []
@@ -356,7 +355,6 @@ def test_a_long_history_end_to_end():
 
 
 @NEEDS_FAST
-@pytest.mark.slow
 def test_many_keys_with_values_written_twice(monkeypatch):
     """Each goes to the search on its own, without reading the whole history again for each."""
     for name in ("_COLUMNS_LINES_COLD", "_COLUMNS_LINES_WARM", "_COLUMNS_LINES_LOADED"):
@@ -375,7 +373,6 @@ def test_many_keys_with_values_written_twice(monkeypatch):
 
 
 @NEEDS_FAST
-@pytest.mark.slow
 def test_warming_up_runs_everything():
     """So that nothing is left to compile."""
     assert jit.warm_up()

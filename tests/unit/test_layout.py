@@ -17,9 +17,9 @@ def test_docker_holds_no_python():
 
 
 def test_tests_are_no_package_and_shadow_none():
-    """Pytest would import a folder of that name in the package's place."""
+    """Test modules are named by their path from the root, so only a folder directly in `tests` could shadow one."""
     assert list((ROOT / "tests").rglob("__init__.py")) == []
-    assert [p for p in (ROOT / "tests").rglob("*") if p.is_dir() and p.name in PACKAGES] == []
+    assert [p for p in (ROOT / "tests").iterdir() if p.is_dir() and p.name in PACKAGES] == []
 
 
 @pytest.mark.parametrize("package", ["harness/sim", "raft/core", "nemesis"])

@@ -42,6 +42,7 @@ def judge(tmp_path, workload, program, *flags, recovery_s=1.0):
 
 @pytest.mark.parametrize("twin", ["", "_broken"])
 @pytest.mark.parametrize("workload", WORKLOADS)
+@pytest.mark.system
 def test_a_node_is_valid_and_its_twin_is_not(tmp_path, workload, twin):
     run = judge(tmp_path, workload, workload.replace("-", "_") + twin + ".py", *FLAGS.get(workload, []))
     assert run.valid == ("invalid" if twin else "valid"), run.report
@@ -55,6 +56,7 @@ def test_a_node_is_valid_and_its_twin_is_not(tmp_path, workload, twin):
         ("g-set", "g_set_broken.js", "node", "invalid"),
     ],
 )
+@pytest.mark.system
 def test_nodes_in_other_languages(tmp_path, workload, program, needs, valid):
     if shutil.which(needs) is None:
         pytest.skip(f"there is no {needs}")

@@ -378,7 +378,9 @@ def test_a_hasty_operator_goes_on_at_once_and_next_time_turns_around():
         clique.voters = ("n1", "n2", "n3", "n4", "n5")
         driver = MembershipDriver(clique, clique.voters, lambda node: None, clique.leader)
         driver.want({"n4", "n5"}, (), is_hasty=True)
-        await driver.settle()
+        async with asyncio.timeout(60):  # this clique never settles
+            while len(clique.asked) < 4:  # noqa: ASYNC110 - the driver has no event for it
+                await asyncio.sleep(0.001)
         return clique.asked
 
     asked = asyncio.run(script())

@@ -17,6 +17,7 @@ from splitbrain.harness.archive.packing import pack
 from splitbrain.harness.config import Config
 from splitbrain.harness.page import charts, nodes, operations, words
 from splitbrain.harness.run.start import run
+from tests.tiers import failing_plan
 
 MS = 1_000_000
 
@@ -57,8 +58,8 @@ def history(path, count, *, end=b""):
 @pytest.fixture(scope="module")
 def failed(tmp_path_factory):
     """A stale read, stored."""
-    config = Config(bug="stale-read", seed=10, time_limit_s=5.0, rate_hz=20.0)
-    return run(config, store_in=tmp_path_factory.mktemp("page"))
+    config = Config(bug="stale-read", time_limit_s=5.0, rate_hz=20.0)
+    return run(failing_plan(config), store_in=tmp_path_factory.mktemp("page"))
 
 
 def test_the_page_says_why_without_a_script(failed):

@@ -9,6 +9,7 @@ from splitbrain.raft.core import Core
 from splitbrain.raft.kv import KeyValue
 from splitbrain.raft.node import Node
 from splitbrain.raft.testing import storm
+from tests.tiers import cases
 
 QUICK = (  # bugs that a few short storms show
     "stale-read",
@@ -61,8 +62,7 @@ def test_bugs_combine():
     assert node.machine_class is not KeyValue
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", cases(range(4), default=[0]))
 def test_a_storm_finds_nothing_in_the_code_as_it_is(seed):
     """Random faults for a minute, invariants after every event, and clients that know what they must read."""
     result = storm(Node, seed, seconds=60)
@@ -73,8 +73,7 @@ def test_a_storm_finds_nothing_in_the_code_as_it_is(seed):
     assert len({result.world.nodes[name].applied_index for name in members}) == 1
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("name", QUICK)
+@pytest.mark.parametrize("name", cases(QUICK, default=["stale-read"]))
 def test_a_storm_finds_the_bug(name):
     size = 4 if "E" in BUGS[name].needs else 5
     storms = (storm(assemble([name]), seed, seconds=60, size=size) for seed in range(8))

@@ -5,11 +5,10 @@ import pytest
 from splitbrain.raft.bugs import assemble
 from splitbrain.raft.node import Node
 from splitbrain.raft.testing.coordination import coordinate
+from tests.tiers import cases
 
-pytestmark = pytest.mark.slow
 
-
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", cases(range(2), default=[0]))
 def test_no_two_hold_a_lock_watchers_miss_nothing_and_sessions_write_once(seed):
     result = coordinate(Node, seed, seconds=25)
     assert result.wrong == []

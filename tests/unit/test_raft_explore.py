@@ -27,7 +27,6 @@ def test_messages_that_overtake_each_other_break_nothing():
     assert (report.complete, report.violation) == (True, None)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "bounds",
     [
@@ -38,6 +37,7 @@ def test_messages_that_overtake_each_other_break_nothing():
         Bounds(nodes=2, writes=2, crashes=1, reads=1, heartbeats=1),
     ],
 )
+@pytest.mark.long
 def test_within_two_terms_nothing_is_wrong(bounds):
     report = explore(bounds)
     assert (report.complete, report.violation) == (True, None)
@@ -92,7 +92,7 @@ SLOW = {
     ("bug", "what", "steps"),
     [
         *((bug, *found) for bug, found in QUICK.items()),
-        *(pytest.param(bug, *found, marks=pytest.mark.slow) for bug, found in SLOW.items()),
+        *(pytest.param(bug, *found, marks=pytest.mark.long) for bug, found in SLOW.items()),
     ],
 )
 def test_the_shortest_way_to_what_a_bug_breaks(bug, what, steps):
@@ -106,14 +106,13 @@ def test_every_bug_that_has_bounds_is_one_of_the_core_and_is_found():
     assert {*QUICK, *SLOW} == set(BUG_BOUNDS)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_leases_hold_while_clocks_differ_as_stated():
     report = explore(LEASE)
     assert (report.complete, report.violation) == (True, None)
     assert report.sights["two leaders of different terms"] > 10_000
 
 
-@pytest.mark.slow
 def test_leases_do_not_hold_where_a_clock_stands_still():
     sentence, path = explore(replace(LEASE, slow_ticks=0)).violation
     assert sentence.startswith("Linearizable reads")
@@ -131,7 +130,7 @@ class CountsFromTheAnswer(Core):
         super()._extend_lease(role)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_time_passes_in_steps_that_are_small_enough():
     search = Search(LEASE)
     search.automaton.core_class = CountsFromTheAnswer

@@ -147,7 +147,7 @@ def test_the_core_keeps_its_invariants_whatever_happens():
     run_state_machine_as_test(RaftMachine, settings=explored(40, 50))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_seeded_bug_breaks_them_and_the_steps_shrink():
     """Few bugs are within reach of steps drawn at random; the others are the explorer's and the scenarios'."""
     dice = settings(explored(1_500, 40, database=None), derandomize=True)

@@ -26,6 +26,7 @@ from splitbrain.raft.core import Config as Members
 from splitbrain.raft.core import Core as Node
 from splitbrain.raft.core.progress import Progress
 from splitbrain.raft.core.roles import Candidate, Leader
+from tests.tiers import found_within
 
 COMPACTED = {"snapshot_entries": 15, "snapshot_trailing": 0}
 
@@ -156,25 +157,29 @@ def test_a_follower_whose_log_does_not_refuses_all_that_comes_after_the_snapshot
 
 
 @pytest.mark.parametrize(
-    ("bug", "seed", "settings", "says"),
+    ("bug", "settings", "says"),
     [
-        ("leader-not-counted-in-contact", 2, {"nodes": 3, "faults": ("kill",)}, "Elections: n. gives up leading"),
-        ("outsider-campaigns", 0, {"faults": ("membership",)}, "Elections: n. asks for votes, and is no voter"),
-        ("recovering-follower-elects", 11, {"faults": ("kill", "partition")}, r"Elections: n. asks .* \d+ ms after"),
-        ("removed-leader-stays", 0, {"faults": ("membership",)}, "Membership: n. leads term . still"),
-        ("stale-read", 0, {"faults": ("partition-leader",)}, "Fresh Reads: n. answers with the state of entry"),
-        ("read-round-of-earlier-term", 7, {"nodes": 3, "faults": ("stragglers", "transfer-often")}, "Fresh .* round"),
-        ("joint-left-early", 0, {"faults": ("membership", "distance")}, "Membership: .* which is not committed"),
-        ("transfer-outlasts-reads", 2, {"nodes": 3, "via": "own", "faults": ("transfer-in-trouble",)}, "Transfer: "),
-        ("expired-session-runs", 1, {"faults": ("partition-leader",), "session_ttl_ms": 200}, "Exactly Once: "),
-        ("truncate-without-conflict", 3, {"faults": ("reorder", "duplicate")}, "Durable Log: n. removed"),
+        ("leader-not-counted-in-contact", {"nodes": 3, "faults": ("kill",)}, "Elections: n. gives up leading"),
+        ("outsider-campaigns", {"faults": ("membership",)}, "Elections: n. asks for votes, and is no voter"),
+        ("recovering-follower-elects", {"faults": ("kill", "partition")}, r"Elections: n. asks .* \d+ ms after"),
+        ("removed-leader-stays", {"faults": ("membership",)}, "Membership: n. leads term . still"),
+        ("stale-read", {"faults": ("partition-leader",)}, "Fresh Reads: n. answers with the state of entry"),
+        ("read-round-of-earlier-term", {"nodes": 3, "faults": ("stragglers", "transfer-often")}, "Fresh .* round"),
+        ("joint-left-early", {"faults": ("membership", "distance")}, "Membership: .* which is not committed"),
+        ("transfer-outlasts-reads", {"nodes": 3, "via": "own", "faults": ("transfer-in-trouble",)}, "Transfer: "),
+        ("expired-session-runs", {"faults": ("partition-leader",), "session_ttl_ms": 200}, "Exactly Once: "),
+        ("truncate-without-conflict", {"faults": ("reorder", "duplicate")}, "Durable Log: n. removed"),
     ],
     ids=lambda value: value if isinstance(value, str) and "-" in value else "",
 )  # fmt: skip
-def test_what_no_client_may_notice_is_seen_in_the_node(bug, seed, settings, says):
+def test_what_no_client_may_notice_is_seen_in_the_node(bug, settings, says):
     config = Config(bug=bug, **{"time_limit_s": 5.0, "recovery_s": 1.0, "rate_hz": 100.0, **settings})
-    said = run_one(Task(config, seed, keep=False)).evidence
-    assert any(re.match(says, line) for line in said), said
+    result = found_within(
+        30,
+        lambda seed: run_one(Task(config, seed, keep=False)),
+        until=lambda result: any(re.match(says, line) for line in result.evidence),
+    )
+    assert "invariants" in result.broken
 
 
 def test_a_takeover_that_nobody_asked_for_is_seen():

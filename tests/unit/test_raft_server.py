@@ -85,7 +85,6 @@ def test_bad_requests_get_an_answer_and_the_server_lives_on(tmp_path):
         assert cluster.call("n1", "GET", "/health")[0] == 200
 
 
-@pytest.mark.slow
 def test_kill_9_of_the_leader_loses_nothing_that_was_acknowledged(tmp_path):
     with running(tmp_path, 3, "--snapshot-entries", "20") as cluster:
         acknowledged = {}

@@ -51,7 +51,7 @@ def test_without_the_bug_the_shrunk_plan_does_not_fail(stale):
     assert attempt(msgspec.structs.replace(shrunk.plan, config=config)).violations == ()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_same_run_shrinks_to_the_same_plan(stale):
     plan, shrunk = stale
     assert shrink(plan, BUDGET).plan == shrunk.plan
@@ -190,6 +190,7 @@ def test_keys_and_values_become_plain(stale):
     assert {op.value for op in ops if isinstance(op.value, int)} <= set(range(1, len(ops) + 1))
 
 
+@pytest.mark.long
 def test_a_shrunk_watch_fails_by_the_bug_and_not_by_a_key_outside_of_what_is_watched():
     config = Config(time_limit_s=5.0, rate_hz=20.0, workload="watch", bug="watch-gap")
     plan = next(plan for seed in range(40) if attempt(plan := plans.draw(config, seed)).violations)
@@ -199,7 +200,6 @@ def test_a_shrunk_watch_fails_by_the_bug_and_not_by_a_key_outside_of_what_is_wat
     assert attempt(msgspec.structs.replace(shrunk.plan, config=without)).violations == ()
 
 
-@pytest.mark.slow
 def test_a_run_of_thousands_of_operations_becomes_small_through_a_moment_of_it(monkeypatch):
     monkeypatch.setattr(shrinker._Search, "_start", lambda _: None)  # which often is enough
     plan = next(
@@ -219,7 +219,6 @@ def test_a_run_of_thousands_of_operations_becomes_small_through_a_moment_of_it(m
     assert len(shrunk.plan.ops) + len(shrunk.plan.final) <= 12
 
 
-@pytest.mark.slow
 def test_no_progress_shrinks_too_and_stays_a_lack_of_progress(monkeypatch):
     class NeedsEverybody(Core):
         __slots__ = ()
@@ -241,7 +240,6 @@ def test_no_progress_shrinks_too_and_stays_a_lack_of_progress(monkeypatch):
     }
 
 
-@pytest.mark.slow
 def test_a_broken_invariant_that_no_client_has_seen_is_shrunk_as_well():
     config = Config(nodes=3, time_limit_s=2.0, rate_hz=20.0, recovery_s=0.3, bug="vote-twice")
     runs = (attempt(plan) for seed in range(40) if (plan := plans.draw(config, seed=seed)))

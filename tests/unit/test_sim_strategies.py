@@ -55,6 +55,7 @@ def test_plans_run_repeat_themselves_and_are_linearizable(tmp_path_factory, plan
     assert first.violations == ()
 
 
+@pytest.mark.long
 def test_the_simplest_plan_has_nothing_in_it_and_a_wanted_one_little_more():
     empty = find(strategies.plans(), lambda _: True, settings=FEW)
     assert (empty.ops, empty.faults, len(empty.nodes), empty.config.concurrency) == ((), (), 3, 1)
@@ -87,8 +88,8 @@ def test_faults_are_left_out_without_moving_the_others():
     assert [event.start_ms for event in late] == [2_000]
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(2000)
+@pytest.mark.long
 def test_a_failure_in_a_users_own_test_shrinks_and_is_kept_for_the_next_time(tmp_path):
     (tmp_path / "test_mine.py").write_text(USERS_TEST)
     options = ["-q", "-s", "-p", "no:cacheprovider", "--rootdir", str(tmp_path)]

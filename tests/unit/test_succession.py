@@ -1,6 +1,7 @@
 """Faults that follow the elections: when they strike, and that clients see the bugs that they are for."""
 
 import json
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -19,6 +20,7 @@ from splitbrain.harness.sweep.one import Task, plan_of, run_one
 from splitbrain.nemesis.plan.faults import FaultError, Kill, Partition
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.trigger import Trigger
+from tests.tiers import cases
 
 replace = msgspec.structs.replace
 CUT = Partition(topology="trigger", nodes=("n1",))
@@ -78,16 +80,19 @@ def test_hasty_changes_set_off_faults_as_other_changes_do():
 
 @pytest.mark.parametrize(
     ("name", "bug"),
-    [
-        ("LOGS", "commit-prior-term"),
-        ("VOTES", "vote-before-fsync"),
-        ("DISKS", "durable-index-kept"),
-        ("READS", "lease-survives-pause"),
-        ("READS", "lease-counted-from-answer"),
-        ("MEMBERS", "joint-skipped"),
-        ("SNAPSHOTS", "old-order-kept"),
-        ("ECHOES", "purged-prefix-taken-for-conflict"),
-    ],
+    cases(
+        [
+            ("LOGS", "commit-prior-term"),
+            ("VOTES", "vote-before-fsync"),
+            ("DISKS", "durable-index-kept"),
+            ("READS", "lease-survives-pause"),
+            ("READS", "lease-counted-from-answer"),
+            ("MEMBERS", "joint-skipped"),
+            ("SNAPSHOTS", "old-order-kept"),
+            ("ECHOES", "purged-prefix-taken-for-conflict"),
+        ],
+        default=[("MEMBERS", "joint-skipped"), ("VOTES", "vote-before-fsync")],
+    ),
 )
 def test_clients_see_a_bug_under_its_focus_and_nothing_without_the_bug(monkeypatch, name, bug):
     monkeypatch.setattr(search, "ROUND", (getattr(focus, name),))
@@ -100,10 +105,9 @@ def test_clients_see_a_bug_under_its_focus_and_nothing_without_the_bug(monkeypat
     assert (right.error, right.violations) == (None, ())
 
 
-def test_of_many_turns_and_operations_a_few_are_left(monkeypatch):
+def test_of_many_turns_and_operations_a_few_are_left():
     """No turn can simply be left out: the later ones wait for its election."""
-    monkeypatch.setattr(search, "ROUND", (focus.VOTES,))
-    plan = plan_of(Task(Config(bug="vote-not-persisted"), 4, stated=("bug",)))
+    plan = plans.read(Path(__file__).parents[2] / "plans" / "forgotten-vote.json")  # PLANS
     shrunk = shrink(plan, Budget(seconds=1e9, attempts=80))
     assert not shrunk.attempt.violations[0].inside
     assert (len(plan.ops), len(plan.faults)) == (194, 23)

@@ -232,7 +232,11 @@ def stale_arrows(seen: Operation, writer: Operation | None, shown: Operation | N
     for first, second in ((writer, shown), (shown, seen)):
         if first is not None and second is not None:
             text = f"[{first.invoke_index}] returned before [{second.invoke_index}] was called"
-            arrows.append(Arrow(first.invoke_index, second.invoke_index, "real time", text, in_circle=True))
+            closes = second is seen
+            arrows.append(Arrow(first.invoke_index, second.invoke_index, "real time", text, in_circle=closes))
+    if shown is not None:
+        text = f"[{seen.invoke_index}] saw a value that was gone once [{shown.invoke_index}] had taken effect"
+        arrows.append(Arrow(seen.invoke_index, shown.invoke_index, "forced", text, in_circle=True))
     return tuple(arrows)
 
 

@@ -1,0 +1,35 @@
+"""Helpers that split one test between `make test` and `make test-long`, and that search for a failing seed."""
+
+import pytest
+
+from splitbrain.harness import plan as plans
+from splitbrain.harness.sweep.one import Task, run_one
+
+
+def cases(values, *, default):
+    """Parameters of which those in `default` run in `make test`, and the others in `make test-long`."""
+    values = list(values)
+    assert all(value in values for value in default), "a default case is not among the values"
+    return [
+        pytest.param(
+            *(value if type(value) is tuple else (value,)), marks=() if value in default else pytest.mark.long
+        )
+        for value in values
+    ]
+
+
+def found_within(seeds, run, *, until):
+    """The first result of `run(seed)` that satisfies `until`. Which seed that is changes with the code under test."""
+    for seed in range(seeds):
+        result = run(seed)
+        if until(result):
+            return result
+    pytest.fail(f"not found within {seeds} seeds")
+
+
+def failing_plan(config, check="linearizable"):
+    """The plan of the first seed for which that check is invalid; the seed of the configuration is ignored."""
+    result = found_within(
+        40, lambda seed: run_one(Task(config, seed, keep=False)), until=lambda one: check in one.broken
+    )
+    return plans.draw(config, result.seed)
