@@ -35,7 +35,7 @@ def pytest_addoption(parser):
 
 def pytest_collection_modifyitems(config, items):
     """Tests of other projects' histories exist only where `--corpus` names them."""
-    if config.getoption("--corpus") is None:
+    if config.getoption("--corpus", None) is None:
         config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("corpus")])
         items[:] = [item for item in items if not item.get_closest_marker("corpus")]
 

@@ -1,4 +1,4 @@
-"""The default run finds each of these seeded bugs within 100 seeds and explains it; without the bug that seed is valid."""
+"""The default run finds each of these seeded bugs within 100 seeds and explains it; without the bug, it is valid."""
 
 from __future__ import annotations
 

@@ -1,0 +1,207 @@
+"""The kill table: bugs are found by the search as it is, and what is no bug survives it."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.cli import main
+from splitbrain.harness.clusters.sim import base
+from splitbrain.harness.commands.hunt import HEADER, markdown, told
+from splitbrain.harness.config import Config
+from splitbrain.harness.shrink.attempt import DIED
+from splitbrain.harness.sweep import pool
+from splitbrain.harness.sweep.hunt import Find, Prey, Trophy, hunt, summary
+from splitbrain.harness.sweep.one import Task, run_one
+from splitbrain.raft.bugs import BUGS
+
+
+def hunted(name, *, budget_s=30.0):
+    return hunt(Prey(Config(bug=name), name, not BUGS[name].breaks, budget_s, 0.0))
+
+
+def test_a_bug_is_found_by_its_history():
+    found = hunted("applied-in-any-order")
+    assert found.state == "dead"
+    assert found.by_history is not None
+    assert found.runs == found.by_history.seed + 1
+
+
+def test_replicas_that_differ_are_found_although_no_client_read_them():
+    """A read that counts changes a number that no client is told."""
+    config = Config(bug="read-changes-state", time_limit_s=5.0, faults=(), recovery_s=1.0)
+    result = run_one(Task(config, 1, keep=False))
+    assert result.broken == ("invariants",)
+    assert "have applied the same entries up to" in result.evidence[0]
+    assert run_one(Task(Config(time_limit_s=5.0, faults=(), recovery_s=1.0), 1, keep=False)).valid == "valid"
+
+
+@pytest.mark.parametrize("bug", ["uncommitted-bytes-leak", "inflight-leak"])
+def test_a_cluster_that_answers_reads_and_no_writes_makes_no_progress(bug):
+    config = Config(bug=bug, time_limit_s=5.0, faults=(), liveness=True)
+    result = run_one(Task(config, 1, keep=False))
+    assert result.broken == ("liveness",)
+    assert any("and none to " in line for line in result.evidence)
+
+
+def test_what_is_no_bug_survives():
+    found = hunted("snapshot-one-entry-old", budget_s=6.0)
+    assert (found.state, found.first) == ("survived", None)
+
+
+@pytest.mark.parametrize(
+    ("seed", "config"),
+    [
+        (
+            17,
+            Config(
+                workload="lock-set",
+                concurrency=20,
+                rate_hz=20.0,
+                time_limit_s=3.5,
+                faults=("moving-majority", "membership-hasty", "split-in-change", "partition-leader"),
+                bug="config-change-before-own-commit",
+                system_options={
+                    "snapshot_entries": 3,
+                    "snapshot_trailing": 0,
+                    "snapshot_chunk_bytes": 64,
+                    "entries_per_append_max": 12,
+                },
+                keys=2,
+                session_ttl_ms=1000,
+                recovery_s=1.0,
+                liveness=True,
+            ),
+        ),
+        (
+            24,
+            Config(
+                workload="lock",
+                time_limit_s=3.5,
+                faults=("duplicate",),
+                bug="snapshot-one-entry-old",
+                system_options={
+                    "snapshot_entries": 3,
+                    "entries_per_append_max": 4,
+                    "committed_per_turn_max": 3,
+                    "election_timeout_ms_max": 600,
+                },
+                keys=2,
+                attempt_timeout_ms=100,
+                recovery_s=1.0,
+                liveness=True,
+            ),
+        ),
+    ],
+    ids=["a learner lags when a new leader is to promote it", "the run ends just after a restore"],
+)
+def test_what_is_no_bug_survives_rare_moments(seed, config):
+    assert run_one(Task(config, seed, keep=False)).valid == "valid"
+
+
+def test_the_summary_counts_bugs_only():
+    first = Find(3, 1.5, "linearizable", "register")
+    trophies = [
+        Trophy("stale-read", False, first, first, 4, 1.5, (2, 1)),
+        Trophy("vote-twice", False, Find(0, 0.2, DIED, "lock"), None, 9, 60.0),
+        Trophy("commit-prior-term", False, runs=200, seconds=60.0),
+        Trophy("transfer-too-early", True, runs=30, seconds=10.0),
+    ]
+    counted = summary(trophies)
+    assert (counted["bugs"], counted["dead"], counted["by_history"]) == (3, 2, 1)
+    assert counted["missed"] == ["commit-prior-term"]
+    assert told(trophies[2]) == "commit-prior-term: missed, 200 seeds in 60 s"
+    rows = markdown(trophies, BUGS, "60s")
+    assert rows.pop() == "Of 3 safety bugs, histories alone showed 1."
+    assert len(rows) == 2 + 3 + 3
+    assert rows[2].endswith("| linearizable | 4 | 1.5 | 1.5 | 2 | 1 |")
+    assert len({row.count("|") for row in rows[:5]}) == 1
+    assert rows[-2].startswith("With 60s of processor time for each, 2 of 3 bugs were found, 1 by histories")
+    assert rows[-1] == (
+        "Half of the first failures came down to 2 operations or fewer, and half to 1 fault or fewer."
+    )
+
+
+PAGE = Path(__file__).parents[4] / "docs" / "raft-bugs.md"
+
+
+def test_the_table_of_the_page_is_what_the_command_prints():
+    """Read from the page and printed again, it is the same text: nobody wrote into it by hand."""
+    lines = PAGE.read_text().splitlines()
+    begin = lines.index(HEADER)
+    end = next(at for at in range(begin, len(lines)) if not lines[at])
+    trophies = [read_row(line) for line in lines[begin + 2 : end]]
+    assert [one.name for one in trophies] == [name for name, bug in BUGS.items() if bug.breaks]
+    budget = lines[end + 1].removeprefix("With ").partition(" ")[0]
+    printed = markdown(trophies, BUGS, budget)
+    assert lines[begin : begin + len(printed)] == printed
+
+
+def read_row(line):
+    """A line of the table as what it was made of."""
+    name, _, _, _, by, seeds, seconds, by_history, *size = (cell.strip() for cell in line.split("|")[1:-1])
+    first = None if by == "missed" else Find(int(seeds) - 1, float(seconds), by, "")
+    history = None if by_history == "no" else Find(0, float(by_history), "", "")
+    left = (int(size[0]), int(size[1])) if size[0] else None
+    return Trophy(name.strip("`"), False, first, history, size=left)
+
+
+def test_the_command_tells_what_became_of_each(capsys):
+    args = [
+        "hunt",
+        "--bug",
+        "applied-in-any-order",
+        "--budget",
+        "30s",
+        "--shrink",
+        "none",
+        "--jobs",
+        "1",
+        "--json",
+    ]
+    assert main(args) == 0
+    told_json = json.loads(capsys.readouterr().out.splitlines()[-1])
+    assert [row["state"] for row in told_json["rows"]] == ["dead"]
+
+
+def test_a_hunt_that_is_interrupted_tells_what_was_found(capsys, monkeypatch):
+    def results(prey, *_, **__):
+        yield Trophy(next(prey).name, False, Find(2, 0.7, "linearizable", "register"), runs=3, seconds=0.7)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(pool, "results", results)
+    assert main(["hunt", "--bug", "stale-read", "--bug", "vote-twice", "--json"]) == 2
+    out, err = capsys.readouterr()
+    summary = json.loads(out.splitlines()[-1])
+    assert (summary["interrupted"], summary["dead"], summary["missed"]) == (True, 1, [])
+    assert "interrupted; 1 of 2 hunts had ended" in err
+
+
+@pytest.mark.parametrize(
+    ("args", "says"),
+    [
+        (["--bug", "nonsense"], "unknown bug 'nonsense'"),
+        (["--budget", "soon"], "--budget is 'soon'"),
+        (["--jobs", "0"], "jobs is 0"),
+        (["--system", "etcd"], "has no seeded bugs"),
+    ],
+)
+def test_what_cannot_be_hunted_is_refused(capsys, args, says):
+    assert main(["hunt", *args]) == 254
+    assert says in capsys.readouterr().err
+
+
+def test_a_run_is_interrupted_when_the_budget_is_spent():
+    result = run_one(Task(Config(time_limit_s=600), 1, keep=False, most_s=1.0))
+    assert result.valid == "unknown"
+    assert any(line.startswith("interrupted at ") for line in result.evidence)
+
+
+def test_a_run_whose_messages_multiply_is_given_up(monkeypatch):
+    monkeypatch.setattr(base, "CALLBACKS_MAX_PER_S", 100)
+    monkeypatch.setattr(base, "CALLBACKS_MAX_PER_OP", 1)
+    result = run_one(Task(Config(time_limit_s=5.0, faults=()), 1, keep=False))
+    assert result.valid == "unknown"
+    assert "the run was given up after 1," in result.evidence[0]

@@ -1,0 +1,124 @@
+"""The pages about faults say what the code does: every kind, every field of a plan, and the means on every cluster."""
+
+import itertools
+import json
+import re
+from pathlib import Path
+from random import Random
+from typing import get_args
+
+import msgspec
+import pytest
+
+from splitbrain.harness.clusters.abilities import OF_CLUSTER
+from splitbrain.nemesis import abilities
+from splitbrain.nemesis.linux.backend import needs
+from splitbrain.nemesis.plan.fault_base import Aim, Aimed
+from splitbrain.nemesis.plan.faults import FAULT_TYPES, GROUP_TOPOLOGIES, Change, Degrading, Topology
+from splitbrain.nemesis.plan.kinds import FAULTS
+from splitbrain.nemesis.plan.schedule import FaultEvent, check_plan, decode
+from splitbrain.nemesis.plan.trigger import Trigger
+from splitbrain.nemesis.target import CrashPoint, DamageKind, Distribution, EventKind
+
+DOCS = Path(__file__).parents[3] / "docs"
+PLANS = (DOCS / "fault-plans.md").read_text()
+NODES = ("n1", "n2", "n3", "n4", "n5")
+MEANS = {
+    "blocked": "tc or iptables",
+    "rate_kbit": "tc",
+    "reset": "queue",
+    "delay_correlation": "queue",
+} | dict.fromkeys(set(abilities.SHAPES) - {"delay_correlation"}, "netem or queue")
+
+
+def row(name):
+    """Name, whether the reference system must survive it, and the means on each cluster."""
+    one = FAULTS[name]
+    drawn = itertools.islice(one.draw(NODES, Random(1)), 24)
+    needed = sorted({need for fault in drawn for need in needs(fault, NODES)})
+    cells = []
+    for cluster, can in OF_CLUSTER.items():
+        means = [can.get(need) if cluster == "sim" else can.get(need) or MEANS.get(need) for need in needed]
+        cells.append("-" if None in means else ", ".join(dict.fromkeys(means)))
+    return f"| `{name}` | {one.category} | {'yes' if one.survivable else 'no'} | {' | '.join(cells)} |"
+
+
+def cells(page, header):
+    """The rows of the table that begins so, by what their first cells name."""
+    table = page.partition(f"\n| {header}")[2].partition("\n\n")[0].splitlines()[2:]
+    assert table, header
+    return [[cell.strip() for cell in line.strip("|").split("|")] for line in table]
+
+
+def words(text):
+    return re.findall(r"`([^`]+)`", text)
+
+
+def fields(one, without=()):
+    """As the pages have them: `name`, or `name=default`."""
+    for field in msgspec.structs.fields(one):
+        if field.name in without:
+            continue
+        if field.required:
+            yield field.name
+        else:
+            value = (
+                int(field.default) if type(field.default) is float and field.default == 1 else field.default
+            )
+            told = value if isinstance(value, str) and value else json.dumps(value).removesuffix(".0")
+            yield f"{field.name}={told}"
+
+
+def test_the_means_are_those_of_the_code():
+    page = (DOCS / "fault-means.md").read_text()
+    wanted = [row(name) for name in FAULTS]
+    missing = [line for line in wanted if line not in page]
+    assert missing == [], "\n" + "\n".join(wanted)
+
+
+def test_the_kinds_are_those_of_the_code():
+    told = {words(name)[0]: what for name, what in cells((DOCS / "nemesis.md").read_text(), "kind | what")}
+    assert told == {name: one.summary for name, one in FAULTS.items()}
+
+
+def test_the_fields_of_faults_are_those_of_the_code():
+    told = {words(name)[0]: words(own) for name, own, _ in cells(PLANS, "`fault` | fields")}
+    shared = ("aim", "nodes", "direction", "is_between")
+    assert told == {
+        one.__struct_config__.tag: list(fields(one, shared if issubclass(one, Aimed) else ()))
+        for one in FAULT_TYPES
+    }
+    links = re.search(r"^Faults of links \(`(\w+)` to `(\w+)`", PLANS, re.MULTILINE)
+    names = list(told)
+    assert names[names.index(links[1]) : names.index(links[2]) + 1] == [
+        one.__struct_config__.tag for one in FAULT_TYPES if issubclass(one, Degrading)
+    ]
+
+
+def test_the_fields_of_events_are_those_of_the_code():
+    told = [name for names, _ in cells(PLANS, "field | is") for name in words(names)]
+    assert sorted(told) == sorted(FaultEvent.__struct_fields__)
+    assert sorted(words("".join(name for name, _ in cells(PLANS, "field of `when` | is")))) == sorted(
+        fields(Trigger)
+    )
+
+
+def test_every_choice_is_on_the_page():
+    """Topologies, those with a direction, aims, moments, distributions, points of a crash, changes, damage."""
+    topologies = words("".join(name for name, _ in cells(PLANS, "topology | who hears whom")))
+    assert sorted(topologies) == sorted(get_args(Topology))
+    one_way = PLANS.partition("side of the partition. With")[2].partition("one direction may pass")[0]
+    assert words(one_way) == list(GROUP_TOPOLOGIES)
+    aims = re.search(r"^\| `aim` \| (.*)", PLANS, re.MULTILINE)
+    assert sorted(words(aims[1])) == sorted(get_args(Aim))
+    assert sorted(words("".join(name for name, _ in cells(PLANS, "`on` | a node")))) == sorted(
+        get_args(EventKind)
+    )
+    said = set(words(re.sub("```.*?```", "", PLANS, flags=re.DOTALL)))
+    for choice in (Distribution, CrashPoint, Change, DamageKind):
+        assert set(get_args(choice)) <= said
+
+
+@pytest.mark.parametrize("plan", re.findall(r"```json\n(.*?)```", PLANS, re.DOTALL))
+def test_the_plans_on_the_page_can_be_read(plan):
+    check_plan(decode(plan), NODES)

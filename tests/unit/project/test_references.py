@@ -1,0 +1,63 @@
+"""Modules, functions and classes that docs and docstrings name are there."""
+
+from __future__ import annotations
+
+import importlib
+import inspect
+import re
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[3]
+FOLDERS = ("checkers", "harness", "nemesis", "raft", "splitbrain", "tests", "benchmarks", "examples", "docs")
+#: An import, in an example too; or `package.module.name` in prose, below `splitbrain`.
+NAMED = re.compile(r"from (splitbrain[\w.]*) import|`((?:harness|checkers|nemesis|raft)\.[\w.]*\w)[`(]")
+
+
+def texts():
+    yield from ROOT.glob("*.md")
+    for folder in FOLDERS:
+        yield from (path for path in (ROOT / folder).rglob("*") if path.suffix in (".py", ".md"))
+
+
+def resolves(name):
+    parts = name.split(".")
+    for count in range(len(parts), 0, -1):
+        try:
+            found = importlib.import_module(".".join(parts[:count]))
+        except ModuleNotFoundError:
+            continue
+        for part in parts[count:]:
+            if part in getattr(found, "__annotations__", {}):  # an attribute that each object has
+                return True
+            if isinstance(found, type) and f"self.{part} = " in inspect.getsource(found):
+                return True
+            if not hasattr(found, part):
+                return False
+            found = getattr(found, part)
+        return True
+    return False
+
+
+def test_what_is_named_is_there():
+    pytest.importorskip("numba")  # some of the modules are for it
+    named = {}
+    for path in texts():
+        for match in NAMED.finditer(path.read_text()):
+            name = match[1] or f"splitbrain.{match[2]}"
+            named.setdefault(name, str(path.relative_to(ROOT)))
+    assert len(named) > 100
+    assert {name: path for name, path in named.items() if not resolves(name)} == {}
+
+
+def test_files_that_pages_name_are_there():
+    """In the pages of today; the changelog speaks of earlier ones."""
+    path = re.compile(rf"`((?:{'|'.join((*FOLDERS, 'docker'))})/[\w./-]*)`")
+    pages = [
+        *(page for page in ROOT.glob("*.md") if page.name != "CHANGELOG.md"),
+        *(ROOT / "docs").rglob("*.md"),
+    ]
+    named = {name: page.name for page in pages for name in path.findall(page.read_text())}
+    assert len(named) > 30
+    assert {name: page for name, page in named.items() if not (ROOT / name).exists()} == {}

@@ -1,0 +1,43 @@
+"""The manual as a site: all pages are in its menu, and all links lead somewhere."""
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+pytest.importorskip("properdocs")
+ROOT = Path(__file__).parents[3]
+
+
+def build(root):
+    return subprocess.run(
+        [sys.executable, "-m", "properdocs", "build", "--strict", "--site-dir", str(root / "site")],
+        check=False,
+        cwd=root,
+        capture_output=True,
+        text=True,
+    )
+
+
+@pytest.fixture
+def copy(tmp_path):
+    shutil.copytree(ROOT / "docs", tmp_path / "docs")
+    for name in ("README.md", "properdocs.yml"):
+        shutil.copy(ROOT / name, tmp_path)
+    return tmp_path
+
+
+def test_the_site_builds(copy):
+    done = build(copy)
+    assert done.returncode == 0, done.stderr
+    assert 'href="tutorial.html"' in (copy / "site" / "index.html").read_text()
+
+
+def test_a_page_outside_the_menu_and_a_dead_link_stop_it(copy):
+    (copy / "docs" / "lost.md").write_text("# Lost\n\n[nowhere](nowhere.md)\n")
+    done = build(copy)
+    assert done.returncode != 0
+    assert "lost.md" in done.stderr
+    assert "nowhere.md" in done.stderr
