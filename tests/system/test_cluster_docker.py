@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -100,6 +101,34 @@ def test_faults_bite_and_the_verdict_is_valid(engine, tmp_path):
     assert all((run_dir / "nodes" / f"n{number}.log").stat().st_size for number in (1, 2, 3))
 
 
+def make_docker(directory, *options):
+    """Runs the command of `make docker`, for a shorter time."""
+    recipe = re.search(
+        r"^docker:.*\n\t\S+ (.*) \$\(ARGS\)$",
+        (Path(__file__).parents[2] / "Makefile").read_text(),
+        re.MULTILINE,
+    )
+    argv = [sys.executable, "-m", "splitbrain", *recipe[1].split(), "--time-limit", "10", *options]
+    return subprocess.run(argv, cwd=directory, capture_output=True, text=True, check=False, timeout=280)
+
+
+def test_make_docker_proves_its_faults_and_confirms_its_verdict(engine, tmp_path):
+    done = make_docker(tmp_path, "--seed", "1")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "raft on docker, 5 nodes" in done.stdout
+    assert re.search(r"confirmed by the graph checker on (\d+) of \1 keys", done.stdout)
+    assert re.search(r"faults proved: latency [1-9].*, partition [1-9].*\n  partitions by tc", done.stdout)
+
+
+def test_make_docker_finds_a_stale_read_within_three_seeds(engine, tmp_path):
+    done = found_within(
+        3,
+        lambda seed: make_docker(tmp_path, "--bug", "stale-read", "--seed", str(seed + 1)),
+        until=lambda done: done.returncode == 1,
+    )
+    assert "including the counterexample" in done.stdout
+
+
 def double_vote_options(directory):
     """Options of a run in which a node that forgets its vote must vote twice in one term.
 
@@ -159,6 +188,7 @@ import sys
 from splitbrain.harness.clusters.docker.containers import Box
 Box.is_here = property(lambda self: False)
 from splitbrain.harness.cli import main
+from tests.tiers import found_within
 sys.exit(main(sys.argv[1:]))
 """
 

@@ -4,6 +4,7 @@ import asyncio
 import gc
 import io
 import os
+import queue
 import re
 import signal
 import socket
@@ -17,6 +18,7 @@ import msgspec
 import pytest
 
 from splitbrain.harness import config, plan
+from splitbrain.harness.cli import main
 from splitbrain.harness.clusters import compose, docker
 from splitbrain.harness.clusters.docker import containers, images
 from splitbrain.harness.clusters.real import balancer, bundle, remembered
@@ -333,3 +335,24 @@ def test_containers_of_a_rootless_engine_are_not_taken_as_they_are_deployed(monk
             compose.require()
     else:
         compose.require()
+
+
+def test_a_slow_step_of_a_build_reports_its_progress(monkeypatch):
+    monkeypatch.setattr(images, "PROGRESS_INTERVAL_S", 0.001)
+    lines = queue.SimpleQueue()
+    with images.progress(lines.put, "building"):
+        assert lines.get_nowait() == "building"
+        assert re.fullmatch(r"building: \d+ s", lines.get(timeout=60))
+    assert [lines.get() for _ in range(lines.qsize())][-1].startswith("building: done in")
+
+
+def test_without_docker_a_run_says_what_is_missing(monkeypatch, tmp_path, capsys):
+    def no_engine(**_):
+        raise FileNotFoundError(2, "No such file or directory")
+
+    monkeypatch.setattr("docker.from_env", no_engine)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.delenv("DOCKER_HOST", raising=False)
+    assert main(["run", "--cluster", "docker", "--store", str(tmp_path / "store")]) == 255
+    assert "Docker is not installed: install Docker Engine" in capsys.readouterr().err
+    assert not (tmp_path / "store").exists()
