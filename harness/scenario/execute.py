@@ -30,6 +30,7 @@ from splitbrain.harness.sim.loop import SimDeadlock
 from splitbrain.harness.sim.memory import repeat
 from splitbrain.harness.sim.modules import anew, is_own
 from splitbrain.harness.sim.refusal import SimRefused
+from splitbrain.harness.sim.usage import Tripwire
 from splitbrain.harness.sim.world import World
 
 LINES_MAX = 30
@@ -134,7 +135,7 @@ def _attempt(
     try:
         with (
             watcher.watching(world) if watcher is not None else contextlib.nullcontext(),
-            world.own_modules(),
+            world.own_modules(scenario),
         ):
             ran = _run(scenario, sim, conductor, most_s, is_faulty=is_faulty)
     except (SimRefused, ConfigError):
@@ -186,6 +187,7 @@ def _run(scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float, *, i
         lines += problems
         valid = "invalid" if valid == "invalid" else "unknown"
     if sim.model is not None:
+        Tripwire.disarm()  # the checker uses numpy and numba
         _check_name(sim.model)
         from splitbrain.harness.verdict.linearizable import check_model  # noqa: PLC0415 - most tests have no model
 

@@ -27,6 +27,7 @@ import datetime as dt
 import functools
 import gc
 import io
+import itertools
 import os
 import random
 import select
@@ -37,11 +38,13 @@ import subprocess
 import sys
 import threading
 import time
+import types
 import uuid
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NoReturn, Protocol
 
 from splitbrain.harness.sim import children, interfaces, locks, opened, sqlite, threads
+from splitbrain.harness.sim.modules import Bookmark, variables_of_module
 from splitbrain.harness.sim.refusal import OWN, SimRefused
 from splitbrain.harness.sim.sockets import SimPoll, SimSocket, select_sockets
 
@@ -118,15 +121,28 @@ class _Turn:
     """Whose time and chance it is now: a simulation's, or with None the real world's."""
 
     source: Source | None = None
+    replaced: Sequence[list[tuple[Any, str, Any]]] = ()
+
+
+def patched() -> Iterator[tuple[Any, str, Any]]:
+    """Return the attributes that are replaced at the moment, each as (owner, name, original)."""
+    return itertools.chain.from_iterable(_Turn.replaced)
 
 
 @contextlib.contextmanager
-def virtual(source: Source) -> Iterator[None]:
-    """Replace, run, put back."""
+def virtual(source: Source, unchanged: Bookmark | None = None) -> Iterator[None]:
+    """Replace, run, put back.
+
+    Args:
+        source: of time and randomness.
+        unchanged: if the last call had the same, the modules before it are not searched again for imported functions.
+    """
     replaced: list[tuple[Any, str, Any]] = []
+    imported: list[tuple[Any, str, Any]] = []
     state = random.getstate()
     dates = _put_into(dt.datetime, _date_clocks(source))
     before, _Turn.source = _Turn.source, source
+    replaced_before, _Turn.replaced = _Turn.replaced, (replaced, imported)
     told, SimRefused.told = SimRefused.told, source.refused
     threads_before = threads.running(source.threads)
     zone = _set_zone("UTC")
@@ -136,13 +152,15 @@ def virtual(source: Source) -> Iterator[None]:
             old = getattr(owner, name)
             replaced.append((owner, name, old))
             setattr(owner, name, new)
-        replaced += _replace_imported(table)
+        imported += _replace_imported(table, unchanged)
         yield
     finally:
+        for module, name, old in imported:
+            _variables(module)[name] = old
         for owner, name, old in reversed(replaced):
             setattr(owner, name, old)
         _put_into(dt.datetime, dates)
-        _Turn.source, SimRefused.told = before, told
+        _Turn.source, _Turn.replaced, SimRefused.told = before, replaced_before, told
         threads.running(threads_before)
         _set_zone(zone)
         random.setstate(state)
@@ -324,35 +342,72 @@ def _put_into(owner: type, new: Mapping[str, Any]) -> dict[str, Any]:
 # -- names that were imported ----------------------------------------------------------------------------------
 
 
-def _replace_imported(table: tuple[tuple[Any, str, Callable[..., Any]], ...]) -> list[tuple[Any, str, Any]]:
-    """Where a function was imported by name, replace it there; what was where."""
+def _replace_imported(
+    table: tuple[tuple[Any, str, Callable[..., Any]], ...], unchanged: Bookmark | None
+) -> list[tuple[Any, str, Any]]:
+    """Replace functions where they were imported by name; return each as (module, name, original)."""
     new_of = {id(new.__wrapped__): (name, new) for _, name, new in table}  # type: ignore[attr-defined]
     new_of[id(_real_socket)] = ("socket", SimSocket)
     new_of[id(_real_popen)] = ("Popen", children.Child)
     new_of[id(threads.REAL_SIMPLE_QUEUE)] = ("SimpleQueue", threads.SimpleQueue)
-    found: list[tuple[Any, str, Any]] = []
-    for module_name, module in list(sys.modules.items()):
-        here = getattr(module, "__dict__", {})
-        known, count, aliases = _aliases_in.get(module_name, (None, 0, ()))
-        if known is not module or count != len(
-            here
-        ):  # a module of as many names has the same ones, mostly for ever
-            # By its own name: ours may also be loaded under the names that they had before.
-            aliases = tuple(_aliases(str(here.get("__name__", module_name)), here, new_of))
-            _aliases_in[module_name] = module, len(here), aliases
-        for alias in aliases:
-            if id(here.get(alias)) in new_of:
-                found.append((module, alias, here[alias]))
-                setattr(module, alias, new_of[id(here[alias])][1])
-    return found
+    replaced: list[tuple[Any, str, Any]] = []
+    for module, here, alias in _alias_index.update(new_of, unchanged):
+        if id(here.get(alias)) in new_of:
+            replaced.append((module, alias, here[alias]))
+            here[alias] = new_of[id(here[alias])][1]
+    return replaced
 
 
-def _aliases(
-    module_name: str, here: Mapping[str, Any], new_of: Mapping[int, tuple[str, Any]]
-) -> Iterator[str]:
+_Alias = tuple[Any, dict[str, Any], str]  # a module, its variables, and the name of one
+
+
+class _AliasIndex:
+    """The variables of loaded modules that hold a function which is to be replaced."""
+
+    def __init__(self) -> None:
+        self._known: dict[str, tuple[Any, int, list[_Alias]]] = {}
+        self._mark: Bookmark | None = None
+        self._before_mark: list[_Alias] = []
+
+    def update(self, new_of: Mapping[int, tuple[str, Any]], mark: Bookmark | None) -> list[_Alias]:
+        """Return them all; those before the mark are known if the last call had the same mark."""
+        later = mark.after() if mark is not None else None
+        if mark is None or later is None:
+            return self._search([*sys.modules], new_of)
+        if mark is not self._mark:
+            self._mark, self._before_mark = mark, self._search([*sys.modules][: mark.count], new_of)
+        return self._before_mark + self._search(later, new_of)
+
+    def _search(self, names: list[str], new_of: Mapping[int, tuple[str, Any]]) -> list[_Alias]:
+        aliases: list[_Alias] = []
+        for name in names:
+            module = sys.modules.get(name)
+            here, known = _variables(module), self._known.get(name)
+            if (
+                known is None or known[0] is not module or known[1] != len(here)
+            ):  # as many names are the same names
+                known = self._known[name] = (
+                    module,
+                    len(here),
+                    [(module, here, alias) for alias in _aliases(here, new_of)],
+                )
+            aliases += known[2]
+        return aliases
+
+
+def _variables(module: Any) -> dict[str, Any]:
+    here = (
+        variables_of_module(module)
+        if issubclass(type(module), types.ModuleType)
+        else getattr(module, "__dict__", None)
+    )
+    return here if type(here) is dict else {}
+
+
+def _aliases(here: Mapping[str, Any], new_of: Mapping[int, tuple[str, Any]]) -> Iterator[str]:
     """The names under which a module has functions that are to be replaced."""
-    top = module_name.partition(".")[0]
-    if top not in OWN and top not in REAL_MODULES:
+    top = str(here.get("__name__")).partition(".")[0]  # ours may also be loaded under their old names
+    if top not in OWN and top not in REAL_MODULES and not new_of.keys().isdisjoint(map(id, [*here.values()])):
         is_standard = top in sys.stdlib_module_names
         for alias, value in list(here.items()):
             name = new_of[id(value)][0] if id(value) in new_of else None
@@ -361,7 +416,7 @@ def _aliases(
 
 
 REAL_MODULES = ("importlib", "posix", "_io")  # with these Python itself loads modules
-_aliases_in: dict[str, tuple[Any, int, tuple[str, ...]]] = {}
+_alias_index = _AliasIndex()
 _real_socket, _real_popen, _real_pid = socket.socket, subprocess.Popen, os.getpid
 
 

@@ -11,12 +11,13 @@ Theory of operation
 from __future__ import annotations
 
 import gc
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 #: Garbage is looked for when there are so many times as many objects as after the last time, and so many more.
 GROWTH, GROWTH_MIN = 1.25, 10_000
-RUNS_BETWEEN_COUNTS = 16  # counting takes 10 ms for each million objects
+RUNS_BETWEEN_COUNTS = 16
 
 
 class _Known:
@@ -45,12 +46,17 @@ def kept_back() -> Iterator[None]:
 
 def _look() -> None:
     if not _Known.objects:
-        _Known.objects = gc.get_freeze_count()
-    elif gc.get_freeze_count() > _Known.objects * GROWTH + GROWTH_MIN:
+        _Known.objects = _count()
+    elif _count() > _Known.objects * GROWTH + GROWTH_MIN:
         gc.unfreeze()
         gc.collect()
         gc.freeze()
-        _Known.objects = gc.get_freeze_count()
+        _Known.objects = _count()
+
+
+def _count() -> int:
+    """Estimate the number of objects; counting them takes time for each, and is needed only without pymalloc."""
+    return sys.getallocatedblocks() or gc.get_freeze_count()
 
 
 def collect_leftovers() -> None:

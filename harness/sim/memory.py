@@ -10,6 +10,9 @@ Theory of operation
     be repeated (`Memory.is_void`). So what a seed gives is what it gives with every place exchanged, whichever pages
     are known from earlier runs.
 
+    Only packages that the scenario uses are searched (`usage`). One that it first uses in the middle of a run is still
+    as it was before the run, so it is added on the spot, and the run goes on.
+
     Changes are looked for when the run ends, and now and then when processes take turns, for what is changed back.
 
 Rules of this module
@@ -26,9 +29,10 @@ from __future__ import annotations
 
 import sys
 import types
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any
 
+from splitbrain.harness.sim.modules import Bookmark, is_installed_file
 from splitbrain.harness.sim.pages import Generator, Page, Single, Variable, Whole, holders
 from splitbrain.harness.sim.places import (
     CODE,
@@ -37,11 +41,12 @@ from splitbrain.harness.sim.places import (
     Difference,
     Picture,
     Places,
-    is_installed_file,
     is_result,
 )
 from splitbrain.harness.sim.registries import LOGGER, SETTINGS, VARIABLES
+from splitbrain.harness.sim.usage import Loaded, Tripwire, packages_behind
 
+PAGES_MAX = 10_000  # that are remembered for later scenarios
 FIRST_LOOK = 2  # at how many turns to look for changes
 LOOK_FACTOR, FIRST_FACTOR = 8, 4  # after how many times as many again; in the first run of a scenario
 _REPLACED = (*CODE, types.MethodType)  # as `random.choice` is
@@ -61,25 +66,65 @@ class _Known:
     sweep: Any = None  # the scenario that runs, or that ran last, if it was announced
     announced: Any = None  # the one that runs next
     is_repeated = False  # the run that is next is the last one again
-    modules = 0  # how many were loaded then
+    scenario: Any = None  # the one that `places` are for
+    used: set[str] = set()  # noqa: RUF012 - the packages that it has used
+    visited: dict[int, Any] = {}  # noqa: RUF012 - what was searched for them
+    tripwire: Tripwire | None = None  # on the others
+    unchanged: Bookmark | None = None  # only simulated code has run since the modules before it were searched
 
 
-def _grow(without: Collection[str]) -> None:
-    """Find what has been loaded since the last run."""
-    since = _Known.places.count()
-    _Known.places.grow(without)
-    if _Known.before is not None and since != _Known.places.count():
-        _Known.before.add(Picture(_Known.places, since))
+def _use(loaded: Loaded, packages: Iterable[str]) -> set[str]:
+    """Add the places of these packages and of all that they refer to; return the names of both."""
+    places, added = _Known.places, set[str]()
+    places.add_registries()
+    pending = set(packages)
+    while pending or places.leads:
+        for package in sorted(pending):
+            modules = loaded.modules.get(package, {})
+            if package in loaded.installed:
+                loaded.complete(package)
+                places.add(package, modules)
+            else:  # such as `__main__`: all processes share its variables
+                places.leads |= {id(module): module for module in modules.values()}
+        added |= pending
+        leads, places.leads = places.leads, {}
+        pending = packages_behind(leads.values(), loaded, _Known.visited) - added - _Known.used
+    _Known.used |= added
+    return added
 
 
-def _begin_anew(without: Collection[str]) -> None:
-    """Somebody has changed something between two runs: nothing that was there before is kept alive."""
-    if _Known.before is not None:
-        _Known.places = Places()
-        _Known.places.grow(without)
+def _prepare(scenario: Any, *, is_known: bool) -> tuple[Picture, Tripwire]:
+    """Bring the places up to date for a run; return their picture, and a tripwire for the unused packages."""
+    before, tripwire = _Known.before, _Known.tripwire
+    is_quiet = is_known and tripwire is not None and tripwire.loaded.end.after() == []
+    loaded = tripwire.loaded if tripwire is not None and is_quiet else Loaded.now()
+    is_same = scenario is _Known.scenario
+    if before is None or not (is_known or ((is_same or not _Known.used) and _Known.places.is_as(before))):
+        _Known.places = Places()  # nothing that was there before is kept alive
+        _Known.used = _Known.used if is_same else set()
+        before = Picture(_Known.places)
+    if not is_quiet:
+        _Known.unchanged = Bookmark()
+        since = _Known.places.count()
+        _Known.scenario, _Known.visited = scenario, {}
+        _use(loaded, _Known.used | loaded.unguarded | packages_behind([scenario], loaded, _Known.visited))
+        if since != _Known.places.count():
+            before.add(Picture(_Known.places, since))
+    if before is not _Known.before:
+        _forget_pages()
+    if tripwire is None or not tripwire.is_current(loaded, _Known.used, is_known=is_quiet):
+        tripwire = Tripwire(loaded, _Known.used)
+    _Known.before, _Known.tripwire = before, tripwire
+    return before, tripwire
+
+
+def _forget_pages() -> None:
+    """Drop the pages of settings that were made anew, and the oldest of places that the scenario does not use."""
     there = _Known.places.numbers()
-    _Known.pages = {key: page for key, page in _Known.pages.items() if key[0] in there}
-    _Known.before = Picture(_Known.places)
+    unused = [key for key in _Known.pages if key[0] not in there]
+    for age, key in enumerate(reversed(unused)):
+        if age >= PAGES_MAX or _Known.pages[key].is_transient:
+            del _Known.pages[key]
 
 
 def sweep(scenario: Any) -> None:
@@ -99,9 +144,13 @@ class Memory:
         without: packages of which each process has a copy.
         outside: the program's modules as they were loaded before the run.
         program: those of the test, once it has loaded them.
+        scenario: the function that the run starts from.
+        is_simulated: whether the caller is simulated code.
+        patched: what the simulator has replaced at the moment, each as (owner, name, original).
 
     Attributes:
         is_void: a process has changed what others use, and the run has to be repeated.
+        unchanged: the same object for all runs between which nothing else has run and nothing was imported.
         shared: what was changed and cannot be exchanged, each in a sentence.
         mixed: as `shared`, where a program has surely seen what others did.
     """
@@ -111,33 +160,34 @@ class Memory:
         without: Collection[str],
         outside: Mapping[str, Any],
         program: Mapping[str, Any],
+        scenario: Any,
+        is_simulated: Callable[[], bool],
+        patched: Callable[[], Iterable[tuple[Any, str, Any]]],
     ) -> None:
         self.is_void = False
         self.shared: dict[str, None] = {}
         self.mixed: dict[str, None] = {}
-        self._without, self._program = without, program
+        self._without, self._outside, self._program = without, outside, program
+        self._is_simulated, self._patched = is_simulated, patched
         is_known = _Known.is_repeated or (_Known.announced is not None and _Known.announced is _Known.sweep)
         if not _Known.is_repeated:
             _Known.sweep, _Known.announced = _Known.announced, None
         _Known.is_repeated = False
-        if not is_known or len(sys.modules) != _Known.modules:
-            _Known.modules = len(sys.modules)
-            _grow(without)
-        if _Known.before is None or not (is_known or _Known.places.is_as(_Known.before)):
-            _begin_anew(without)
-        assert _Known.before is not None, "made above"
-        self._before, self._places = _Known.before, _Known.places
+        self._before, self._tripwire = _prepare(scenario, is_known=is_known)
+        self._places, self.unchanged = _Known.places, _Known.unchanged
         if not is_known:
             _Known.unloaded = dict(self._unloaded(outside, self._places.containers))
-            _Known.pages |= {page.key: page for page in _Known.unloaded if page.key not in _Known.pages}
-        self._pages = sorted(_Known.pages.values(), key=lambda page: page.rank)
-        self._kept = self._take()  # before the run
+        self._pages: list[Page] = []
+        self._found: set[Any] = set()  # keys of the pages that this run has found, for the next one
+        self._kept: list[Any] = []  # before the run
         self._start: list[Any] | None = None  # when the first host started
         self._lives: list[list[Any]] = [self._kept]
         self._turns, self._look_at = 0, FIRST_LOOK
         self._factor = LOOK_FACTOR if is_known else FIRST_FACTOR
-        self._imports = False
-        self._put(self._apart(self._fresh(self._kept), _Known.unloaded))
+        self._at_import: Picture | None = None  # while a package is being loaded
+        self._is_busy = False  # comparing objects runs their code, which is no use of a package
+        self._add_pages(_Known.unloaded)
+        self._tripwire.arm(self._on_access)
         sys.meta_path.insert(0, self)
 
     def _unloaded(self, program: Mapping[str, Any], containers: Iterable[Any]) -> Iterator[tuple[Page, Any]]:
@@ -178,12 +228,79 @@ class Memory:
         self._turns += 1
         if self._turns == self._look_at:
             self._look_at *= self._factor
-            self._look()
+            self._is_busy = True
+            try:
+                self._look()
+            finally:
+                self._is_busy = False
         if kept is None:
             kept = self._fresh(self._start)
             self._lives.append(kept)
         self._put(kept)
         return kept
+
+    def of_test(self) -> list[Any]:
+        """Return the memory of the test's process, which runs first."""
+        self._lives.append(self._take())
+        return self._lives[-1]
+
+    # -- packages that are first used in the middle of a run --------------------------------------------------
+
+    def _on_access(self, package: str) -> None:
+        if not self._is_busy and self._is_simulated():
+            self._tripwire.release(package)
+            self._tripwire.loaded.complete(package)  # here, what it imports is still noticed
+            self._extend(self._tripwire.loaded, {package})
+
+    def _extend(self, loaded: Loaded, packages: set[str], things: Iterable[Any] = ()) -> None:
+        """Add these packages and objects, which no process has changed yet, to the memory of all processes."""
+        places, was_busy, self._is_busy = self._places, self._is_busy, True
+        since, containers = places.count(), len(places.containers)
+        try:
+            places.walk(things)
+            for package in _use(loaded, packages):
+                self._tripwire.release(package)
+            self._before.add(self._unpatched(since))
+            unloaded = dict(self._unloaded(self._outside, places.containers[containers:]))
+            _Known.unloaded |= unloaded
+            self._add_pages(unloaded)
+            if self._at_import is not None:
+                self._at_import.add(Picture(places, since))
+        finally:
+            self._is_busy = was_busy
+
+    def _unpatched(self, since: tuple[int, int, int, int]) -> Picture:
+        """Take a picture of the new places as they will be after the run, when the simulator's patches are gone."""
+        picture = Picture(self._places, since)
+        copies = dict(zip(map(id, self._places.owners[since[0] :]), picture.dicts, strict=True))
+        for owner, name, original in self._patched():
+            if id(owner) in copies:
+                copies[id(owner)][name] = original
+        return picture
+
+    def _add_pages(self, unloaded: Mapping[Page, Any]) -> None:
+        """Start to exchange the known pages of places that have been added."""
+        _Known.pages |= {page.key: page for page in unloaded if page.key not in _Known.pages}
+        if not _Known.pages:
+            return
+        in_use = {page.key for page in self._pages}
+        there = self._places.numbers()
+        new = [page for key, page in _Known.pages.items() if key[0] in there and key not in in_use]
+        new = sorted((page for page in new if page.key not in self._found), key=lambda page: page.rank)
+        contents = {page.key: contents for page, contents in unloaded.items()}
+        kept = [page.take() for page in new]
+
+        def fresh() -> list[Any]:
+            made: dict[int, Any] = {}
+            return [
+                contents.get(page.key, page.first(one, made)) for page, one in zip(new, kept, strict=True)
+            ]
+
+        self._pages += new
+        for life in self._lives:
+            life.extend(kept if life is self._kept else fresh())
+        for page, one in zip(new, fresh(), strict=True):
+            page.put(one)
 
     # -- changes ----------------------------------------------------------------------------------------------
 
@@ -226,7 +343,8 @@ class Memory:
         """Exchange these from the next run on, which is this one again."""
         in_use = {page.key for page in self._pages}
         new = {page.key: page for page in pages if page.key not in in_use}
-        _Known.pages = {**new, **_Known.pages}
+        _Known.pages |= {key: page for key, page in new.items() if key not in _Known.pages}
+        self._found.update(new)
         if self._start is not None:
             self.is_void = self.is_void or bool(new)
             if new or one.kind != "opaque":
@@ -278,6 +396,7 @@ class Memory:
 
     def close(self) -> None:
         """Put everything back as it was before the run."""
+        self._tripwire.close()
         sys.meta_path[:] = [finder for finder in sys.meta_path if finder is not self]
         before, places = self._before, self._places
         self._put(self._kept)
@@ -303,7 +422,11 @@ class Memory:
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> Any:
         """As all finders of `sys.meta_path`; takes note of what the first of several packages changes when it loads."""
         is_standard = name.partition(".")[0] in sys.stdlib_module_names
-        if self._imports or (is_standard and name not in VARIABLES and name not in SETTINGS):
+        if (
+            self._is_busy
+            or self._at_import is not None
+            or (is_standard and name not in VARIABLES and name not in SETTINGS)
+        ):
             return None
         others = (finder for finder in sys.meta_path if finder is not self and hasattr(finder, "find_spec"))
         spec = next((found for finder in others if (found := finder.find_spec(name, path, target))), None)
@@ -317,20 +440,21 @@ class Memory:
 
             def execute(module: Any) -> None:
                 del loader.exec_module
-                self._imports, at_import = True, Picture(self._places)
+                at_import = self._at_import = Picture(self._places)
+                before = set(sys.modules)
                 try:
                     run(module)
                 finally:
-                    self._imports = False
-                    self._learn(at_import)
+                    self._at_import = None
+                    self._learn(at_import, {name, *sys.modules.keys() - before})
 
             loader.exec_module = execute
         return spec
 
-    def _learn(self, at_import: Picture) -> None:
-        """What has changed since is there for all processes."""
+    def _learn(self, at_import: Picture, imported: set[str]) -> None:
+        """What has changed since is there for all processes, and the imported modules are in use."""
         places = self._places
-        since, found = places.count(), places.differences(at_import)
+        found = places.differences(at_import)
         for one in found:
             kept = getattr(self._before, one.kind)
             if one.kind in ("singles", "opaque"):
@@ -342,9 +466,9 @@ class Memory:
                     for life in self._lives:
                         whole = isinstance(page, Whole)
                         life[index] = _added(life[index], one) if whole else one.now.get(page.key[1], MISSING)
-        places.grow(self._without)
-        places.walk(_things(found))
-        self._before.add(Picture(places, since))
+        loaded = Loaded.now()
+        packages = {name.partition(".")[0] for name in imported}.difference(self._without) & loaded.installed
+        self._extend(loaded, packages if self._is_simulated() else packages & _Known.used, _things(found))
 
 
 def _name(opaque: Any) -> str:

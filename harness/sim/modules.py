@@ -15,9 +15,12 @@ Theory of operation
 
 from __future__ import annotations
 
+import ast
 import functools
 import importlib
 import importlib.util
+import itertools
+import re
 import sys
 import sysconfig
 import types
@@ -28,12 +31,28 @@ from typing import Any
 
 Modules = dict[str, types.ModuleType]
 OWN = "splitbrain"
-INSTALLED = ("/site-packages/", "/dist-packages/")
+_INSTALLED = re.compile(r"[/\\](?:site|dist)-packages[/\\]")
 _others: set[str] = set()  # modules that are no program's, by their whole names
 _codes: dict[
     str, tuple[int, types.CodeType]
 ] = {}  # of files that are run again and again, and of when they are
 _known: dict[str, tuple[str | None, bool]] = {}  # by name, with the file that it was when we looked
+#: As `vars`, but runs no code of the module's class, which may load a lazy module or report an access.
+variables_of_module: Callable[[Any], dict[str, Any]] = vars(types.ModuleType)["__dict__"].__get__
+
+
+class Bookmark:
+    """A position in `sys.modules`. New modules go to its end, so they are found without a look at the others."""
+
+    def __init__(self, skip: int = 0) -> None:
+        """Mark the position before the last `skip` modules."""
+        self.count = len(sys.modules) - skip
+        self._name = next(itertools.islice(reversed(sys.modules), skip, None), None)
+
+    def after(self) -> list[str] | None:
+        """Return the names after the position, or None if a module before it was removed."""
+        names = [*itertools.islice(reversed(sys.modules), max(0, len(sys.modules) - self.count) + 1)]
+        return names[-2::-1] if len(sys.modules) >= self.count and names[-1] == self._name else None
 
 
 class Switch:
@@ -44,6 +63,8 @@ class Switch:
         outside: those that were loaded before the world, and are there again after it.
         isolated: installed packages that count as the program's.
     """
+
+    _mark: Bookmark | None = None  # no module before it is a program's
 
     def __init__(self) -> None:
         self.isolated: set[str] = set()
@@ -74,9 +95,14 @@ class Switch:
         self.to(self.outside)
 
     def _found(self) -> Modules:
-        names = sys.modules.keys() - _others
-        _others.update(name for name in names if not _is_program(name.partition(".")[0]))
-        found = {name: sys.modules[name] for name in names - _others if name in sys.modules}
+        names = Switch._mark.after() if Switch._mark is not None else None
+        names = [*sys.modules] if names is None else names
+        _others.update(
+            name for name in names if name not in _others and not _is_program(name.partition(".")[0])
+        )
+        names = [*itertools.dropwhile(_others.__contains__, names)]
+        Switch._mark = Bookmark(skip=len(names))
+        found = {name: sys.modules[name] for name in names if name not in _others and name in sys.modules}
         if self.isolated:
             found |= {
                 name: module
@@ -90,22 +116,22 @@ def _is_program(top: str) -> bool:
     """Whether a top-level module is a user's own, in Python alone."""
     module = sys.modules.get(top)
     known = _known.get(top)
-    if known is not None and (module is None or known[0] == getattr(module, "__file__", None)):
+    if known is not None and (module is None or known[0] == file_of(module)):
         return known[1]
     if module is None or top in sys.stdlib_module_names or top in ("__main__", "__mp_main__"):
         return False
-    _known[top] = getattr(module, "__file__", None), _is_own(top, module)
+    _known[top] = file_of(module), _is_own(top, module)
     return _known[top][1]
 
 
 def _is_own(top: str, module: types.ModuleType) -> bool:
+    if is_installed_file(file_of(module)):
+        return False
     if getattr(module, "__spec__", None) is None or module.__name__.partition(".")[0] == OWN:
         return False
     parts = [one for name, one in list(sys.modules.items()) if name == top or name.startswith(f"{top}.")]
-    files = [str(file) for one in parts if (file := getattr(one, "__file__", None))]
-    return bool(files) and all(
-        file.endswith(".py") and not any(one in file for one in INSTALLED) for file in files
-    )
+    files = [file for one in parts if (file := file_of(one))]
+    return bool(files) and all(file.endswith(".py") and not is_installed_file(file) for file in files)
 
 
 def anew(function: Callable[..., Any], known: dict[int, Any] | None = None) -> Callable[..., Any]:
@@ -155,11 +181,11 @@ def _loaded(variables: dict[str, Any]) -> types.ModuleType | None:
         or not _is_program(name.partition(".")[0])
     ):
         return None
+    package, _, child = name.rpartition(".")
+    parent = importlib.import_module(package) if package and name not in sys.modules else None
     found = sys.modules.get(name)
     if found is not None:
         return found
-    if "." in name:
-        return importlib.import_module(name)
     module = importlib.util.module_from_spec(spec)
     sys.modules[name] = module
     try:
@@ -167,27 +193,59 @@ def _loaded(variables: dict[str, Any]) -> types.ModuleType | None:
     except BaseException:
         sys.modules.pop(name, None)
         raise
+    if parent is not None:
+        setattr(parent, child, module)
     return module
 
 
 def _execute(module: types.ModuleType, spec: ModuleSpec) -> None:
     assert spec.loader is not None, "asked before"
-    if not isinstance(spec.loader, SourceFileLoader):
+    path = spec.origin
+    if path is None or not (isinstance(spec.loader, SourceFileLoader) or _assert_rewriter(spec.loader)):
         spec.loader.exec_module(module)
         return
-    path = spec.loader.path
     changed_ns = Path(path).stat().st_mtime_ns
     at_ns, code = _codes.get(path, (0, None))
     if code is None or at_ns != changed_ns:
-        code = spec.loader.get_code(spec.name)
-        assert code is not None, "a file of source has code"
+        code = _compile(spec.loader, spec.name, path)
         _codes[path] = changed_ns, code
     exec(code, vars(module))  # noqa: S102 - what the loader does
 
 
+def _assert_rewriter(loader: Any) -> Callable[..., None] | None:
+    """Return pytest's function that rewrites assertions, if the loader is pytest's."""
+    home = type(loader).__module__
+    is_pytest = home == "_pytest.assertion.rewrite" and hasattr(loader, "config")
+    return getattr(sys.modules[home], "rewrite_asserts", None) if is_pytest else None
+
+
+def _compile(loader: Any, name: str, path: str) -> types.CodeType:
+    """Compile a module as its loader does. Where pytest cannot write bytecode, it would do so again for each life."""
+    rewrite = _assert_rewriter(loader)
+    if rewrite is None:
+        code: types.CodeType = loader.get_code(name)
+        return code
+    source = loader.get_data(path)
+    tree = ast.parse(source, path)
+    rewrite(tree, source, path, loader.config)
+    return compile(tree, path, "exec", dont_inherit=True)
+
+
+def file_of(module: Any) -> str | None:
+    """Return the path of a module's file, if it has one."""
+    is_module = issubclass(type(module), types.ModuleType)
+    file = variables_of_module(module).get("__file__") if is_module else getattr(module, "__file__", None)
+    return file if isinstance(file, str) else None
+
+
+def is_installed_file(path: str | None) -> bool:
+    """Whether a module's file is of an installed package."""
+    return path is not None and _INSTALLED.search(path) is not None
+
+
 def is_own(path: str) -> bool:
     """Whether a file is the user's: neither installed, nor Python's own, nor of this package."""
-    return not path.startswith(("<", *_FOREIGN)) and not any(part in path for part in INSTALLED)
+    return not path.startswith(("<", *_FOREIGN)) and not is_installed_file(path)
 
 
 _FOREIGN = (str(Path(__file__).parents[1]), sysconfig.get_path("stdlib"))

@@ -12,6 +12,7 @@ from typing import Any
 
 from splitbrain.harness.sim.contents import restored
 from splitbrain.harness.sim.places import MISSING, Cache, Places, base_of, read
+from splitbrain.harness.sim.registries import Setting
 
 _TAKE: dict[Any, Callable[[Any], Any]] = {
     dict: dict.copy,
@@ -38,11 +39,13 @@ class Page(abc.ABC):
         key: of the place.
         rank: in which order pages are put back; a `Variable` may be in a `Whole`.
         renewed: an object in C that is there, and what makes one as it was; None where what is there is kept itself.
+        is_transient: its key is that of an adapter, which a new search of the packages does not find again.
     """
 
     key: tuple[int, Any]
     rank = 1
     renewed: Renewed | None = None
+    is_transient = False
 
     @abc.abstractmethod
     def take(self) -> Any:
@@ -156,6 +159,7 @@ class Generator(Page):
     def __init__(self, generator: Any) -> None:
         self.key = id(generator), None
         self._generator = generator
+        self.is_transient = isinstance(generator, Setting)
 
     def take(self) -> Any:
         """As `Page.take`."""

@@ -1,7 +1,7 @@
 """Where installed packages keep something: variables of modules and classes, and what is reached from there.
 
 Theory of operation
-    `Places.grow` walks from the loaded modules through classes, functions, closures, instances and containers, and puts
+    `Places.add` walks from a package's modules through classes, functions, closures, instances and containers, and puts
     down every place that a program can change. A `Picture` is a shallow copy of all places. It is compared with them by
     identity and at the speed of C: for SQLAlchemy, with its 16,000 things, in less than a millisecond.
 
@@ -23,13 +23,13 @@ import sys
 import threading
 import types
 import weakref
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from splitbrain.harness.sim.contents import ITERATORS, content, order_of, progress
-from splitbrain.harness.sim.registries import Registries
+from splitbrain.harness.sim.modules import variables_of_module
+from splitbrain.harness.sim.registries import Registries, is_passive
 
-INSTALLED = ("/site-packages/", "/dist-packages/")
 # Of this tool and of test runners: they work for all processes at once.
 TOOLS = frozenset((
     "splitbrain", "_editable_impl_splitbrain", "editables", "antithesis", "rich", "msgspec", "pygments", "setuptools",
@@ -42,7 +42,7 @@ AT_ONCE = 64
 MISSING: Any = type("Missing", (), {"__repr__": lambda _self: "nothing"})()
 
 Cache: Any = functools._lru_cache_wrapper  # noqa: SLF001 - it has no other name
-_PLAIN = frozenset((
+PLAIN = frozenset((
     object, str, int, float, complex, bytes, bool, type(None), type(Ellipsis), type(NotImplemented), range, slice,
     types.CodeType, types.GetSetDescriptorType, types.MemberDescriptorType, types.WrapperDescriptorType,
     types.MethodDescriptorType, types.ClassMethodDescriptorType, types.GenericAlias, types.UnionType, re.Pattern,
@@ -223,6 +223,8 @@ class Places:
         sequences: lists, deques and sets.
         singles: variables of closures and slots of instances, each as (holder, descriptor).
         opaque: counters, generators of random numbers and caches with a bound.
+        packages: the top-level names of those that were added.
+        leads: classes and functions that the walk has met and that belong to none of these packages.
     """
 
     def __init__(self) -> None:
@@ -233,10 +235,11 @@ class Places:
         self.opaque: list[Any] = []
         self.containers: list[Any] = []  # those of `dicts` and `sequences` that are no variables of something
         self.caches: set[int] = set()  # which of the dictionaries are results of `functools.cache`
-        self._modules: dict[str, Any] = {}
+        self._modules: set[int] = set()
         self._registries = Registries()
-        self._others: set[str] = set()  # names of modules that are never looked at
-        self._tops: set[str] = set()
+        self.packages: set[str] = set()
+        self.leads: dict[int, Any] = {}
+        self._thread = threading.get_ident()
         self._seen: dict[int, Any] = {}  # by `id`, which a thing keeps as long as it is here
 
     def count(self) -> tuple[int, int, int, int]:
@@ -248,25 +251,14 @@ class Places:
         holders = (holder for holder, _ in self.singles)
         return set(map(id, itertools.chain(self.dicts, self.sequences, holders, self.opaque)))
 
-    def grow(self, without: Iterable[str] = ()) -> None:
-        """Add the packages that have been loaded since.
+    def add(self, package: str, modules: Mapping[str, Any]) -> None:
+        """Add these modules of an installed package, unless they were added before."""
+        self.packages.add(package)
+        self._modules.update(map(id, modules.values()))
+        self.walk(modules.values())
 
-        Args:
-            without: packages of which each process has its own copy anyway.
-        """
-        known = self._modules
-        self._others |= {name for name in sys.modules.keys() - self._others if _is_other(name)}
-        new = {
-            name: module
-            for name in sys.modules.keys() - self._others
-            if known.get(name) is not (module := sys.modules.get(name))
-            and is_installed_file(getattr(module, "__file__", None))
-            and name.partition(".")[0] not in without
-        }
-        if new:
-            known |= new
-            self._tops |= {name.partition(".")[0] for name in new}
-            self.walk(new.values())
+    def add_registries(self) -> None:
+        """Add those of the standard modules that were loaded since the last call, and new loggers."""
         self._add(self._registries.variables())
         self.opaque += self._registries.settings()
         self.add_loggers()
@@ -277,8 +269,15 @@ class Places:
 
     def _add(self, singles: list[tuple[Any, Any]]) -> None:
         self.singles += singles
-        # Hooks may be methods of a test runner, which lead to all that it has.
-        self.walk(value for one in singles if not callable(value := read(*one)))
+        for holder, attribute in singles:
+            value, leads = read(holder, attribute), self.leads
+            if is_passive(holder, attribute.name):
+                self.leads = {}
+            if callable(value):  # a hook may be a method of a test runner, which leads to all that it has
+                self.leads[id(value)] = value
+            else:
+                self.walk([value])
+            self.leads = leads
 
     def walk(self, things: Iterable[Any]) -> None:
         """Add every place that is reached from these."""
@@ -286,20 +285,34 @@ class Places:
         stack = list(things)
         while stack and len(seen) < PLACES_MAX:
             one = stack.pop()
-            if type(one) not in _PLAIN and id(one) not in seen:
+            if type(one) not in PLAIN and id(one) not in seen and not self._is_outside(one, type(one)):
                 seen[id(one)] = one
                 stack += self._in(one, type(one))
+
+    def _is_outside(self, one: Any, kind: type) -> bool:
+        """Whether it is code of a package that was not added, and may be added later; notes the leads to it."""
+        if issubclass(kind, types.ModuleType):
+            return id(one) not in self._modules
+        is_code = kind is types.FunctionType or issubclass(kind, type)
+        lead = one if is_code or kind is types.BuiltinFunctionType or is_cython_function(kind) else kind
+        if self.is_here(lead):
+            if issubclass(kind, type):
+                self.leads |= {id(base): base for base in (*one.__mro__, kind) if not self.is_here(base)}
+            elif kind is types.FunctionType and one.__globals__.get("__name__") != one.__module__:
+                self.leads[id(one)] = one  # a decorator's wrapper
+            return False
+        self.leads[id(lead)] = lead
+        is_decorators = kind is types.FunctionType and one.__closure__ and one.__module__ == "functools"
+        return is_code and not is_decorators  # as of `singledispatch`
 
     def _in(self, one: Any, kind: type) -> Iterable[Any]:
         """What a thing leads to; if it is a place, it is put down."""
         if kind is types.FunctionType:
-            is_decorators = one.__closure__ and one.__module__ == "functools"  # as of `singledispatch`
-            return self._in_function(one) if is_decorators or self.is_here(one) else ()
+            return self._in_function(one)
         if issubclass(kind, types.ModuleType):
-            is_known = self._modules.get(vars(one).get("__name__", "")) is one
-            return self._put(vars(one), one) if is_known else ()
+            return self._put(variables_of_module(one), one)
         if issubclass(kind, type):
-            return self._put(gc.get_referents(vars(one))[0], one) if self.is_here(one) else ()
+            return self._put(gc.get_referents(vars(one))[0], one)
         if kind in _PARTS:
             return _PARTS[kind](one)
         opaque = one if kind in ITERATORS or kind is types.GeneratorType else content(one, kind)
@@ -314,7 +327,7 @@ class Places:
 
     def is_here(self, one: Any) -> bool:
         """Whether a class or function is one of the packages'."""
-        return str(getattr(one, "__module__", "")).partition(".")[0] in self._tops
+        return str(getattr(one, "__module__", "")).partition(".")[0] in self.packages
 
     def _in_function(self, one: Any) -> Iterator[Any]:
         if one.__dict__:
@@ -343,8 +356,9 @@ class Places:
             return
         elif kind is itertools.count or (issubclass(kind, random.Random) and kind is not random.SystemRandom):
             self.opaque.append(one)
-        if issubclass(kind, threading.local):  # that of this thread
-            yield from self._put(one.__dict__)
+        if issubclass(kind, threading.local):
+            for here in [one.__dict__] if threading.get_ident() == self._thread else _of_all_threads(one):
+                yield from self._put(here)
         elif kind.__dictoffset__ and type(here := _variables_of(one)) is dict:
             yield from self._put(here)
         for slot in _slots(kind):
@@ -429,19 +443,26 @@ class Places:
                 yield here, [one for one in things if id(one) not in theirs]
 
 
-def _is_other(name: str) -> bool:
+def is_other(name: str) -> bool:
+    """Whether a module belongs to the standard library or to a test tool."""
     top = name.partition(".")[0]
     return top in TOOLS or top in sys.stdlib_module_names
 
 
-def is_installed_file(path: str | None) -> bool:
-    """Whether a module's file is of an installed package."""
-    return path is not None and any(part in path for part in INSTALLED)
+def is_cython_function(kind: type) -> bool:
+    """Whether it is the class of compiled functions, which all Cython modules share."""
+    return kind.__name__ in ("cython_function_or_method", "fused_cython_function")
+
+
+def _of_all_threads(local: Any) -> list[dict[str, Any]]:
+    """Return the attributes that each thread has in a `threading.local`; it shows a thread only its own."""
+    tables = (table for table in gc.get_referents(local) if type(table) is dict)
+    return [here for table in tables for here in table.values() if type(here) is dict]
 
 
 def _things_in(values: list[Any]) -> list[int]:
     """Where there is something that can be changed: another one that is equal now need not be so for long."""
-    kinds = {kind for kind in set(map(type, values)) - _PLAIN if not issubclass(kind, (*CODE, tuple))}
+    kinds = {kind for kind in set(map(type, values)) - PLAIN if not issubclass(kind, (*CODE, tuple))}
     return list(itertools.compress(itertools.count(), map(kinds.__contains__, map(type, values))))
 
 
@@ -571,6 +592,6 @@ def is_constant(one: Any, depth: int = 3) -> bool:
     """Whether nobody can change it, as far as one sees at once."""
     if isinstance(one, (tuple, frozenset)):
         return depth > 0 and all(is_constant(part, depth - 1) for part in one)
-    if type(one) in _PLAIN or isinstance(one, (type, types.FunctionType, types.ModuleType)):
+    if type(one) in PLAIN or isinstance(one, (type, types.FunctionType, types.ModuleType)):
         return True
     return any(base.__module__ in _CONSTANT for base in type(one).__mro__)

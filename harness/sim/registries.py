@@ -15,6 +15,8 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
+from splitbrain.harness.sim.modules import file_of, is_installed_file
+
 VARIABLES = {
     "sys": ("path", "argv", "excepthook", "displayhook", "unraisablehook", "path_hooks", "dont_write_bytecode"),
     "threading": ("excepthook",),
@@ -36,6 +38,13 @@ VARIABLES = {
     "sqlite3.dbapi2": ("converters", "adapters"),
     "asyncio.events": ("_event_loop_policy",),
 }  # fmt: skip
+
+
+def is_passive(holder: Any, name: str) -> bool:
+    """Whether what a package registers there runs only for programs that use the package anyway."""
+    if isinstance(holder, logging.Logger):
+        return is_installed_file(file_of(sys.modules.get(holder.name.partition(".")[0])))
+    return name in ("filters", "dispatch_table", "path_hooks")
 
 
 class Attribute:

@@ -54,7 +54,7 @@ class Surroundings:
     def outside(cls, memory: Memory) -> Surroundings:
         """Those of the test, which stay the real ones."""
         made = cls(None)
-        made._memory, made._kept = memory, []
+        made._memory, made._kept = memory, memory.of_test()
         made.environ = _environ()
         made._logs = logging.root.handlers, logging.root.level
         made.first_logs = [*logging.root.handlers], logging.root.level

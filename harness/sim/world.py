@@ -154,7 +154,7 @@ class World:
 
     def virtual(self) -> contextlib.AbstractContextManager[None]:
         """Time and chance of this world, for what is done before it runs."""
-        return entropy.virtual(_Source(self))
+        return entropy.virtual(_Source(self), self.memory.unchanged if self.memory is not None else None)
 
     def current(self) -> SimProcess:
         """The process that runs now."""
@@ -272,11 +272,22 @@ class World:
         current_process.set(process)
 
     @contextlib.contextmanager
-    def own_modules(self) -> Iterator[None]:
-        """From here to the end each process has modules and memory of its own, the test too."""
+    def own_modules(self, scenario: Any = None) -> Iterator[None]:
+        """From here to the end each process has modules and memory of its own, the test too.
+
+        Args:
+            scenario: a function from which all programs of the run can be reached.
+        """
         self.switch = Switch()
         self.switch.to(self._outside.modules)
-        self.memory = Memory(self.switch.isolated, self.switch.outside, self._outside.modules)
+        self.memory = Memory(
+            self.switch.isolated,
+            self.switch.outside,
+            self._outside.modules,
+            scenario,
+            lambda: simulated() is self.threads,
+            entropy.patched,
+        )
         self._outside.surroundings = self._surroundings = Surroundings.outside(self.memory)
         try:
             yield

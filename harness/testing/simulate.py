@@ -28,6 +28,7 @@ from splitbrain.harness.scenario.failure import Failure, Settings, explain
 from splitbrain.harness.scenario.struck import missing, struck
 from splitbrain.harness.scenario.watch import Watcher
 from splitbrain.harness.sim.modules import anew, is_own
+from splitbrain.harness.sim.usage import Tripwire
 
 if TYPE_CHECKING:
     from splitbrain.harness.config import Config
@@ -135,7 +136,7 @@ def _decorated(test: AsyncTest, *, run_all: Callable[[Any], BaseException | None
                 "function"
             )
         try:
-            error = run_all(functools.partial(_body, test, args, kwargs))
+            error = run_all(functools.partial(_body, test, args, tuple(kwargs.items())))
         except Interrupted as interrupted:
             raise KeyboardInterrupt(str(interrupted)) from None
         except SplitbrainError as refused:  # the sentence says it all
@@ -150,8 +151,8 @@ def _decorated(test: AsyncTest, *, run_all: Callable[[Any], BaseException | None
     return run_it
 
 
-def _body(test: AsyncTest, args: Sequence[Any], kwargs: dict[str, Any], sim: Any) -> Any:
-    return functools.partial(anew(test), *args, sim=sim, **kwargs)
+def _body(test: AsyncTest, args: Sequence[Any], kwargs: Sequence[tuple[str, Any]], sim: Any) -> Any:
+    return functools.partial(anew(test), *args, sim=sim, **dict(kwargs))
 
 
 def _order(asked: Session, seeds: int) -> tuple[int, ...]:
@@ -160,6 +161,7 @@ def _order(asked: Session, seeds: int) -> tuple[int, ...]:
     return (asked.seed,) if asked.seed is not None else tuple(dict.fromkeys([*asked.first, *wanted]))
 
 
+@Tripwire.sweeping()
 def _all_simulated(settings: Settings, seeds: int, scenario: Any) -> BaseException | None:
     asked = session.get() or Session()
     settings = replace(settings, watch=asked.watch)
@@ -187,6 +189,7 @@ def _all_simulated(settings: Settings, seeds: int, scenario: Any) -> BaseExcepti
     return None
 
 
+@Tripwire.sweeping()
 def _all_orders(settings: Settings, late_max: int, scenario: Any) -> BaseException | None:
     from splitbrain.harness.scenario.orders import search  # noqa: PLC0415 - seldom
 

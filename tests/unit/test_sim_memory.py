@@ -1,12 +1,22 @@
 """What installed packages keep belongs to one life of one host, although they are loaded once."""
 
+# ruff: noqa: PLW0108 - a lambda makes the hosts look the function up, during the run
+
+import asyncio
+import cProfile
+import functools
 import gc
+import importlib.util
+import logging
 import sys
+import types
 
 import pytest
 
+import splitbrain
 from splitbrain.harness import own_code
 from splitbrain.harness import scenario as scenarios
+from splitbrain.harness.sim import memory
 
 PACKAGE = """
 import collections, functools, itertools, random, threading, weakref
@@ -384,3 +394,251 @@ def test_what_every_program_does_the_same_is_no_change(install, capsys):
     )
     check(scenario, seeds=(1,))
     assert capsys.readouterr().err == ""
+
+
+# -- only packages that the scenario uses are searched ---------------------------------------------------------
+
+COUNTER = """
+import threading
+seen, local = [], threading.local()
+class Config:
+    names = []
+class Base:
+    def add(self, name): return add(name)
+def add(name):
+    seen.append(name)
+    return seen[:]
+def add_to_local(name):
+    local.seen = [*getattr(local, "seen", ()), name]
+    return local.seen
+"""
+
+
+@pytest.fixture
+def imported(install, tmp_path):
+    """Install and import packages, as another test file would have; return the last one."""
+
+    def load(**packages):
+        for name, source in packages.items():
+            (tmp_path / "site-packages" / f"{name}.py").write_text(source)
+            importlib.invalidate_caches()
+            module = importlib.import_module(name)
+        return module
+
+    return load
+
+
+def assert_isolated(add):
+    """Check that each host sees only its own name when it calls `add`, in the first run and in later ones."""
+
+    def scenario(sim):
+        async def program(host):
+            await asyncio.sleep(host.rng.random())
+            host.storage["seen"] = await asyncio.to_thread(add, host.name) if sim.arg else add(host.name)
+
+        hosts = [sim.node(name, program) for name in "abc"]
+
+        async def test():
+            await asyncio.sleep(2)
+            assert [host.storage.get("seen") for host in hosts] == [["a"], ["b"], ["c"]]
+
+        return test
+
+    check(scenario)
+    check(scenario, arg="in a thread")
+
+
+def appending(names):
+    return lambda name: names.append(name) or names[:]
+
+
+def calling(holder):
+    return lambda name: holder.functions[0](name)
+
+
+WAYS = {
+    "function": lambda package: package.add,
+    "module": lambda package: lambda name: package.add(name),
+    "vars": lambda package: lambda name: vars(package)["add"](name),
+    "sys.modules": lambda _: lambda name: sys.modules["kept_counter"].add(name),
+    "import_module": lambda _: lambda name: importlib.import_module("kept_counter").add(name),
+    "method": lambda package: package.Base().add,
+    "subclass": lambda package: type("Mine", (package.Base,), {})().add,
+    "partial": lambda package: functools.partial(package.add),
+    "attribute of an object": lambda package: calling(types.SimpleNamespace(functions=[package.add])),
+    "list of a module": lambda package: appending(package.seen),
+    "list of a class": lambda package: appending(package.Config.names),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_a_package_that_was_imported_earlier_is_isolated_however_it_is_reached(imported, way):
+    package = imported(kept_counter=COUNTER)
+    assert_isolated(WAYS[way](package))
+    assert (package.seen, package.Config.names, type(package)) == ([], [], types.ModuleType)
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "import kept_counter\ndef add(name): return kept_counter.add(name)",
+        "from kept_counter import add as inner\ndef add(name): return inner(name)",
+        "def add(name):\n    from kept_counter import add\n    return add(name)",
+        "from kept_counter import Base\nclass Mine(Base): pass\ndel Base\nadd = Mine().add",
+        "from kept_counter import seen\ndef add(name): return seen.append(name) or seen[:]",
+    ],
+)
+@pytest.mark.parametrize("place", ["installed", "without a file"])
+def test_a_package_is_isolated_behind_a_module_that_was_imported_earlier(
+    imported, monkeypatch, source, place
+):
+    package = imported(kept_counter=COUNTER)
+    if place == "installed":
+        imported(kept_front=source)
+    else:  # a module without a file is not loaded again for each host
+        monkeypatch.setitem(sys.modules, "kept_front", types.ModuleType("kept_front"))
+        exec(source, vars(sys.modules["kept_front"]))
+    assert_isolated(lambda name: sys.modules["kept_front"].add(name))
+    assert package.seen == []
+
+
+def test_assigning_to_a_module_is_a_use_of_it(imported):
+    package = imported(kept_counter=COUNTER)
+
+    def add(name):
+        package.seen = [name]
+        return package.seen
+
+    assert_isolated(add)
+    assert package.seen == []
+
+
+def test_a_package_behind_a_logging_handler_is_isolated(imported):
+    package = imported(
+        kept_handler="import logging\nseen = []\n"
+        "class Handler(logging.Handler):\n"
+        "    def emit(self, record): seen.append(record.msg); record.args['out'] += seen\n"
+        "logging.getLogger('application').addHandler(Handler())\n"
+    )
+
+    def add(name):
+        out = []
+        logging.getLogger("application").warning(name, {"out": out})
+        return out
+
+    try:
+        assert_isolated(add)
+    finally:
+        logging.getLogger("application").handlers.clear()
+    assert package.seen == []
+
+
+def test_thread_locals_are_isolated_when_a_thread_is_the_first_to_use_the_package(imported):
+    package = imported(kept_counter=COUNTER)
+
+    def scenario(sim):
+        async def program(host):
+            await asyncio.to_thread(lambda: package.seen)
+            host.storage["seen"] = package.add_to_local(host.name)
+
+        hosts = [sim.node(name, program) for name in "ab"]
+
+        async def test():
+            await asyncio.sleep(1)
+            assert [host.storage["seen"] for host in hosts] == [["a"], ["b"]]
+
+        return test
+
+    check(scenario)
+    assert vars(package.local) == {}
+
+
+def test_another_scenario_does_not_repeat_a_run_for_a_known_change(imported, capsys):
+    package = imported(kept_counter=COUNTER)
+    assert_isolated(lambda name: package.add(name))
+    assert "runs again" in capsys.readouterr().err
+    assert_isolated(lambda name: package.add(name))
+    assert capsys.readouterr().err == ""
+
+
+def test_a_lazy_module_is_loaded_only_by_a_host_that_uses_it(imported, tmp_path, monkeypatch):
+    (tmp_path / "site-packages" / "kept_lazy.py").write_text("value = 7")
+    spec = importlib.util.find_spec("kept_lazy")
+    spec.loader = importlib.util.LazyLoader(spec.loader)
+    lazy = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(lazy)
+    monkeypatch.setitem(sys.modules, "kept_lazy", lazy)
+    before = type(lazy)
+    assert_isolated(lambda name: [name])
+    assert type(lazy) is before
+    assert_isolated(lambda name: [name] if lazy.value == 7 else [])
+    assert type(lazy) is types.ModuleType
+
+
+def test_a_test_module_is_compiled_once_however_many_lives_load_it():
+    async def program(host):
+        with pytest.raises(AssertionError, match="assert 'a' == 'b'"):  # rewritten by pytest
+            assert host.name == "b"
+        host.storage["ok"] = True
+
+    def scenario(sim):
+        host = sim.node("a", program)
+
+        async def test():
+            await asyncio.sleep(1)
+            assert host.storage["ok"]
+
+        return test
+
+    check(scenario, seeds=(1,))
+    profile = cProfile.Profile()
+    profile.runcall(check, scenario)
+    called = {getattr(entry.code, "co_name", "") for entry in profile.getstats()}
+    assert "program" in called
+    assert called.isdisjoint({"rewrite_asserts", "_read_pyc"})
+
+
+def calls_per_seed():
+    """Count the function calls of one more seed of a trivial test."""
+
+    async def idle(host):
+        await asyncio.Event().wait()
+
+    def count(seeds):
+        @splitbrain.simulate(seeds=seeds)
+        async def trivial(sim):
+            sim.node("n1", idle)
+            await asyncio.sleep(1)
+
+        profile = cProfile.Profile()
+        profile.runcall(trivial)
+        return sum(entry.callcount for entry in profile.getstats())
+
+    count(1)
+    return (count(6) - count(2)) / 4
+
+
+def test_the_work_for_a_seed_does_not_depend_on_unused_packages(imported, monkeypatch):
+    monkeypatch.setitem(globals(), "__spec__", None)  # the hosts need not load this file again
+    before = calls_per_seed()
+    imported(**{f"kept_unused{number}": PACKAGE for number in range(30)})
+    assert calls_per_seed() <= before * 1.02
+
+
+def test_the_state_of_unused_packages_is_never_read(imported):
+    """Not even if an earlier test has used them, or if they have registered something with the standard library."""
+    package = imported(
+        kept_watched="import warnings\n"
+        "reads = bytearray(1)\n"
+        "class Watched(list):\n"
+        "    def __len__(self): reads[0] = 1; return 0\n"
+        "class Deprecated(Warning): pass\n"
+        "watched = Watched()\n"
+        "warnings.simplefilter('ignore', Deprecated)\n"
+    )
+    assert_isolated(lambda name: [name] if package.watched == [] else [])
+    assert "kept_watched" in memory._Known.places.packages
+    package.reads[0] = 0
+    assert_isolated(lambda name: [name])
+    assert package.reads[0] == 0
+    assert "kept_watched" not in memory._Known.places.packages
