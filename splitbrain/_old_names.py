@@ -1,28 +1,33 @@
 """The names that the packages had before they were below `splitbrain`: `import checkers` goes on working.
 
 Rules of this module
-    1. Somebody else's `raft`, `harness`, `checkers` or `nemesis` always wins, wherever Python finds it. Ours answer to
-       these names only where nothing else does.
-    2. An old name leads to the very module of the new name, never to a second copy of it: classes are the same.
-    3. One DeprecationWarning a process, at the line that asked.
-    4. It is loaded when Python starts (`splitbrain-old-names.pth`), so it imports next to nothing.
+    1. The old names stay: they have no end date.
+    2. Another `raft`, `harness`, `checkers` or `nemesis` always wins, wherever Python finds it. A folder without any
+       Python module, such as a server's data, remains the namespace package that Python makes of it; only the names
+       that it lacks lead to ours.
+    3. An old name leads to the very module of the new name, never to a second copy of it: classes are the same.
+    4. One DeprecationWarning per process, at the line of the import.
 
 Theory of operation
-    The finder stands before all others, since a checkout of this project has folders of the old names, in which Python
-    would find each module a second time. For an old name it asks the others, and stands back where they find something
-    that is not ours.
+    `_startup/_splitbrain_startup.py` loads this module when an old name is first imported. Its finder comes before all
+    others, since a checkout of this project has folders of the old names, in which Python would find each module a
+    second time. For an old name it asks the other finders, and yields if they find something that is not ours.
 """
 
 from __future__ import annotations
 
+import functools
+import importlib
+import os
 import sys
+import warnings
+from collections.abc import Iterable
+from importlib import machinery, util
+from importlib.machinery import ModuleSpec
 from types import ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from importlib.machinery import ModuleSpec
-
-NAMES = frozenset({"raft", "harness", "checkers", "nemesis"})
+FOLDERS_MAX = 1000  # searched for a module; a larger tree counts as the user's package
 
 #: Modules that have another place in their package than they had.
 MOVED: dict[str, str] = {
@@ -166,33 +171,34 @@ class OldNames:
         self._warned = False
         self._asking = False
 
-    def find_spec(self, name: str, path: Any = None, target: ModuleType | None = None) -> ModuleSpec | None:
-        """Where an old name leads; None for all other names."""
+    def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
+        """Return the spec for an old name, or None if the name is not ours."""
         package, _, rest = name.partition(".")
-        if package not in NAMES or self._asking:
+        if self._asking:
             return None
         if rest:
-            if not self._is_ours(sys.modules.get(package)):
-                return None
-        elif self._others_have(name, path, target):
+            return self._spec(name) if _leads_to_ours(sys.modules.get(package)) else None
+        other = self._spec_of_others(name, path, target)
+        if other is None or _is_checkout(name, other):
+            return self._spec(name)
+        if other.loader is not None or _has_modules(other.submodule_search_locations or ()):
             return None
-        return self._spec(name)
+        other.loader = _DataFolderLoader(name, other.submodule_search_locations)
+        return other
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
         """The module of the new name."""
-        import importlib  # noqa: PLC0415 - rule 4
+        module = self.load(spec.name)
+        spec.loader_state = module.__spec__
+        return module
 
-        module = importlib.import_module(spec.loader_state)
+    def load(self, name: str) -> ModuleType:
+        """Import the module that an old name leads to."""
+        module = importlib.import_module(new_name(name))
         if not self._warned:
             self._warned = True
-            import warnings  # noqa: PLC0415 - rule 4
-
-            warnings.warn(
-                f"{spec.name} is now {spec.loader_state}; the old names will go in version 1.0",
-                DeprecationWarning,
-                stacklevel=2,
-            )
-        spec.loader_state = module.__spec__
+            message = f"{name} is now {module.__name__}; the old name keeps working"
+            warnings.warn(message, DeprecationWarning, stacklevel=3)
         return module
 
     def exec_module(self, module: ModuleType) -> None:
@@ -202,32 +208,22 @@ class OldNames:
         module.__spec__ = spec.loader_state
 
     def _spec(self, name: str) -> ModuleSpec | None:
-        from importlib import util  # noqa: PLC0415 - rule 4
-
-        now = new_name(name)
-        found = util.find_spec(now)
+        try:
+            found = util.find_spec(new_name(name))
+        except ModuleNotFoundError:  # of its parent, which is a folder of data
+            return None
         if found is None or name.endswith(".__main__"):  # `python -m` runs the file itself
             return found and util.spec_from_file_location(name, found.origin)
-        spec = util.spec_from_loader(name, self, is_package=found.submodule_search_locations is not None)  # type: ignore[arg-type]
-        if spec is not None:
-            spec.loader_state = now
-        return spec
+        return util.spec_from_loader(name, self, is_package=found.submodule_search_locations is not None)  # type: ignore[arg-type]
 
-    def _others_have(self, name: str, path: Any, target: ModuleType | None) -> bool:
-        """Whether the name leads to a package or module that is not ours."""
+    def _spec_of_others(self, name: str, path: Any, target: Any) -> ModuleSpec | None:
+        """Return what Python would find without us."""
         self._asking = True
         try:
-            for finder in sys.meta_path:
-                ask = getattr(finder, "find_spec", None)
-                if finder is not self and ask is not None and (spec := ask(name, path, target)) is not None:
-                    return _is_somebodys(name, spec)
+            finders = (finder for finder in sys.meta_path if hasattr(finder, "find_spec"))
+            return next(filter(None, (finder.find_spec(name, path, target) for finder in finders)), None)
         finally:
             self._asking = False
-        return False
-
-    @staticmethod
-    def _is_ours(package: ModuleType | None) -> bool:
-        return package is not None and package.__name__.startswith("splitbrain.")
 
 
 def new_name(name: str) -> str:
@@ -242,23 +238,55 @@ def new_name(name: str) -> str:
     return f"splitbrain.{MOVED.get(known, known)}{name[len(known) :]}"
 
 
-def _is_somebodys(name: str, spec: ModuleSpec) -> bool:
-    """Whether it is neither the folder of this checkout nor a folder without Python, such as one for data."""
-    import os  # noqa: PLC0415 - rule 4
-    from importlib import util  # noqa: PLC0415 - rule 4
+def _leads_to_ours(package: ModuleType | None) -> bool:
+    return package is not None and (
+        getattr(package, "__name__", "").startswith("splitbrain.")
+        or isinstance(getattr(package, "__loader__", None), _DataFolderLoader)
+    )
 
-    if spec.origin is None:
-        folders = spec.submodule_search_locations or ()
-        return any(file.endswith(".py") for folder in folders for file in os.listdir(folder))  # noqa: PTH208 - rule 4
+
+def _is_checkout(name: str, spec: ModuleSpec) -> bool:
+    """Whether it is our own package, found at the top of a checkout."""
     ours = util.find_spec(f"splitbrain.{name}")
     assert ours is not None, "a package of this project"
-    return os.path.realpath(spec.origin) != os.path.realpath(str(ours.origin))
+    return spec.origin is not None and os.path.realpath(spec.origin) == os.path.realpath(str(ours.origin))
 
 
-def install() -> None:
-    """From now on; once."""
-    if not any(isinstance(finder, OldNames) for finder in sys.meta_path):
-        sys.meta_path.insert(0, OldNames())
+def _has_modules(folders: Iterable[str]) -> bool:
+    """Whether a namespace package may have a module at any depth; an entry that is no folder, as in a zip, may."""
+    pending, suffixes = list(folders), tuple(machinery.all_suffixes())
+    for _ in range(FOLDERS_MAX):
+        if not pending:
+            return False
+        try:
+            with os.scandir(pending.pop()) as entries:
+                for entry in entries:
+                    if entry.name.endswith(suffixes):
+                        return True
+                    if entry.name.isidentifier() and entry.is_dir():
+                        pending.append(entry.path)
+        except PermissionError:
+            continue  # Python cannot import from it either
+        except OSError:
+            return True
+    return True
 
 
-install()
+class _DataFolderLoader(machinery.NamespaceLoader):
+    """Loads a folder without modules as a namespace package that falls back on ours."""
+
+    def __init__(self, name: str, path: Any) -> None:
+        self.name, self._path = name, path
+
+    def exec_module(self, module: ModuleType) -> None:
+        """Set what Python sets for a namespace package, and the fallback."""
+        vars(module).update(__file__=None, __getattr__=functools.partial(_attribute_of_ours, self.name))
+
+
+def _attribute_of_ours(package: str, name: str) -> Any:
+    if name.startswith("__") and name != "__all__":
+        raise AttributeError(f"module {package!r} has no attribute {name!r}")
+    return getattr(FINDER.load(package), name)
+
+
+FINDER = OldNames()

@@ -5,8 +5,13 @@ from __future__ import annotations
 import importlib.util
 import json
 import os
+import py_compile
+import shutil
 import subprocess
 import sys
+import sysconfig
+import zipfile
+from pathlib import Path
 
 import pytest
 
@@ -131,3 +136,69 @@ def test_somebody_elses_package_has_no_modules_of_ours(project):
         capture_output=True, text=True, cwd=project, check=False,
     )  # fmt: skip
     assert "No module named 'checkers.history'" in done.stderr
+
+
+@pytest.mark.parametrize("module", ["harness.sub.m", "raft.a.b.c.m", "checkers.linear.m"])
+@pytest.mark.parametrize("form", ["source", "bytecode", "zip"])
+def test_a_namespace_package_of_the_user_is_untouched(tmp_path, module, form):
+    source = tmp_path / "lib" / f"{module.replace('.', '/')}.py"
+    source.parent.mkdir(parents=True)
+    source.write_text("OWNER = 'the user'\n")
+    entry = "lib"
+    if form == "bytecode":
+        py_compile.compile(source, source.with_suffix(".pyc"))
+        source.unlink()
+    elif form == "zip":
+        entry = "lib.zip"
+        with zipfile.ZipFile(tmp_path / entry, "w") as archive:
+            for path in (tmp_path / "lib").rglob("*"):
+                archive.write(path, path.relative_to(tmp_path / "lib"))
+    package = module.partition(".")[0]
+    done = old_names(
+        f"import sys; sys.path.append({entry!r}); import {module}; "
+        f"print({module}.OWNER, hasattr({package}, 'Op'), 'splitbrain.{package}' in sys.modules)",
+        tmp_path,
+    )
+    assert (done.stdout, done.stderr) == ("the user False False\n", "")
+
+
+def test_a_folder_of_data_serves_its_files_and_the_old_names(tmp_path):
+    (tmp_path / "checkers" / "boards").mkdir(parents=True)
+    (tmp_path / "checkers" / "boards" / "first.txt").write_text("the user")
+    program = (
+        "from importlib.resources import files; import checkers.boards;"
+        "print(files('checkers').joinpath('boards').joinpath('first.txt').read_text(), checkers.__file__)"
+    )
+    done = old_names(program, tmp_path)
+    assert (done.stdout, done.stderr) == ("the user None\n", "")
+    done = old_names("from checkers import Op; import splitbrain; print(Op is splitbrain.Op)", tmp_path)
+    assert done.stdout == "True\n"
+    assert done.stderr.startswith("<string>:1: DeprecationWarning: checkers is now splitbrain.checkers;")
+
+
+def test_a_server_starts_by_its_old_name_beside_its_data(tmp_path):
+    (tmp_path / "raft" / "n1").mkdir(parents=True)
+    argv = [sys.executable, "-m", "raft", "--help"]
+    assert "usage:" in subprocess.run(argv, capture_output=True, text=True, cwd=tmp_path, check=True).stdout
+
+
+def test_the_warning_names_the_line_and_no_end_date(tmp_path):
+    assert old_names("\nimport checkers", tmp_path).stderr.splitlines()[0] == (
+        "<string>:2: DeprecationWarning: checkers is now splitbrain.checkers; the old name keeps working"
+    )
+
+
+def test_the_start_of_python_loads_one_small_module(tmp_path):
+    """Only our own `.pth` files are processed: other packages of this environment have some, too."""
+    installed = Path(sysconfig.get_path("purelib"))
+    for file in installed.glob("*splitbrain*.p[ty]*"):
+        shutil.copy(file, tmp_path)
+    (tmp_path / "other").mkdir()
+    (tmp_path / "other" / "other.pth").write_text("import os\n")  # loads what `site` needs for any such file
+    program = (
+        "import site, sys; site.addsitedir('other'); before = set(sys.modules);"
+        "site.addsitedir('.'); print(*set(sys.modules) - before)"
+    )
+    argv = [sys.executable, "-S", "-c", program]
+    done = subprocess.run(argv, capture_output=True, text=True, cwd=tmp_path, check=True)
+    assert done.stdout.split() == ["_splitbrain_startup"]

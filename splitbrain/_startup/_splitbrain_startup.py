@@ -1,0 +1,55 @@
+"""Import hooks that `splitbrain-old-names.pth` installs when Python starts. PYTEST_DONT_REWRITE.
+
+Every program in the environment runs this, so it imports nothing that Python has not loaded already, and does nothing
+until one of five names is imported. The wheel has it as a top-level module; an editable install has this folder on
+`sys.path`.
+"""
+
+# ruff: noqa: ARG003, PLC0415, PTH118, PTH119, PTH120 - see above
+
+import os
+import sys
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from importlib.machinery import ModuleSpec
+
+OLD_NAMES = frozenset(("raft", "harness", "checkers", "nemesis"))
+
+
+class OldNameFinder:
+    """Passes imports of the old package names to `splitbrain._old_names`."""
+
+    @staticmethod
+    def find_spec(name: str, path: object = None, target: object = None) -> "ModuleSpec | None":
+        """Return the spec for an old name, or None."""
+        if name.partition(".")[0] not in OLD_NAMES:
+            return None
+        try:
+            from splitbrain._old_names import FINDER
+        except ImportError:  # another module named `splitbrain` hides ours
+            return None
+        return FINDER.find_spec(name, path, target)
+
+
+class CheckoutFinder:
+    """Finds `splitbrain`, and no other folder, in the checkout of an editable install."""
+
+    file = os.path.join(os.path.dirname(os.path.dirname(__file__)), "__init__.py")
+
+    @classmethod
+    def find_spec(cls, name: str, path: object = None, target: object = None) -> "ModuleSpec | None":
+        """Return the spec for `splitbrain`, or None."""
+        if name != "splitbrain":
+            return None
+        from importlib.util import spec_from_file_location
+
+        return spec_from_file_location(name, cls.file)
+
+
+def install() -> None:
+    """Install the hooks, once."""
+    if OldNameFinder not in sys.meta_path:
+        sys.meta_path.insert(0, OldNameFinder)
+        if os.path.basename(os.path.dirname(__file__)) == "_startup":
+            sys.meta_path.append(CheckoutFinder)
