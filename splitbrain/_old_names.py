@@ -9,7 +9,7 @@ Rules of this module
     4. One DeprecationWarning per process, at the line of the import.
 
 Theory of operation
-    `_startup/_splitbrain_startup.py` loads this module when an old name is first imported. Its finder comes before all
+    `_startup/splitbrain-startup.py` loads this module when an old name is first imported. Its finder comes before all
     others, since a checkout of this project has folders of the old names, in which Python would find each module a
     second time. For an old name it asks the other finders, and yields if they find something that is not ours.
 """

@@ -32,7 +32,7 @@ from splitbrain.harness.sim.registries import Registries, is_passive
 
 # Of this tool and of test runners: they work for all processes at once.
 TOOLS = frozenset((
-    "splitbrain", "_splitbrain_startup", "editables", "antithesis", "rich", "msgspec", "pygments", "setuptools",
+    "splitbrain", "splitbrain-startup", "editables", "antithesis", "rich", "msgspec", "pygments", "setuptools",
     "_distutils_hack", "pkg_resources", "pytest", "_pytest", "pluggy", "xdist", "execnet", "coverage", "hypothesis",
     "py", "pytest_cov", "pytest_timeout", "pytest_asyncio", "pytest_mock", "pydevd", "debugpy", "IPython", "pdbpp",
     "pudb",

@@ -201,4 +201,4 @@ def test_the_start_of_python_loads_one_small_module(tmp_path):
     )
     argv = [sys.executable, "-S", "-c", program]
     done = subprocess.run(argv, capture_output=True, text=True, cwd=tmp_path, check=True)
-    assert done.stdout.split() == ["_splitbrain_startup"]
+    assert done.stdout.split() == ["splitbrain-startup"]

@@ -2,7 +2,7 @@
 
 Every program in the environment runs this, so it imports nothing that Python has not loaded already, and does nothing
 until one of five names is imported. The wheel has it as a top-level module; an editable install has this folder on
-`sys.path`.
+`sys.path`. Its name is no identifier, so it cannot hide a module of the user.
 """
 
 # ruff: noqa: ARG003, PLC0415, PTH118, PTH119, PTH120 - see above
