@@ -32,6 +32,7 @@ from splitbrain.nemesis.target import (
     Ruleset,
 )
 from tests.system.verdicts import demand_valid, one_after_another, wait_for_answers
+from tests.tiers import found_within
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 
@@ -188,7 +189,6 @@ import sys
 from splitbrain.harness.clusters.docker.containers import Box
 Box.is_here = property(lambda self: False)
 from splitbrain.harness.cli import main
-from tests.tiers import found_within
 sys.exit(main(sys.argv[1:]))
 """
 
