@@ -133,34 +133,19 @@ def test_make_docker_finds_a_stale_read_within_three_seeds(engine, tmp_path):
 def double_vote_options(directory):
     """Options of a run in which a node that forgets its vote must vote twice in one term.
 
-    With all links cut, the disks are stalled. After the heal a correct node cannot vote, since it cannot write. A node
-    that does not write its vote elects a leader, and nothing of that term reaches a disk. That leader is isolated and
-    all nodes restart, so the other two elect a second leader of the same term. Election timeouts are random, and a
-    split vote would skip the term: they are spread widely, and the schedule runs twice.
+    All three nodes are killed four times, and each time another pair restarts. A leader needs the votes of both, so
+    neither writes the new term, and the next pair elects a leader of the same term. Only the node that was also in the
+    previous pair has the newest log: no vote is split, and each pair has another leader.
     """
-    nodes = ["n1", "n2", "n3"]
-    everyone = {"aim": "named", "nodes": nodes}
-    grudge = {node: [other for other in nodes if other != node] for node in nodes}
-    schedule = (
-        (500, 2500, {"fault": "partition", "topology": "custom", "grudge": grudge}),
-        (1500, 7000, {"fault": "disk", "stalled": True, **everyone}),
-        (5000, 12000, {"fault": "partition", "topology": "leader", "nodes": ["n1"]}),
-        (6000, 7500, {"fault": "kill", **everyone}),
-    )
-    faults = [
-        {"id": f"f{offset + start}", "start_ms": offset + start, "stop_ms": offset + stop, "fault": fault}
-        for offset in (0, 13000)
-        for start, stop, fault in schedule
-    ]
+    faults = []
+    for number, absent in enumerate(["n3", "n1", "n2", "n3"]):
+        start_ms = 1000 + 4500 * number
+        for nodes, stop_ms in ((["n1", "n2", "n3"], start_ms + 1500), ([absent], start_ms + 5000)):
+            kill = {"fault": "kill", "aim": "named", "nodes": nodes}
+            faults.append({"id": f"f{len(faults)}", "start_ms": start_ms, "stop_ms": stop_ms, "fault": kill})
     (directory / "faults.json").write_text(json.dumps(faults))
-    options = ["--nodes", "3", "--time-limit", "26", "--rate", "20", "--seed", "1", "--json"]
-    return [
-        *options,
-        "--fault-plan",
-        str(directory / "faults.json"),
-        "--system-option",
-        "election_timeout_ms_max=1000",
-    ]
+    options = ["--nodes", "3", "--time-limit", "20", "--rate", "20", "--seed", "1", "--json"]
+    return [*options, "--fault-plan", str(directory / "faults.json")]
 
 
 @pytest.mark.long
