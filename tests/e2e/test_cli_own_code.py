@@ -83,6 +83,7 @@ def test_a_run_by_file_is_replayed_and_checked_from_anywhere(mine, tmp_path_fact
     assert (found.returncode, "read returned 3" in found.stdout) == (1, True), found.stderr
 
 
+@pytest.mark.long
 def test_a_file_that_has_moved_is_found_where_one_stands(mine, tmp_path_factory):
     """As with an artifact of CI."""
     _, summary, _ = run(mine, "--workload", "mine.py:Hot")

@@ -97,7 +97,8 @@ def run_in_process(tmp_path, hash_seed, *args):
     return json.loads(done.stdout.splitlines()[-1])
 
 
-@pytest.mark.parametrize("bug", [pytest.param([], marks=pytest.mark.long), ["--bug", "stale-read"]])
+@pytest.mark.parametrize("bug", [[], ["--bug", "stale-read"]])
+@pytest.mark.long
 def test_two_processes_with_different_hash_seeds_record_the_same_bytes(tmp_path, bug):
     """One root seed fixes everything."""
     a = run_in_process(tmp_path / "a", 1, "--seed", "7", "--time-limit", "20", *bug)
@@ -294,6 +295,7 @@ def test_a_run_too_short_to_test_anything_is_unknown(capsys, tmp_path):
     assert result["valid"] == "unknown"
 
 
+@pytest.mark.system
 def test_ctrl_c_keeps_the_history_checks_it_and_says_so(tmp_path):
     """An interrupted run is unknown, its history complete up to there, and checkable."""
     process = subprocess.Popen(

@@ -27,6 +27,7 @@ def failing(tmp_path_factory):
 
 
 @pytest.mark.timeout(1200)
+@pytest.mark.long
 def test_a_failing_run_becomes_a_small_one_that_replays_with_its_story(failing):
     cwd, run = failing
     # Far more seconds than it takes, since a busy machine needs them.

@@ -22,6 +22,7 @@ def last_json(result):
     return json.loads(result.stdout.splitlines()[-1])
 
 
+@pytest.mark.long
 def test_the_bug_of_the_example_is_found_and_found_again_from_its_seed(tmp_path):
     found = splitbrain("sim", "run", f"{EXAMPLE}:scenario", *FAULTS, "--json", cwd=tmp_path)
     assert found.returncode == 1, found.stderr
@@ -107,6 +108,7 @@ def test_the_line_that_runs_it_again_can_be_typed(tmp_path):
     assert again.stdout == first.stdout
 
 
+@pytest.mark.long
 def test_a_verdict_is_told_where_its_history_cannot_be_stored(tmp_path):
     (tmp_path / "file").write_text("")
     args = ("--store", "file/store", "--arg", "bug")

@@ -67,6 +67,7 @@ def test_a_sweep_goes_on_where_it_stopped(tmp_path):
     assert "nodes is 3, and the sweep" in other.stderr
 
 
+@pytest.mark.long
 def test_a_sweep_ends_when_its_time_is_up(tmp_path):
     summary = last_json(splitbrain("sweep", "--until", "1.5s", *SMALL, cwd=tmp_path))
     assert summary["seeds"] >= 1
@@ -77,6 +78,7 @@ def test_a_sweep_ends_when_its_time_is_up(tmp_path):
     assert str(10**9) not in again.stderr
 
 
+@pytest.mark.long
 def test_a_file_that_does_not_say_how_long_resumes_and_ends(tmp_path):
     """As version 0.1.0 wrote it."""
     path = tmp_path / last_json(splitbrain("sweep", "--until", "1s", *SMALL, cwd=tmp_path))["results_file"]
@@ -91,6 +93,7 @@ def test_a_file_that_does_not_say_how_long_resumes_and_ends(tmp_path):
         assert _kept_until_s(limited, Console()) is None
 
 
+@pytest.mark.long
 def test_commands_that_are_printed_work_as_they_are(tmp_path):
     args = ("--seeds", "12", "--bug", "stale-read", "--time-limit", "6", "--jobs", "2", "--store", "my store")
     result = splitbrain("sweep", *args, cwd=tmp_path)
@@ -133,6 +136,7 @@ def test_what_a_user_can_get_wrong_is_said_in_one_sentence(tmp_path, args, says)
     assert not (tmp_path / "store").exists()
 
 
+@pytest.mark.long
 def test_guided_is_the_default_search_and_says_so(tmp_path):
     """The flag of version 0.1.0, and a results file that it wrote."""
     plain, guided = (

@@ -15,7 +15,7 @@ import pytest
 
 RELEASED = Path(__file__).parents[1] / "released"
 PROGRAMS = RELEASED / "programs"
-WARNING = "the old names will go in version 1.0"
+WARNING = "the old name keeps working"
 
 
 def python(*args, cwd):

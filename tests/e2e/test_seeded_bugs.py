@@ -8,7 +8,9 @@ import re
 import pytest
 
 from splitbrain.harness.cli import main
-from tests.tiers import cases, found_within
+from tests.tiers import found_within
+
+pytestmark = pytest.mark.long
 
 BUGS = (
     "stale-read", "ack-before-majority", "truncate-without-conflict", "retry-not-deduped", "commit-prior-term",
@@ -26,7 +28,7 @@ def run(capsys, tmp_path):
 
 
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("bug", cases(BUGS, default=["ack-before-majority"]))
+@pytest.mark.parametrize("bug", BUGS)
 def test_a_seeded_bug_is_found_and_explained(run, bug):
     """Exit 1, and at most twenty lines that name the key, the operations, and what no order allows."""
     code, result = found_within(
@@ -46,7 +48,6 @@ def test_a_seeded_bug_is_found_and_explained(run, bug):
     assert run(result["seed"])[0] == 0, "what was found is the bug, not the harness"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 2])
 def test_without_a_bug_other_seeds_are_valid_too(run, seed):
     assert run(seed)[0] == 0

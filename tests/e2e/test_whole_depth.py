@@ -43,7 +43,7 @@ def test_a_run_repeats_itself_in_another_process(capsys, tmp_path):
     assert "started term=0" in log
 
 
-@pytest.mark.parametrize("bug", ["stale-read", "vote-not-persisted"])
+@pytest.mark.parametrize("bug", ["stale-read", pytest.param("vote-not-persisted", marks=pytest.mark.long)])
 def test_a_seeded_bug_is_found_in_the_real_program(capsys, tmp_path, bug):
     """Within ten seeds: which one moves with every change of the program, for it is the program that runs."""
     for seed in range(10):

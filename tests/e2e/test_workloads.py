@@ -146,6 +146,7 @@ def test_a_history_of_jepsen_is_checked_by_name(tmp_path, capsys):
     assert main(["check", str(file), "--checker", "list-append:model=snapshot-isolation"]) == 0
 
 
+@pytest.mark.long
 def test_a_lock_by_lease_without_fencing_loses_elements(tmp_path):
     """What etcd's documentation warns of; with fencing the same seed is valid."""
     unfenced, _ = found_within(

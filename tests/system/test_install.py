@@ -13,6 +13,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.system
+
 ROOT = Path(__file__).parents[2]
 OTHERS = ("raft", "harness", "nemesis")  # of other people, on PyPI
 PROGRAM = """
@@ -123,6 +125,7 @@ def test_a_wheel_holds_one_package_whatever_it_is_built_from(clone, wheel, tmp_p
 
 
 @pytest.mark.parametrize(("source", "which"), [("wheel", -1), ("git", 0)], ids=["newest", "oldest"])
+@pytest.mark.long
 def test_the_main_job_in_an_empty_environment(wheel, tmp_path, source, which):
     """On the newest and the oldest Python; one package that others have on PyPI is installed before ours, two after."""
     call(pythons()[which], "-m", "venv", tmp_path / "env", cwd=tmp_path)

@@ -51,10 +51,11 @@ def test_nothing_is_loaded_before_it_is_used():
     ).stdout.split()
     assert {name for name in loaded if name.startswith("splitbrain")} <= {
         "splitbrain",
-        "splitbrain._old_names",
+        "splitbrain-startup",
     }
 
 
+@pytest.mark.long
 def test_the_blocks_of_the_page_run(tmp_path, monkeypatch):
     """One after the other, as a reader would type them."""
     pytest.importorskip("hypothesis")

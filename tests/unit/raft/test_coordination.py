@@ -24,5 +24,6 @@ def test_no_two_hold_a_lock_watchers_miss_nothing_and_sessions_write_once(seed):
     "bug",
     ["lease-expired-locally", "keep-alive-not-replicated", "session-expiry-not-replicated", "watch-gap"],
 )
+@pytest.mark.long
 def test_the_bug_is_found(bug):
     assert any(coordinate(assemble([bug]), seed, seconds=15).wrong for seed in range(4))

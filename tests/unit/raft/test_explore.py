@@ -113,6 +113,7 @@ def test_leases_hold_while_clocks_differ_as_stated():
     assert report.sights["two leaders of different terms"] > 10_000
 
 
+@pytest.mark.long
 def test_leases_do_not_hold_where_a_clock_stands_still():
     sentence, path = explore(replace(LEASE, slow_ticks=0)).violation
     assert sentence.startswith("Linearizable reads")

@@ -122,6 +122,7 @@ def test_dependencies_say_what_the_search_says():
     assert min(seen["valid"], seen["invalid"], seen["loose"]) > 40
 
 
+@pytest.mark.long
 def test_many_clients_that_never_heard_back_are_decided():
     """The search alone is lost in them."""
     history = transactions(random.Random(2), 12, 1200, lost=0.2)

@@ -189,6 +189,7 @@ def test_mutants_of_the_zones_are_caught(name):
     assert caught_by_zones(mutant(zones, *ZONES[name]))
 
 
+@pytest.mark.long
 def test_the_originals_are_not_caught():
     """Otherwise the tests above would say nothing."""
     assert not caught_by_search(search, problem)

@@ -114,6 +114,7 @@ def test_the_first_impossible_completion_is_found():
 
 @pytest.mark.parametrize("name", ["string-kv", "append-list"])
 @pytest.mark.parametrize("clients", [5, 20])
+@pytest.mark.long
 def test_long_histories_take_some_steps_for_each_operation(name, clients):
     rng = random.Random(f"long {name} {clients}")
     lines = lines_of(rng, name, 300, clients, puts=0.1, lost=0.02, open_part=0.7)

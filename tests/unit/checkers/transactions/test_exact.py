@@ -195,7 +195,7 @@ def ring(length):
     return History.of(Op(n, n, op.process, op.type, op.f, value=op.value) for n, op in enumerate(lines))
 
 
-@pytest.mark.parametrize("length", [3, 60, 2697])
+@pytest.mark.parametrize("length", [3, 60, pytest.param(2697, marks=pytest.mark.long)])
 def test_a_long_circle_is_found_in_every_model_that_forbids_it(length):
     """No search is cut off and then counts as a pass."""
     history, step = ring(length), 3 if length > 1000 else 1

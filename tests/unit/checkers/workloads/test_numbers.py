@@ -89,6 +89,7 @@ def test_a_read_may_tell_the_last_change_of_its_key():
 
 
 @pytest.mark.parametrize("workload", ["register", "membership", "causal", "lease", "set-full"])
+@pytest.mark.long
 def test_the_checker_can_be_asked_for_with_every_workload(workload):
     config = Config(workload=workload, checkers=("revisions",), time_limit_s=5.0, rate_hz=300.0)
     assert run_one(Task(config, 1, keep=False)).broken == ()

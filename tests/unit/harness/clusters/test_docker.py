@@ -156,7 +156,10 @@ def test_faults_that_containers_cannot_do_are_refused(able):
 def test_missing_images_are_built_before_the_run_and_it_is_said(able, capsys):
     docker.check(planned("kill"))
     assert able == [(images.node_image(), "base")]
-    assert capsys.readouterr().err == "cluster 'docker': no image; building it\n"
+    reason, begun, *_, done = capsys.readouterr().err.splitlines()
+    assert reason == "cluster 'docker': no image; building it"
+    assert begun == f"cluster 'docker': building {images.node_image()} on base"
+    assert done.startswith(f"{begun}: done in")
     docker.check(planned("kill", via="lb"))
     assert able[1:] == [(images.node_image(), "base"), (images.LB_IMAGE, "base")]
 
@@ -183,8 +186,8 @@ def test_the_base_is_the_one_asked_for_or_there_or_made(monkeypatch):
     assert (said, made) == ([], [])
     assert images.find_base(Engine(), None, said.append) == images.BASE
     assert made == [1]
-    assert "no route to the registry" in said[0]
-    assert "making splitbrain-base of Debian packages instead" in said[0]
+    assert "no route to the registry" in said[1]
+    assert "making splitbrain-base of Debian packages instead" in said[1]
 
 
 def test_the_balancer_of_the_compose_file_is_the_one_of_a_run():

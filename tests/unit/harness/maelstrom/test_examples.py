@@ -72,6 +72,7 @@ def test_nodes_in_other_languages(tmp_path, workload, program, needs, valid):
         ('committed.get(body["key"])}', "99}", "commit-ahead"),
     ],
 )
+@pytest.mark.system
 def test_logs_that_lose_their_ends_or_skip_messages_are_invalid(tmp_path, right, wrong, anomaly):
     node = tmp_path / "kafka.py"
     text = (NODES / "kafka.py").read_text()
@@ -84,6 +85,7 @@ def test_logs_that_lose_their_ends_or_skip_messages_are_invalid(tmp_path, right,
     assert f"  {anomaly} (" in run.report
 
 
+@pytest.mark.system
 def test_the_first_system_of_the_manual(tmp_path):
     """Its steps: an echo, nodes that tell nobody, nodes that tell once, and nodes that repeat what they know."""
     page = (NODES.parents[1] / "docs" / "first-system.md").read_text()

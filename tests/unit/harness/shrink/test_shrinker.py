@@ -200,6 +200,7 @@ def test_a_shrunk_watch_fails_by_the_bug_and_not_by_a_key_outside_of_what_is_wat
     assert attempt(msgspec.structs.replace(shrunk.plan, config=without)).violations == ()
 
 
+@pytest.mark.long
 def test_a_run_of_thousands_of_operations_becomes_small_through_a_moment_of_it(monkeypatch):
     monkeypatch.setattr(shrinker._Search, "_start", lambda _: None)  # which often is enough
     plan = next(

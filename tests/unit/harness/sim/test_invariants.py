@@ -75,6 +75,7 @@ def test_a_broken_one_stops_the_run_where_that_is_asked_for(depth):
 
 
 @pytest.mark.parametrize("depth", ["fast", "whole"])
+@pytest.mark.long
 def test_who_looks_into_nodes_changes_nothing(depth):
     """Without that a run is faster, and its clients see the same."""
     for seed in range(2):

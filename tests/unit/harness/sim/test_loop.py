@@ -129,6 +129,7 @@ def test_real_io_is_refused():
         run(main(), loop)
 
 
+@pytest.mark.long
 def test_circles_that_runs_leave_behind_do_not_pile_up():
     """A sweep is thousands of runs in one process."""
 

@@ -146,6 +146,7 @@ def count(most):
         assert number >= 0
 
 
+@pytest.mark.long
 def test_the_first_answer_of_a_kind_is_told_however_often_it_comes_again():
     async def serve(_host):
         async def answer(_reader, writer):
