@@ -18,6 +18,7 @@ import splitbrain
 from splitbrain.harness.commands import COMMANDS, NOT_BEGUN, load
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_INTERNAL, EXIT_UNKNOWN, SplitbrainError
 from splitbrain.harness.interrupts import terminated_as_interrupted
+from splitbrain.harness.platforms import PORTABLE_COMMANDS, require_unix
 
 DESCRIPTION = """\
 Find consistency bugs in distributed systems: drive clients against a cluster, break it on purpose, record every
@@ -63,6 +64,8 @@ def main(argv: Sequence[str] | None = None) -> int:
             stream.reconfigure(errors="backslashreplace")
     try:
         with terminated_as_interrupted():
+            if given and given[0] in COMMANDS and given[0] not in PORTABLE_COMMANDS:
+                require_unix(f"the command `{given[0]}`")
             args = parser(given[:1]).parse_args(given)
             code: int = args.main(args)
     except SplitbrainError as error:

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
+import sys
 import zlib
 from pathlib import Path
+
+if sys.platform != "win32":  # there, only the simulator imports this module
+    import fcntl
 
 #: Room is made where so many times its size are free.
 _FREE_FACTOR = 64

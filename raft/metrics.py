@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import itertools
-import resource
+import sys
 from bisect import bisect_left
 from typing import TYPE_CHECKING
 
 from splitbrain.raft.core import Leader
+
+if sys.platform != "win32":  # there, only the simulator imports this module
+    import resource
 
 if TYPE_CHECKING:
     from splitbrain.raft.server import Server

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import resource
+import sys
+
+if sys.platform != "win32":  # there, only the simulator imports this module
+    import resource
 
 #: For the log, for peers, for calls that are passed on, and for connections that are only taken to be refused.
 RESERVED = 512

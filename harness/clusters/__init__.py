@@ -17,6 +17,7 @@ from splitbrain.harness.clusters.sim.whole import WholeCluster
 from splitbrain.harness.clusters.ssh import SshCluster
 from splitbrain.harness.errors import ConfigError, InternalError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.platforms import require_unix
 from splitbrain.harness.systems.base import Housed, Service, System
 from splitbrain.harness.systems.foreign import ForeignSystem
 from splitbrain.nemesis.abilities import NETWORK
@@ -44,6 +45,8 @@ def check(plan: Plan) -> None:
         SetupError: the machine lacks something.
     """
     require(plan.config.cluster)
+    if plan.config.cluster != "sim" or plan.config.depth == "whole":
+        require_unix("--depth whole" if plan.config.cluster == "sim" else f"cluster {plan.config.cluster!r}")
     system = systems.by_name(plan.config.system)
     if isinstance(system, ForeignSystem):
         suitable.check(plan, system)

@@ -6,11 +6,14 @@ Imports nothing of ours, since a list of runs is to be there at once.
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import shlex
+import sys
 from collections.abc import Iterator
 from pathlib import Path
+
+if sys.platform != "win32":  # where `_directory` opens nothing, so that nothing is locked
+    import fcntl
 
 PLAN = "plan.json"
 HISTORY = "history.jsonl"
@@ -80,7 +83,7 @@ def is_under_way(run_dir: Path) -> bool:
 def _directory(path: Path) -> Iterator[int | None]:
     try:
         handle = os.open(path, os.O_RDONLY)
-    except OSError:  # gone, or not ours to read
+    except OSError:  # gone, not ours to read, or on Windows
         yield None
         return
     try:

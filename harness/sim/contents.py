@@ -11,12 +11,12 @@ from __future__ import annotations
 import array
 import collections
 import functools
+import gc
 import io
 import itertools
 import queue
 import sys
 import types
-import warnings
 from collections.abc import Callable
 from typing import Any
 
@@ -24,8 +24,7 @@ from splitbrain.harness.sim.registries import Setting
 
 _SimpleQueue = queue.SimpleQueue  # not the virtual one
 _PLAIN_ITERATORS = tuple(map(type, (iter([]), iter(()), iter(range(0)), iter(""), iter(b""), reversed([]))))
-# `cycle` tells its state up to Python 3.13.
-ITERATORS = (*_PLAIN_ITERATORS, *((itertools.cycle,) if sys.version_info < (3, 14) else ()))
+ITERATORS = (*_PLAIN_ITERATORS, itertools.cycle)
 _NUMBERS_AND_TEXTS = (int, float, str, bytes, bool, type(None))
 
 
@@ -115,11 +114,11 @@ def progress(one: Any) -> Any:
         return frame.f_lasti, [v if isinstance(v, _NUMBERS_AND_TEXTS) else id(v) for v in values]
     if type(one) is not itertools.cycle:
         return one.__reduce__()
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)
-        told: tuple[Any, ...] = one.__reduce__()  # type: ignore[assignment]  # not a text for this type
-    _, (inner,), (seen, is_first) = told
-    return (progress(inner) if type(inner) in _PLAIN_ITERATORS else id(inner)), [*seen], is_first
+    # Since Python 3.14 a cycle cannot be pickled, but the collector sees its source and the items that it has saved.
+    *source, saved = (part for part in gc.get_referents(one) if part is not itertools.cycle)
+    if not source:  # it is exhausted, and a whole round changes nothing
+        return (iter, ((),)), [*itertools.islice(one, len(saved))]
+    return (progress(source[0]) if type(source[0]) in _PLAIN_ITERATORS else id(source[0])), [*saved]
 
 
 def restored(one: Any, state: Any) -> Callable[[], Any] | None:
@@ -138,9 +137,5 @@ def _iterator(make: Any, arguments: Any, at: Any = None) -> Any:
     return made
 
 
-def _cycle(inner: Any, seen: list[Any], is_first: Any) -> Any:
-    made = itertools.cycle(_iterator(*inner))
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)
-        made.__setstate__(([*seen], is_first))  # type: ignore[attr-defined]
-    return made
+def _cycle(source: Any, saved: list[Any]) -> Any:
+    return itertools.cycle(itertools.chain(_iterator(*source), saved))

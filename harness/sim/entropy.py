@@ -13,7 +13,7 @@ Rules of this module
        or interrupt the simulator itself are refused with a sentence that says what to do instead. Handlers of signals
        are taken and never called.
     5. `datetime.now` and `utcnow` are methods of a class that cannot be set like others: they are put into its
-       dictionary. Local time is UTC. `date.today` asks `time.time`, and so is virtual by itself.
+       dictionary, and so is `date.today` since Python 3.15 (before, it calls `time.time`). Local time is UTC.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ import ctypes
 import datetime as dt
 import functools
 import gc
+import importlib.util
 import io
 import itertools
 import os
@@ -46,7 +47,7 @@ from typing import Any, NoReturn, Protocol
 from splitbrain.harness.sim import children, interfaces, locks, opened, sqlite, threads
 from splitbrain.harness.sim.modules import Bookmark, variables_of_module
 from splitbrain.harness.sim.refusal import OWN, SimRefused
-from splitbrain.harness.sim.sockets import SimPoll, SimSocket, select_sockets
+from splitbrain.harness.sim.sockets import SimPoll, SimSocket, grouped_errors, select_sockets
 
 if sys.platform != "win32":
     import fcntl
@@ -59,6 +60,16 @@ RANDOM_NAMES = (
     "random", "uniform", "triangular", "randint", "choice", "randrange", "sample", "shuffle", "choices",
     "normalvariate", "lognormvariate", "expovariate", "vonmisesvariate", "gammavariate", "gauss", "betavariate",
     "paretovariate", "weibullvariate", "getrandbits", "randbytes", "binomialvariate",
+)  # fmt: skip
+UUID_STATE = {
+    "_last_timestamp_v6": None,
+    "_last_timestamp_v7": None,
+    "_last_counter_v7": 0,
+}  # of a new process
+#: Functions of newer Pythons that would act on the real machine.
+UNSIMULATED = (
+    ("os", "setns"), ("os", "statx"), ("os", "timerfd_create"), ("os", "unshare"), ("_interpreters", "create"),
+    ("_thread", "start_joinable_thread"),
 )  # fmt: skip
 
 
@@ -140,7 +151,7 @@ def virtual(source: Source, unchanged: Bookmark | None = None) -> Iterator[None]
     replaced: list[tuple[Any, str, Any]] = []
     imported: list[tuple[Any, str, Any]] = []
     state = random.getstate()
-    dates = _put_into(dt.datetime, _date_clocks(source))
+    dates = [(cls, _put_into(cls, methods)) for cls, methods in _date_clocks(source)]
     before, _Turn.source = _Turn.source, source
     replaced_before, _Turn.replaced = _Turn.replaced, (replaced, imported)
     told, SimRefused.told = SimRefused.told, source.refused
@@ -159,7 +170,8 @@ def virtual(source: Source, unchanged: Bookmark | None = None) -> Iterator[None]
             _variables(module)[name] = old
         for owner, name, old in reversed(replaced):
             setattr(owner, name, old)
-        _put_into(dt.datetime, dates)
+        for cls, methods in dates:
+            _put_into(cls, methods)
         _Turn.source, _Turn.replaced, SimRefused.told = before, replaced_before, told
         threads.running(threads_before)
         _set_zone(zone)
@@ -189,6 +201,9 @@ def _table() -> tuple[tuple[Any, str, Callable[..., Any]], ...]:
     found += [(socket, name, _host_name) for name in ("gethostname", "getfqdn")]
     found += [(owner, "as_completed", _as_completed) for owner in (asyncio.tasks, asyncio)]
     found += [(owner, "new_event_loop", _refuse_loop) for owner in (asyncio.events, asyncio)]
+    found += [
+        (uuid, name, _of_process(getattr(uuid, name))) for name in ("uuid6", "uuid7") if hasattr(uuid, name)
+    ]
     found += opened.replaced()
     return tuple((owner, name, _by_turn(getattr(owner, name), new)) for owner, name, new in found)
 
@@ -220,7 +235,21 @@ def _by_turn(real: Callable[..., Any], new: Callable[..., Any]) -> Callable[...,
         source = _Turn.source
         return outside(*args, **kwargs) if source is None else new(source, *args, **kwargs)
 
-    return call
+    return _class_like(real, call) if isinstance(real, type) else call
+
+
+def _class_like(real: type, make: Callable[..., Any]) -> type:
+    """Return a class that calls `make`: `threading.Lock` is used in `isinstance` and `|` since Python 3.13."""
+    kinds = (real, threads.SimLock) if real is _thread.LockType else real
+
+    class Replacement(type):
+        def __call__(cls, *args: Any, **kwargs: Any) -> Any:
+            return make(*args, **kwargs)
+
+        def __instancecheck__(cls, instance: Any) -> bool:
+            return isinstance(instance, kinds)
+
+    return Replacement(real.__name__, (), {"__wrapped__": real, "__module__": real.__module__})
 
 
 def _others(source: Source) -> Iterator[tuple[Any, str, Any]]:
@@ -229,6 +258,7 @@ def _others(source: Source) -> Iterator[tuple[Any, str, Any]]:
     yield uuid, "_generate_time_safe", None
     yield uuid, "_node", 0x5B_00_00_00_00_01
     yield uuid, "_last_timestamp", None
+    yield from ((uuid, name, value) for name, value in UUID_STATE.items() if hasattr(uuid, name))
     yield from threads.replaced()
     for module, name, new in interfaces.replaced():
         yield module, name, _by_turn(getattr(module, name), new)
@@ -310,12 +340,14 @@ def _broken_down(source: Source, seconds: float | None = None) -> time.struct_ti
     return _gmtime(_wall_s(source) if seconds is None else seconds)
 
 
-def _date_clocks(source: Source) -> dict[str, Any]:
+def _date_clocks(source: Source) -> Iterator[tuple[type, dict[str, Any]]]:
     def now(cls: type[dt.datetime], tz: dt.tzinfo | None = None) -> dt.datetime:
         at = cls.fromtimestamp(_wall_s(source), tz or dt.UTC)
         return at if tz is not None else at.replace(tzinfo=None)
 
-    return {"now": classmethod(now), "utcnow": classmethod(now)}
+    yield dt.datetime, {"now": classmethod(now), "utcnow": classmethod(now)}
+    if sys.version_info >= (3, 15):
+        yield dt.date, {"today": classmethod(lambda cls: cls.fromtimestamp(_wall_s(source)))}
 
 
 def _set_zone(zone: str | None) -> str | None:
@@ -430,6 +462,22 @@ def _of_node(name: str) -> Callable[..., Any]:
     return call
 
 
+def _of_process(real: Callable[..., uuid.UUID]) -> Callable[..., uuid.UUID]:
+    """Wrap a function of `uuid` whose results are ordered within a process."""
+
+    def call(source: Source, *args: Any, **kwargs: Any) -> uuid.UUID:
+        own, variables = source.process().uuid_state, vars(uuid)
+        shared = {name: variables[name] for name in UUID_STATE}
+        variables.update(own or UUID_STATE)
+        try:
+            return real(*args, **kwargs)
+        finally:
+            own.update((name, variables[name]) for name in UUID_STATE)
+            variables.update(shared)
+
+    return call
+
+
 _real_as_completed = asyncio.as_completed
 
 
@@ -492,6 +540,28 @@ def _refused() -> Iterator[tuple[Any, str, Callable[..., Any]]]:
     if hasattr(select, "epoll"):
         yield select, "epoll", _selecting("select.epoll", select.epoll)
     yield from _of_host()
+    yield from _of_newer_pythons()
+
+
+def _of_newer_pythons() -> Iterator[tuple[Any, str, Callable[..., Any]]]:
+    for module_name, name in UNSIMULATED:
+        module = importlib.import_module(module_name) if importlib.util.find_spec(module_name) else None
+        if hasattr(module, name):
+            yield (
+                module,
+                name,
+                functools.partial(_refuse_unsimulated, f"{module_name}.{name}", getattr(module, name)),
+            )
+    if hasattr(os, "reload_environ"):  # the real environment has what other hosts have set
+        yield os, "reload_environ", lambda _source: None
+
+
+def _refuse_unsimulated(
+    name: str, real: Callable[..., Any], _source: Source, *args: Any, **kwargs: Any
+) -> Any:
+    if threads.simulated() is None:
+        return real(*args, **kwargs)
+    raise SimRefused(f"{name} is not simulated, and would act on the real machine; avoid it in the simulator")
 
 
 def _of_host() -> Iterator[tuple[Any, str, Callable[..., Any]]]:
@@ -614,14 +684,20 @@ def _names(source: Source, address: str) -> tuple[str, list[str], list[str]]:
 
 
 def _create_connection(
-    _source: Source, address: Any, timeout: Any = None, source_address: Any = None, **_options: Any
+    _source: Source,
+    address: Any,
+    timeout: Any = None,
+    source_address: Any = None,
+    *,
+    all_errors: bool = False,
 ) -> SimSocket:
     """As `socket.create_connection`, whose sockets are those of the standard library."""
     sock = SimSocket()
     sock.settimeout(timeout if isinstance(timeout, int | float) else None)
     if source_address is not None:
         sock.bind(source_address)
-    sock.connect(address)
+    with grouped_errors(is_grouped=all_errors):
+        sock.connect(address)
     return sock
 
 

@@ -182,7 +182,7 @@ def _loaded(variables: dict[str, Any]) -> types.ModuleType | None:
     ):
         return None
     package, _, child = name.rpartition(".")
-    parent = importlib.import_module(package) if package and name not in sys.modules else None
+    parent = _package(package) if package and name not in sys.modules else None
     found = sys.modules.get(name)
     if found is not None:
         return found
@@ -196,6 +196,16 @@ def _loaded(variables: dict[str, Any]) -> types.ModuleType | None:
     if parent is not None:
         setattr(parent, child, module)
     return module
+
+
+def _package(name: str) -> types.ModuleType | None:
+    """Import a package; None if there is none, as for a name that pytest has made from the path of a test."""
+    try:
+        return importlib.import_module(name)
+    except ModuleNotFoundError as error:
+        if f"{name}.".startswith(f"{error.name}."):
+            return None
+        raise
 
 
 def _execute(module: types.ModuleType, spec: ModuleSpec) -> None:

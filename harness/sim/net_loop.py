@@ -32,7 +32,7 @@ from splitbrain.harness.sim.ports import (
     plain,
     seen,
 )
-from splitbrain.harness.sim.sockets import SimSocket
+from splitbrain.harness.sim.sockets import SimSocket, file_part, grouped_errors
 from splitbrain.harness.sim.streams import (
     CONNECT_TIMEOUT_US,
     LOCAL_US,
@@ -197,9 +197,10 @@ class NetLoop(SimLoop):
         addresses = [("", os.fspath(path))]
         return await self._serve(protocol_factory, addresses, ssl, start_serving=start_serving)
 
-    async def create_connection(
+    async def create_connection(  # noqa: PLR0913 - asyncio's signature
         self, protocol_factory: Any, host: Any = None, port: Any = None, *, ssl: Any = None, sock: Any = None,
-        server_hostname: str | None = None, local_addr: Any = None, family: int = 0, **_options: Any,
+        server_hostname: str | None = None, local_addr: Any = None, family: int = 0, all_errors: bool = False,
+        **_options: Any,
     ) -> tuple[Any, Any]:  # fmt: skip
         """Connect to a port of a host."""
         if server_hostname is not None and not ssl:
@@ -212,7 +213,9 @@ class NetLoop(SimLoop):
             addresses = [self._address(host, family)]
             if not family and not is_address(addresses[0] if host is None else _text(host)):
                 addresses.append(self._address(host, socket.AF_INET6))  # a name has both
-            endpoint = await self._connect(self._resolve(host), int(port), addresses, local_addr)
+            there = self._resolve(host)
+            with grouped_errors(is_grouped=all_errors):
+                endpoint = await self._connect(there, int(port), addresses, local_addr)
         return await self._speak(endpoint, protocol_factory, ssl, server_hostname or host)
 
     async def connect_accepted_socket(
@@ -324,6 +327,19 @@ class NetLoop(SimLoop):
         """A datagram and where it comes from."""
         return await sock.until(functools.partial(sock.recvfrom, bufsize))
 
+    async def sock_recvfrom_into(self, sock: Any, buf: Any, nbytes: int = 0) -> Any:
+        """Read a datagram into a buffer; return its length and where it comes from."""
+        return await sock.until(functools.partial(sock.recvfrom_into, buf, nbytes))
+
+    async def sock_sendfile(
+        self, sock: Any, file: Any, offset: int = 0, count: int | None = None, *, fallback: bool | None = True
+    ) -> int:
+        """Send the contents of a file."""
+        del fallback
+        data = file_part(file, offset, count)
+        await self.sock_sendall(sock, data)
+        return len(data)
+
     async def sock_sendall(self, sock: Any, data: Any) -> None:
         """Write all."""
         left = memoryview(data).cast("B")
@@ -339,8 +355,7 @@ class NetLoop(SimLoop):
     ) -> int:
         """Send what a file holds."""
         del fallback
-        file.seek(offset)
-        data = file.read() if count is None else file.read(count)
+        data = file_part(file, offset, count)
         transport.write(data)
         return len(data)
 

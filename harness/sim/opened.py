@@ -380,6 +380,9 @@ class Files:
     def readv(self, number: int, buffers: Any) -> int:
         return _fill(buffers, lambda size: self.at(number).read(size))
 
+    def readinto(self, number: int, buffer: Any) -> int:
+        return self.readv(number, [buffer])
+
     def preadv(self, number: int, buffers: Any, offset: int, _flags: int = 0) -> int:
         return _fill(buffers, lambda size: self.at(number).read(size, offset))
 
@@ -760,7 +763,7 @@ OF_NUMBERS = (
     "dup", "read", "pread", "write", "pwrite", "writev", "lseek", "ftruncate", "fsync", "fdatasync", "fstat",
     "fchmod", "posix_fallocate", "posix_fadvise", "isatty", "get_blocking", "fchdir",
     "set_blocking", "pwritev", "readv", "preadv", "sendfile", "copy_file_range", "dup2", "get_inheritable",
-    "set_inheritable", "fchown", "fstatvfs",
+    "set_inheritable", "fchown", "fstatvfs", "readinto",
 )  # fmt: skip
 
 
@@ -816,6 +819,7 @@ def replaced_raw(files: Callable[[], Files | None]) -> Any:
 
 OF_SOCKETS: dict[str, Callable[..., Any]] = {
     "read": lambda sock, size: sock.recv(size),
+    "readinto": lambda sock, buffer: sock.recv_into(buffer),
     "write": lambda sock, data: sock.send(data),
     "close": lambda sock: sock.close(),
     "dup": lambda sock: sock.dup().fileno(),

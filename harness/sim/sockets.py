@@ -16,6 +16,7 @@ import concurrent.futures
 import contextlib
 import contextvars
 import errno
+import io
 import ipaddress
 import os
 import select
@@ -24,7 +25,7 @@ import struct
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, NoReturn, Self
 
 from splitbrain.harness.sim import threads
 from splitbrain.harness.sim.ports import ANY, ANY6, family_of, plain, seen
@@ -47,6 +48,7 @@ JOINS = {  # which options join a group, and which leave it
 }
 RECVPKTINFO = getattr(socket, "IPV6_RECVPKTINFO", -1)
 PKTINFO = getattr(socket, "IPV6_PKTINFO", -1)
+POLLIN, POLLOUT = getattr(select, "POLLIN", 1), getattr(select, "POLLOUT", 4)  # Windows has no `poll`
 _real_socket = socket.socket
 
 
@@ -329,6 +331,29 @@ class SimSocket:
         memoryview(buffer).cast("B")[: len(data)] = data
         return len(data)
 
+    def recvfrom_into(self, buffer: Any, nbytes: int = 0, flags: int = 0) -> tuple[int, Any]:
+        """As `recvfrom`, into a buffer."""
+        data, source = self.recvfrom(nbytes or memoryview(buffer).nbytes, flags)
+        memoryview(buffer).cast("B")[: len(data)] = data
+        return len(data), source
+
+    def recvmsg_into(self, buffers: Any, room: int = 0, flags: int = 0) -> tuple[int, list[Any], int, Any]:
+        """As `recvmsg`, into several buffers."""
+        views = [memoryview(buffer).cast("B") for buffer in buffers]
+        data, ancillary, flags, source = self.recvmsg(sum(map(len, views)), room, flags)
+        stream = io.BytesIO(data)
+        return sum(map(stream.readinto, views)), ancillary, flags, source
+
+    def sendfile(self, file: Any, offset: int = 0, count: int | None = None) -> int:
+        """Send the contents of a file."""
+        data = file_part(file, offset, count)
+        self.sendall(data)
+        return len(data)
+
+    def dup(self) -> NoReturn:
+        """Raise `SimRefused`: a simulated socket has one owner."""
+        raise SimRefused("a socket cannot be duplicated in the simulator; use the socket itself")
+
     def send(self, data: Any, _flags: int = 0) -> int:
         """Write as much as there is room for."""
         if self.type == socket.SOCK_DGRAM:
@@ -505,13 +530,31 @@ class SimSocket:
         return self._taken.readable if what == "readable" else self._taken.room > 0
 
 
+def file_part(file: Any, offset: int, count: int | None) -> bytes:
+    """Read what `sendfile` sends."""
+    file.seek(offset)
+    data: bytes = file.read() if count is None else file.read(count)
+    return data
+
+
+@contextlib.contextmanager
+def grouped_errors(*, is_grouped: bool) -> Iterator[None]:
+    """Raise a failure to connect as an `ExceptionGroup`, if the caller has passed `all_errors`."""
+    try:
+        yield
+    except OSError as error:
+        if is_grouped:
+            raise ExceptionGroup("create_connection failed", [error]) from None
+        raise
+
+
 class SimPoll:
     """As `select.poll`, for simulated sockets."""
 
     def __init__(self) -> None:
         self._asked: dict[int, int] = {}
 
-    def register(self, file: Any, events: int = select.POLLIN | select.POLLOUT) -> None:
+    def register(self, file: Any, events: int = POLLIN | POLLOUT) -> None:
         """Watch a socket for these events."""
         self._asked[file if isinstance(file, int) else file.fileno()] = events
 
@@ -523,7 +566,7 @@ class SimPoll:
 
     def poll(self, timeout: float | None = None) -> list[tuple[int, int]]:
         """What has happened, within so many milliseconds."""
-        names = {select.POLLIN: "readable", select.POLLOUT: "writable"}
+        names = {POLLIN: "readable", POLLOUT: "writable"}
         asked = [(file, event) for file, events in self._asked.items() for event in names if events & event]
         ready = ready_of(
             [(file, names[event]) for file, event in asked], None if timeout is None else timeout / 1000

@@ -20,6 +20,7 @@ Rules of this module
 from __future__ import annotations
 
 import asyncio
+import asyncio.selector_events
 import contextvars
 import errno
 import functools
@@ -63,6 +64,8 @@ CHUNK_BYTES = 256 * 1024  # the most that asyncio reads at once
 KERNEL_BYTES = (
     1024 * 1024
 )  # what the kernels at both ends take, so that a program need not care for it any more
+_SELECTOR_TRANSPORT: Any = vars(asyncio.selector_events)["_SelectorSocketTransport"]
+HELD_DATAGRAMS_MAX = 256  # while reading is paused; a kernel drops the rest, too
 DATAGRAM_BYTES_MAX = 65_507
 LOCAL_US = 20
 SHOWN_BYTES = 60  # of what is held up, to an observer
@@ -383,10 +386,10 @@ class Endpoint(asyncio.Transport):
 
     # -- asyncio's interface ----------------------------------------------------------------------------------
 
-    def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
+    def write(self, data: Any) -> None:
         """Send bytes; on a broken connection they go nowhere, as with asyncio."""
         if not isinstance(data, (bytes, bytearray, memoryview)):
-            raise TypeError(f"data argument must be a bytes-like object, not {type(data).__name__!r}")
+            _SELECTOR_TRANSPORT.write(self, data)  # raises TypeError, in the words of this Python
         if self._open and self._eof_sent:
             raise RuntimeError("Cannot call write() after write_eof()")
         if not self._open or not data or not self._process.alive:
@@ -467,11 +470,7 @@ class Endpoint(asyncio.Transport):
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         """More than `high` unsent bytes pause the program, at most `low` let it go on."""
-        high = high if high is not None else (4 * low if low is not None else HIGH_WATER)
-        low = low if low is not None else high // 4
-        if not high >= low >= 0:
-            raise ValueError(f"high ({high!r}) must be >= low ({low!r}) must be >= 0")
-        self._high, self._low = high, low
+        self._low, self._high = write_limits(high, low)
 
     def get_write_buffer_size(self) -> int:
         """Bytes that have not arrived."""
@@ -548,6 +547,18 @@ class Server(asyncio.AbstractServer):
             self._forever.cancel()
         self._look()
 
+    if sys.version_info >= (3, 13):
+
+        def close_clients(self) -> None:
+            """Close the connections that it has accepted."""
+            for endpoint in list(self._accepted):
+                endpoint.close()
+
+        def abort_clients(self) -> None:
+            """Close them without sending what is buffered."""
+            for endpoint in list(self._accepted):
+                endpoint.abort()
+
     def _look(self) -> None:
         # Before Python 3.12 nobody waited for the connections.
         if self._closed and not self._over.done() and (sys.version_info < (3, 12) or not self._accepted):
@@ -610,6 +621,8 @@ class DatagramEndpoint(asyncio.DatagramTransport):
         self.process = world.current()
         self._context = contextvars.copy_context()
         self._open = True
+        self._held: list[tuple[Address, bytes, str]] | None = None  # what arrives while reading is paused
+        self._limits = write_limits(None, None)
         address, port = self._local
         self.process.host.datagram_ports.add(
             port, address, self, is_shared=sock.is_shared, only_ipv6=sock.only_ipv6
@@ -666,7 +679,10 @@ class DatagramEndpoint(asyncio.DatagramTransport):
 
     def receive(self, source: Address, data: bytes, address: str) -> None:
         """A datagram has arrived at this address."""
-        if self._open and self.process.alive and self._remote in (None, source):
+        if self._held is not None:
+            if len(self._held) < HELD_DATAGRAMS_MAX:
+                self._held.append((source, data, address))
+        elif self._open and self.process.alive and self._remote in (None, source):
             received: Any = self._protocol.datagram_received
             if isinstance(self._protocol, ByHand):
                 received = functools.partial(self._protocol.message_received, address)
@@ -696,3 +712,46 @@ class DatagramEndpoint(asyncio.DatagramTransport):
     def is_closing(self) -> bool:
         """Whether it is closed."""
         return not self._open
+
+    def pause_reading(self) -> None:
+        """Keep arriving datagrams until `resume_reading`."""
+        self._held = self._held or []
+
+    def resume_reading(self) -> None:
+        """Deliver the datagrams that were kept, and later ones."""
+        held, self._held = self._held or [], None
+        for datagram in held:
+            self.receive(*datagram)
+
+    def is_reading(self) -> bool:
+        """Whether datagrams are delivered."""
+        return self._open and self._held is None
+
+    def set_protocol(self, protocol: Any) -> None:
+        """Deliver to another protocol from now on."""
+        self._protocol = protocol
+
+    def get_protocol(self) -> asyncio.BaseProtocol:
+        """Return the current protocol."""
+        return self._protocol
+
+    def get_write_buffer_size(self) -> int:
+        """Return 0: a datagram is sent at once."""
+        return 0
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        """Store the limits, which are never reached."""
+        self._limits = write_limits(high, low)
+
+    def get_write_buffer_limits(self) -> tuple[int, int]:
+        """Return the low and the high limit."""
+        return self._limits
+
+
+def write_limits(high: int | None, low: int | None) -> tuple[int, int]:
+    """Return the low and the high limit of a write buffer, with asyncio's defaults."""
+    high = high if high is not None else (4 * low if low is not None else HIGH_WATER)
+    low = low if low is not None else high // 4
+    if not high >= low >= 0:
+        raise ValueError(f"high ({high!r}) must be >= low ({low!r}) must be >= 0")
+    return low, high

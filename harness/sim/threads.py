@@ -21,6 +21,7 @@ from __future__ import annotations
 import _thread
 import concurrent.futures.thread
 import contextvars
+import functools
 import logging
 import queue
 import sys
@@ -41,6 +42,7 @@ STUCK_S = 60.0  # of real time
 THREADS_MAX = 1000  # of one world at once
 UNWINDS_MAX = 20
 NEVER = -1.0
+_HAS_CONTEXT = sys.version_info >= (3, 14)
 
 _allocate, _start_new_thread, _get_ident = _thread.allocate_lock, _thread.start_new_thread, _thread.get_ident
 _start, _join, _is_alive = threading.Thread.start, threading.Thread.join, threading.Thread.is_alive
@@ -296,6 +298,8 @@ class SimLock:
         """As `threading.Lock`."""
         return self._real.locked()
 
+    acquire_lock, release_lock, locked_lock = acquire, release, locked
+
     def _at_fork_reinit(self) -> None:
         self._real = _allocate()
 
@@ -352,11 +356,27 @@ def _start_thread(self: threading.Thread) -> None:
         return
     if self._started.is_set():  # type: ignore[attr-defined]
         raise RuntimeError("threads can only be started once")
-    thread = threads.start(self.run)
+    thread = threads.start(_body_of(self, threads))
     self.splitbrain_thread = thread  # type: ignore[attr-defined]
     self._ident = thread.ident  # type: ignore[attr-defined]
     threading._active[thread.ident] = self  # type: ignore[attr-defined]  # noqa: SLF001 - as `Thread` does
     self._started.set()  # type: ignore[attr-defined]
+
+
+def _body_of(thread: threading.Thread, threads: Threads) -> Callable[[], None]:
+    """Return what runs the thread in the context that `Thread(context=...)` or Python's settings ask for."""
+    context = getattr(thread, "_context", None) if _HAS_CONTEXT else None
+    if context is None and getattr(sys.flags, "thread_inherit_context", False):
+        context = contextvars.copy_context()
+    if context is None:
+        return thread.run
+    process = threads.world.current()
+
+    def run() -> None:
+        threads.world.enter(process)
+        thread.run()
+
+    return functools.partial(context.run, run)
 
 
 def _join_thread(self: threading.Thread, timeout: float | None = None) -> None:

@@ -45,6 +45,7 @@ import warnings
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from typing import Any, TypeVar
 
+from splitbrain.harness.platforms import require_unix
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.sim import entropy
 from splitbrain.harness.sim.clock import SimClock
@@ -88,6 +89,7 @@ class World:
     def __init__(
         self, seed: int, params: NetworkParams | None = None, *, inline_executor: bool = True
     ) -> None:
+        require_unix("simulating an asyncio program")
         self.streams = Streams(seed)
         self.inline_executor = inline_executor
         self.threads = Threads(self)

@@ -48,7 +48,9 @@ EVENT_US = 100  # what a callback costs a process at its own pace; only counted 
 FOREVER_US = 1 << 62
 LOST_SHOWN = 4  # files
 
-HARMLESS = (signal.SIGCHLD, signal.SIGURG, signal.SIGWINCH, signal.SIGCONT)
+HARMLESS = tuple(
+    number for number in signal.Signals if number.name in ("SIGCHLD", "SIGURG", "SIGWINCH", "SIGCONT")
+)
 
 current_process: contextvars.ContextVar[SimProcess] = contextvars.ContextVar("splitbrain_process")
 
@@ -73,6 +75,7 @@ class SimProcess:
         self.files: Files | None = Files(self, host.tree) if host.tree is not None else None
         self.at_exit: list[Callable[[], Any]] = []
         self.socket_timeout: float | None = None  # of new sockets
+        self.uuid_state: dict[str, Any] = {}
         self.exception_handler: Callable[..., Any] | None = None
         self.task_factory: Callable[..., Any] | None = None
 

@@ -246,15 +246,19 @@ class WorldLoop(NetLoop):
         else:
             self.fail(SimDeadlock(f"deadlock: nothing is scheduled any more; {self._waiting()}"))
 
-    def create_task(self, coro: Any, *, name: str | None = None, context: Any = None) -> asyncio.Task[Any]:
+    def create_task(
+        self, coro: Any, *, name: str | None = None, context: Any = None, **options: Any
+    ) -> asyncio.Task[Any]:
         """A task of the process that runs now; asyncio would number those without a name by what ran before."""
         if name is None:
             name = f"Task-{next(self._task_numbers)}"
         factory = self._world.current().task_factory
+        if context is not None:
+            options["context"] = context
         if factory is None:
-            task: asyncio.Task[Any] = SimTask(coro, loop=self, name=name, context=context)
+            task: asyncio.Task[Any] = SimTask(coro, loop=self, name=name, **options)
         else:
-            task = factory(self, coro) if context is None else factory(self, coro, context=context)
+            task = factory(self, coro, **options)
             task.set_name(name)
         self._keep(task)
         self._host_of[task] = self._world.current().host.name

@@ -17,7 +17,6 @@ import contextlib
 import ctypes
 import json
 import os
-import pwd
 import signal
 import subprocess
 import sys
@@ -129,6 +128,8 @@ def _die_with_parent() -> None:
 
 def _become(user: str) -> None:
     """See rule 3."""
+    import pwd  # noqa: PLC0415 - Windows has none, and imports this module for `Order`
+
     try:
         entry = pwd.getpwnam(user)
     except KeyError:

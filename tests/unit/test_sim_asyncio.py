@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import fcntl
 import gc
+import inspect
 import os
 import select
 import signal
@@ -17,6 +18,8 @@ import pytest
 from splitbrain.harness.sim.world import World
 
 LOCAL = "127.0.0.1"
+PATIENCE_S = 60
+SOCKET_PATH = f"/tmp/splitbrain-test-{os.getpid()}.socket"
 
 
 async def connected(**options):
@@ -25,16 +28,22 @@ async def connected(**options):
 
     async def on_client(reader, writer):
         accepted.set_result((reader, writer))
-        await asyncio.sleep(5)
+        await asyncio.sleep(3000)
 
     server = await asyncio.start_server(on_client, LOCAL, 0, **options)
     client = await asyncio.open_connection(*server.sockets[0].getsockname())
     return *client, *await accepted
 
 
-async def outcome(awaitable):
+async def until(condition):
+    async with asyncio.timeout(PATIENCE_S):
+        while not condition():  # noqa: ASYNC110 - any condition
+            await asyncio.sleep(0.001)
+
+
+async def outcome(awaitable, within_s=PATIENCE_S):
     try:
-        return await asyncio.wait_for(awaitable, 0.5)
+        return await asyncio.wait_for(awaitable, within_s)
     except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - compared
         return type(error).__name__
 
@@ -73,9 +82,9 @@ async def a_protocol_by_duck_typing_gets_its_bytes():
     server = await asyncio.get_running_loop().create_server(lambda: Noting(notes), LOCAL, 0)
     _, writer = await asyncio.open_connection(*server.sockets[0].getsockname())
     writer.write(b"x")
-    await asyncio.sleep(0.05)
+    await until(lambda: notes)
     writer.close()
-    await asyncio.sleep(0.05)
+    await until(lambda: ("lost", None) in notes)
     return notes
 
 
@@ -106,14 +115,14 @@ async def an_exception_handler_is_called():
     loop, told = asyncio.get_running_loop(), []
     loop.set_exception_handler(lambda _loop, context: told.append(type(context["exception"]).__name__))
     loop.call_soon(lambda: 1 / 0)
-    await asyncio.sleep(0.01)
+    await until(lambda: told)
     return told
 
 
 async def serve_forever_is_cancelled_by_close_and_refused_after_it():
     server = await asyncio.start_server(print, LOCAL, 0)
     serving = asyncio.ensure_future(server.serve_forever())
-    await asyncio.sleep(0.01)
+    await asyncio.sleep(0)  # it has started
     twice = await outcome(server.serve_forever())
     server.close()
     return twice, await outcome(serving), await outcome(server.serve_forever())
@@ -130,7 +139,7 @@ async def close_waits_until_what_is_written_has_left():
     _, writer, _, _ = await connected(limit=10)
     writer.write(b"x" * 20_000_000)
     writer.close()
-    return await outcome(writer.wait_closed())
+    return await outcome(writer.wait_closed(), within_s=0.2)  # it never is: the server does not read
 
 
 async def writing_is_checked():
@@ -146,7 +155,7 @@ async def bytes_come_in_pieces_that_a_kernel_gives():
     server = await asyncio.get_running_loop().create_server(lambda: Noting(notes), LOCAL, 0)
     _, writer = await asyncio.open_connection(*server.sockets[0].getsockname())
     writer.write(b"x" * 3_000_000)
-    await asyncio.sleep(0.5)
+    await until(lambda: sum(map(len, notes)) >= 3_000_000)
     return max(map(len, notes)) <= 256 * 1024, sum(map(len, notes))
 
 
@@ -156,12 +165,12 @@ async def datagrams_tell_their_errors():
     here = one.get_extra_info("sockname")
     one.sendto(b"x" * 70_000, here)
     one.sendto(b"xy", here)
-    await asyncio.sleep(0.05)
+    await until(lambda: (2, LOCAL) in notes)
     one.close()
-    await asyncio.sleep(0.05)
+    await until(lambda: ("lost", None) in notes)
     two, _ = await loop.create_datagram_endpoint(lambda: Noting(notes), remote_addr=here)
     two.sendto(b"x")
-    await asyncio.sleep(0.05)
+    await until(lambda: "ConnectionRefusedError" in notes)
     return notes, raised(two.sendto, b"x", (LOCAL, 9))[0], raised(two.sendto, "text")
 
 
@@ -207,7 +216,7 @@ async def a_reader_is_called_while_there_is_something_to_read():
     left.setblocking(False)
     loop.add_reader(left, lambda: seen.append(left.recv(1)))
     right.send(b"abc")
-    await asyncio.sleep(0.05)
+    await until(lambda: len(seen) >= 3)
     removed = loop.remove_reader(left), loop.remove_reader(left)
     with pytest.raises(BlockingIOError):
         left.recv(1)
@@ -223,7 +232,7 @@ async def polling_tells_an_idle_connection_from_one_that_was_closed():
     poll.register(sock.fileno(), select.POLLIN)
     idle = poll.poll(0), select.select([sock], [], [], 0)[0]
     theirs.close()
-    await asyncio.sleep(0.05)
+    await until(lambda: poll.poll(0))
     return idle, [event for _, event in poll.poll(0)], len(select.select([sock], [sock], [], 0)[0])
 
 
@@ -232,7 +241,7 @@ async def blocking_sockets_work_in_threads():
 
     def ask():
         with (
-            socket.create_connection(server.sockets[0].getsockname(), timeout=3) as sock,
+            socket.create_connection(server.sockets[0].getsockname(), timeout=PATIENCE_S) as sock,
             sock.makefile("rb") as file,
         ):
             return file.readline()
@@ -240,7 +249,7 @@ async def blocking_sockets_work_in_threads():
     return await asyncio.to_thread(ask)
 
 
-async def paths_are_addresses(path="/tmp/splitbrain-test.socket"):
+async def paths_are_addresses(path=SOCKET_PATH):
     server = await asyncio.start_unix_server(lambda _reader, writer: writer.write(b"x"), path)
     reader, _ = await asyncio.open_unix_connection(path)
     found = await reader.read(1)
@@ -254,7 +263,7 @@ async def a_program_gets_the_signals_that_it_sends_itself():
     loop, seen = asyncio.get_running_loop(), []
     loop.add_signal_handler(signal.SIGUSR1, seen.append, 1)
     os.kill(os.getpid(), signal.SIGUSR1)
-    await asyncio.sleep(0.05)
+    await until(lambda: seen)
     return seen, loop.remove_signal_handler(signal.SIGUSR1)
 
 
@@ -270,7 +279,7 @@ async def a_generator_that_nobody_finishes_runs_its_end():
 
     async for _ in numbers():
         break
-    await asyncio.sleep(0.05)
+    await until(lambda: seen)
     return seen
 
 
@@ -308,7 +317,7 @@ def _collected(caplog):
 PROGRAMS = [
     value
     for name, value in list(globals().items())
-    if asyncio.iscoroutinefunction(value) and name not in ("connected", "outcome")
+    if inspect.iscoroutinefunction(value) and name not in ("connected", "outcome", "until")
 ]
 
 

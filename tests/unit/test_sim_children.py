@@ -80,7 +80,7 @@ async def input_output_and_an_exception():
 async def exit_codes():
     found = []
     deaf = "import os, signal, time; "
-    deaf += "signal.signal(15, lambda *_: os.write(1, b'in vain')); os.write(1, b'ready'); time.sleep(9)"
+    deaf += "signal.signal(15, lambda *_: os.write(1, b'in vain')); os.write(1, b'ready'); time.sleep(900)"
     codes = [
         "pass",
         "raise SystemExit(3)",
@@ -129,7 +129,7 @@ async def pipes():
     writing.close()
     found.append(await reader.read())
     source.close()
-    await asyncio.sleep(0.01)
+    await asyncio.sleep(0)  # the transport closes its file in a callback
     return found
 
 

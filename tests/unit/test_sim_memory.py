@@ -333,6 +333,22 @@ def test_what_objects_in_c_keep_is_not_shared(install):
     check(scenario)
 
 
+@pytest.mark.parametrize("taken", range(8))
+def test_a_cycle_goes_on_for_each_host_from_where_it_was(install, taken):
+    scenario = install(
+        "import asyncio, kept_turns\n"
+        "async def program(host): host.storage['seen'] = [next(kept_turns.turns) for _ in range(4)]\n"
+        "def scenario(sim):\n"
+        "    hosts = [sim.node(name, program) for name in 'ab']\n"
+        "    async def test():\n"
+        "        await asyncio.sleep(1)\n"
+        f"        assert [host.storage['seen'] for host in hosts] == [{[*'xyz' * 4][taken : taken + 4]}] * 2\n"
+        "    return test\n",
+        kept_turns=f"import itertools\nturns = itertools.cycle('xyz')\nfor _ in range({taken}): next(turns)\n",
+    )
+    check(scenario)
+
+
 def test_a_generator_that_hosts_share_makes_the_run_unknown(install):
     scenario = install(
         "import asyncio, kept_package\n"

@@ -43,8 +43,6 @@ def test_redis_py_finds_a_redis(protocol):
         assert await client.get("short") is None
         async with client.pipeline(transaction=True) as pipeline:
             assert (await pipeline.set("q", 1).get("q").execute())[1] == "1"
-        async with client.lock("mine", timeout=5):  # its release is a script
-            assert not await client.set("mine", 1, nx=True)
         async with client.pubsub() as channel:
             await channel.subscribe("news")
             await channel.get_message(timeout=1)
@@ -55,6 +53,23 @@ def test_redis_py_finds_a_redis(protocol):
         await asyncio.sleep(1)
         await client.rpush("jobs", 7)
         assert list(await later) == ["jobs", "7"]
+        await client.aclose()
+
+    passes(test)
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_a_redis_runs_scripts(protocol):
+    pytest.importorskip("fakeredis")
+    pytest.importorskip("lupa")
+
+    async def test(sim):
+        sim.node("cache", services.redis())
+        await asyncio.sleep(0.1)
+        client = redis.Redis(host="cache", protocol=protocol, decode_responses=True)
+        async with client.lock("mine", timeout=5):  # its release is a script
+            assert not await client.set("mine", 1, nx=True)
+        assert await client.get("mine") is None
         await client.aclose()
 
     passes(test)

@@ -16,7 +16,7 @@ from splitbrain.nemesis.plan.kinds import FAULTS
 from splitbrain.nemesis.plan.schedule import check_plan
 
 NODES = ("n1", "n2", "n3")
-FEW = settings(max_examples=150, deadline=None, suppress_health_check=list(HealthCheck))
+FEW = settings(max_examples=150, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 
 
 @settings(deadline=None)

@@ -5,6 +5,8 @@ import multiprocessing
 import os
 import signal
 import threading
+import time
+import types
 from pathlib import Path
 
 import msgspec
@@ -63,12 +65,25 @@ def never_end(task):
     return Result(task.seed, "valid")
 
 
-def store_slowly(task):
-    """As a failure is stored: the directory is there before it is whole."""
-    run_dir = Path(task.config.store) / str(task.seed)
-    with pool.UNBROKEN:
-        run_dir.mkdir(parents=True)
-        threading.Event().wait(1)
+def store_until_told_to_end(task):
+    """As a failure is stored: the directory is there before it is whole. Seed 0 ends once that of seed 1 is there."""
+    run_dir = Path(task.config.store) / "1"
+    if task.seed == 0:
+        while not run_dir.exists():
+            time.sleep(0.005)
+        return Result(task.seed, "valid")
+    lock, is_waited_for = pool.UNBROKEN, threading.Event()
+
+    def acquire(timeout):
+        is_taken = lock.acquire(timeout=timeout)
+        is_waited_for.set()
+        return is_taken
+
+    pool.UNBROKEN = types.SimpleNamespace(acquire=acquire)  # in this worker only
+    with lock:
+        run_dir.mkdir()
+        while not is_waited_for.wait(0.01):  # a signal handler runs between the waits
+            pass
         (run_dir / "whole").touch()
     return Result(task.seed, "valid")
 
@@ -173,11 +188,11 @@ def test_workers_are_gone_when_somebody_stops_in_the_middle():
 
 def test_what_a_worker_stores_is_whole_whoever_ends_it(tmp_path):
     config = msgspec.structs.replace(SMALL, store=str(tmp_path))
-    todo = iter([Task(config, seed) for seed in range(50)])
-    stream = pool.results(todo, 2, pool.local(2), work=store_slowly, failed=failed, idle=nothing)
+    todo = iter([Task(config, seed) for seed in range(2)])
+    stream = pool.results(todo, 2, pool.local(2), work=store_until_told_to_end, failed=failed, idle=nothing)
     next(stream)
     stream.close()
-    assert all((run_dir / "whole").exists() for run_dir in tmp_path.iterdir())
+    assert (tmp_path / "1" / "whole").exists()
 
 
 class InterruptedAtItsEnd(concurrent.futures.ThreadPoolExecutor):

@@ -1,0 +1,19 @@
+"""Reject what needs Linux or macOS, on Windows; see docs/platforms.md."""
+
+from __future__ import annotations
+
+import sys
+
+from splitbrain.harness.errors import ConfigError
+
+#: Commands that need nothing of Unix; `run` only in the message-level simulator, its default.
+PORTABLE_COMMANDS = ("check", "run")
+
+
+def require_unix(feature: str) -> None:
+    """Raise `ConfigError` on Windows, with a message that names the feature."""
+    if sys.platform in ("win32",):  # noqa: FURB171 - with `==`, type checkers skip the rest
+        raise ConfigError(
+            f"{feature} needs Linux or macOS; on Windows only `splitbrain check` and `splitbrain run` in the default "
+            "simulator work, so use WSL for this"
+        )
