@@ -34,6 +34,7 @@ nav:
       - commands.md
       - python.md
       - simulated.md
+      - platforms.md
       - workloads.md
       - transactions.md
       - own-workload.md
