@@ -82,7 +82,9 @@ def test_a_redis_keeps_what_it_is_told_to_keep(durable):
     async def test(sim):
         sim.node("cache", services.redis(durable=durable))
         await asyncio.sleep(0.1)
-        client = redis.Redis(host="cache")
+        client = redis.Redis(
+            host="cache", retry_on_error=[redis.ConnectionError]
+        )  # reconnects after the kill
         await client.set("a", "1")
         await sim.world.kill("cache")
         await sim.world.start("cache")
