@@ -28,7 +28,7 @@ from concurrent.futures import (
     ProcessPoolExecutor,
     wait,
 )
-from multiprocessing import connection
+from multiprocessing import connection, get_context, get_start_method
 from queue import Empty, SimpleQueue
 from types import FrameType
 from typing import Any, Generic, TypeVar, cast
@@ -60,7 +60,9 @@ _told: SimpleQueue[None] = SimpleQueue()  # and no event, whose lock a second si
 def local(jobs: int) -> MakeExecutor:
     """Worker processes on this machine; they leave Ctrl-C to their parent, and end when it is gone."""
     parent = os.getpid()
-    return lambda: _Processes(jobs, initializer=_begin, initargs=(parent,))
+    # A worker watches its parent process, which must not be the fork server that Python 3.14 uses by default.
+    context = get_context("fork" if get_start_method() == "forkserver" else None)
+    return lambda: _Processes(jobs, context, initializer=_begin, initargs=(parent,))
 
 
 class _Processes(ProcessPoolExecutor):

@@ -98,6 +98,13 @@ def test_every_seed_gives_one_result():
     assert sorted(r.seed for r in swept(succeed, 20)) == list(range(20))
 
 
+def test_workers_live_where_the_default_is_a_fork_server(monkeypatch):
+    """As on Linux since Python 3.14."""
+    forkserver = multiprocessing.get_context("forkserver")
+    monkeypatch.setattr(multiprocessing.context._default_context, "_actual_context", forkserver)
+    assert [result.valid for result in swept(succeed, 4)] == ["valid"] * 4
+
+
 def test_a_seed_that_kills_its_worker_is_named_and_the_others_are_not_lost():
     found = {r.seed: r for r in swept(die_on_three)}
     assert sorted(found) == list(range(8))
