@@ -31,8 +31,6 @@ def main(argv: list[str] | None = None) -> int:
         settings = load(sys.argv[1:] if argv is None else argv)
     except SettingsError as error:
         return _end(254, error)
-    if os.name == "nt":
-        return _end(254, SettingsError("the server needs Linux or macOS; on Windows, use WSL"))
     # The disk's thread wakes up to say that it is done, and must not wait 5 ms, Python's default, for its turn.
     sys.setswitchinterval(0.000_5)
     gc.freeze()  # what is imported stays: the collector need not look at it again
