@@ -98,8 +98,7 @@ class World:
         self.sockets: dict[int, Any] = {}  # that programs made themselves and asked for their number
         self.next_pid = itertools.count(entropy.FIRST_PID).__next__
         self.next_number = itertools.count(FIRST_FD).__next__  # of sockets and open files
-        # What the abstract loop asks for beyond these is refused on purpose.
-        self.loop = WorldLoop(self)  # type: ignore[abstract]
+        self.loop = WorldLoop(self)
         self.network = SimNetwork(self.loop, self.streams, params or NetworkParams())
         self.hosts: dict[str, Host] = {}
         self._host_with: dict[str, Host] = {}  # by address
