@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.sim import children
 from splitbrain.harness.sim.failures import Crashed
 from splitbrain.harness.sim.files import SimFiles
+from splitbrain.harness.sim.garbage import collect_leftovers
 from splitbrain.harness.sim.late import LATE_US, Lateness
 from splitbrain.harness.sim.loop import NEVER_US, US_PER_S, SimDeadlock, SimTimer, where, whole_us
 from splitbrain.harness.sim.net_loop import NetLoop
@@ -33,6 +34,7 @@ from splitbrain.harness.sim.sockets import SimSocket
 from splitbrain.harness.sim.world_host import current_process
 
 POOL_THREADS = 32  # of the default executor, as asyncio on a large machine
+FAILED_TASKS_ARE_CYCLES = sys.version_info[:2] == (3, 12)  # so only the collector reports their exceptions
 
 if TYPE_CHECKING:
     from splitbrain.harness.sim.world import World
@@ -80,6 +82,7 @@ class WorldLoop(NetLoop):
         self.next_number = self._numbers.__next__
         self._task_numbers = itertools.count(1)
         self._host_of: weakref.WeakKeyDictionary[asyncio.Task[Any], str] = weakref.WeakKeyDictionary()
+        self._host_of_failed: dict[int, str] = {}  # by `id`: the collector clears weak references first
 
     def post(self, delay_us: int, callback: Callable[..., Any], *args: Any) -> None:
         """Call back then, among all that is due at the same time in an order that the seed draws."""
@@ -211,7 +214,7 @@ class WorldLoop(NetLoop):
         """Keep it for the report; log it for a program that looks at the log."""
         error = context.get("exception")
         task: Any = context.get("task") or context.get("future")
-        owner = self._host_of.get(task) if task is not None else None
+        owner = self._host_of.get(task, self._host_of_failed.get(id(task))) if task is not None else None
         self._world.log(f"{context.get('message')}: {error!r}", owner)
         logger = logging.getLogger("asyncio")
         if logger.hasHandlers():
@@ -233,7 +236,11 @@ class WorldLoop(NetLoop):
         """As `SimLoop.close`; what tasks raised and nobody asked for is told before."""
         if self._running:
             raise RuntimeError("Cannot close a running event loop")
+        failed = (task for task in self._tasks if getattr(task, "_log_traceback", False))
+        self._host_of_failed = {id(task): self._host_of[task] for task in failed}
         self._tasks = [task for task in self._tasks if not task.done()]
+        if self._host_of_failed and FAILED_TASKS_ARE_CYCLES:
+            collect_leftovers()
         super().close()
 
     def limit(self, seconds: float) -> None:
