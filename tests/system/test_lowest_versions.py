@@ -42,9 +42,9 @@ from backports import zstd
 for argv in (["run", "--time-limit", "2"], ["sweep", "--seeds", "0:2", "--time-limit", "1"], ["bugs"], ["workloads"]):
     assert pty.spawn([sys.executable, "-m", "splitbrain", *argv]) == 0  # rich draws only on a terminal
 python("-m", "pytest", "-q", "-p", "no:cacheprovider", "splitbrain/checkers/linear", cwd=ROOT)  # uses networkx
-failing_run()
 pathlib.Path("h.jsonl.zst").write_bytes(zstd.compress(pathlib.Path("store/latest/history.jsonl").read_bytes()))
-assert main(["check", "h.jsonl.zst", "--model", "etcd-register"]) == 1
+assert main(["check", "h.jsonl.zst", "--model", "etcd-register"]) == 0
+failing_run()
 """,
     "hypothesis": """
 import hypothesis
