@@ -10,6 +10,7 @@ from hypothesis import HealthCheck, settings
 
 #: In CI a skip is a failure, unless its message matches one of these patterns. The value says why it is allowed.
 ALLOWED_SKIPS = {
+    r"new in Python 3|this Python does not have it|import '_interpreters'": ".ci/newest-python runs these tests",
     r"this kernel has netem": "the test is about kernels without netem",
     r"(netem|duplicate): ": "a kernel without netem runs these tests in a guest (test_nemesis_uml.py)",
     r"systemd removes its scopes itself": "the test is about machines without systemd",

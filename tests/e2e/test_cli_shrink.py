@@ -6,6 +6,10 @@ import sys
 
 import pytest
 
+from splitbrain.harness.config import Config
+from splitbrain.harness.sweep.one import Task, run_one
+from tests.tiers import found_within
+
 
 def splitbrain(*args, cwd):
     command = [sys.executable, "-m", "splitbrain", *map(str, args)]
@@ -19,11 +23,15 @@ def last_json(result):
 @pytest.fixture(scope="module")
 def failing(tmp_path_factory):
     cwd = tmp_path_factory.mktemp("shrink")
-    for seed in range(1, 30):
-        run = splitbrain("run", "--bug", "stale-read", "--time-limit", 6, "--seed", seed, "--json", cwd=cwd)
-        if run.returncode == 1:
-            return cwd, last_json(run)
-    pytest.fail("stale-read was not found in 29 seeds")
+    config = Config(bug="stale-read", time_limit_s=6.0)
+    result = found_within(
+        30, lambda seed: run_one(Task(config, 1 + seed, keep=False)), until=lambda one: one.broken
+    )
+    run = splitbrain(
+        "run", "--bug", "stale-read", "--time-limit", 6, "--seed", result.seed, "--json", cwd=cwd
+    )
+    assert run.returncode == 1
+    return cwd, last_json(run)
 
 
 @pytest.mark.timeout(1200)

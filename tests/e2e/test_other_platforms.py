@@ -52,6 +52,8 @@ PROLOGUE = """
 import asyncio, concurrent.futures.process, ctypes, getpass, json, multiprocessing, os, shutil, ssl, subprocess
 import sys, sysconfig, tempfile, urllib.request, uuid, zoneinfo, rich.console
 sysconfig.get_config_vars()
+from splitbrain import _origin
+_origin.origin()  # runs git, by the subprocess module of Linux
 for table in {tables}:
     for module, names in table.items():
         for name in names.split():

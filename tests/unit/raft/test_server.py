@@ -135,6 +135,7 @@ def test_a_member_joins_a_running_cluster(tmp_path):
         assert cluster.call(gone, "GET", "/status").body["applied_index"] > 2
 
 
+@pytest.mark.system
 def test_a_member_that_no_setting_names_joins_by_its_address(tmp_path):
     with running(tmp_path, 3, *CALM) as cluster:
         at_leader(cluster, "PUT", "/v1/keys/x", 1)

@@ -80,6 +80,7 @@ def test_my_system(plan):
 """
 
 
+@pytest.mark.long
 def test_faults_are_left_out_without_moving_the_others():
     """Or shrinking stops at plans with faults that do nothing, which were there only to put off the one that does."""
     late = find(
