@@ -17,7 +17,7 @@ import os
 import signal
 import sys
 
-from splitbrain.raft import logs, open_files
+from splitbrain.raft import logs, memory, open_files
 from splitbrain.raft.disk import DirectoryInUse
 from splitbrain.raft.http1 import CONNECTIONS_MAX
 from splitbrain.raft.server import Broken, Server
@@ -57,7 +57,10 @@ def _end(code: int, error: Exception | None = None) -> int:
 
 
 async def _serve(settings: Settings) -> None:
-    server = Server(settings, connections_max=open_files.for_connections(CONNECTIONS_MAX))
+    server = Server(
+        memory.with_quota_for_this_process(settings),
+        connections_max=open_files.for_connections(CONNECTIONS_MAX),
+    )
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, server.stop)

@@ -8,6 +8,7 @@ Definite and indefinite answers
     Done         took effect, exactly once
     Mismatch     was decided, and changed nothing: the condition did not hold
     Expired      was decided, and changed nothing: the lease or the session it names is not there (any more)
+    OverLimit    was decided, and changed nothing: it exceeds a limit (`raft.limits`), and would again if repeated
     Compacted    reads events that the store no longer has
     NotLeader    did not and never will take effect through this attempt: it was not appended to the log, or
                  the entry that was appended lost its place to a committed entry of another leader
@@ -21,10 +22,12 @@ Definite and indefinite answers
 Retries
     `client` and `seq` make writes exactly-once (thesis 6.3): a write repeated with the same pair takes effect
     once, and every attempt that is answered gets the answer of the first. A client has one request
-    outstanding at a time, and its `seq` grows. A client of any name has a session from its first write on,
-    which is forgotten only when too many others have written since. `OpenSession` gives a session with a
-    stated life time, whose name begins with "@": once it has expired, every request in it is answered
-    Expired, so that a retry that comes too late is never taken for new.
+    outstanding at a time, and its `seq` grows. If that answer was large and is no longer cached
+    (`raft.sessions`), the retry gets Unknown, and still does not take effect again.
+
+    A client of any name has a session from its first write on, which is forgotten only when too many others have
+    written since. `OpenSession` gives a session with a stated life time, whose name begins with "@": once it has
+    expired, every request in it is answered Expired, so that a retry that comes too late is never taken for new.
 
 Revisions
     The store counts the entries that changed a key: that is the `revision` of every answer, the order of all
@@ -323,6 +326,12 @@ class Compacted(msgspec.Struct, frozen=True, array_like=True, tag="compacted"):
     revision: int
 
 
+class OverLimit(msgspec.Struct, frozen=True, array_like=True, tag="over-limit"):
+    """Definite: nothing happened, because the request exceeds the limit that `reason` names."""
+
+    reason: str
+
+
 class NotLeader(msgspec.Struct, frozen=True, array_like=True, tag="not-leader"):
     """Definite: nothing happened through this attempt. `leader` is whom to ask, if this node knows."""
 
@@ -341,5 +350,9 @@ class Refused(msgspec.Struct, frozen=True, array_like=True, tag="refused"):
     reason: str
 
 
-Response: TypeAlias = Done | Mismatch | Expired | Compacted | NotLeader | Unknown | Refused
+Response: TypeAlias = Done | Mismatch | Expired | OverLimit | Compacted | NotLeader | Unknown | Refused
 Reply: TypeAlias = Callable[[Response], None]
+
+
+class BadSnapshot(ValueError):
+    """The data of a snapshot are not a state of the store."""

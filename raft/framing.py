@@ -15,8 +15,11 @@ HEADER_BYTES = _HEADER.size
 FRAME_BYTES_MAX = 1 << 30
 
 
-def _checksum(body: bytes | memoryview) -> int:
-    return zlib.crc32(body, zlib.crc32(len(body).to_bytes(4, "little")))
+def _checksum(length: int, *parts: bytes | memoryview) -> int:
+    checksum = zlib.crc32(length.to_bytes(4, "little"))
+    for part in parts:
+        checksum = zlib.crc32(part, checksum)
+    return checksum
 
 
 def frame(body: bytes) -> bytes:
@@ -24,15 +27,22 @@ def frame(body: bytes) -> bytes:
 
     >>> frame(b"abc")[8:]
     b'abc'
+    """
+    return header_of(body) + body
+
+
+def header_of(*parts: bytes) -> bytes:
+    """Compute the header of a frame whose body is these parts, without joining them.
 
     Raises:
         OSError: nobody could read it back.
     """
-    if len(body) > FRAME_BYTES_MAX:
+    length = sum(map(len, parts))
+    if length > FRAME_BYTES_MAX:
         raise OSError(
-            errno.EFBIG, f"{len(body)} bytes are too many for a file of the log; at most {FRAME_BYTES_MAX}"
+            errno.EFBIG, f"{length} bytes are too many for a file of the log; at most {FRAME_BYTES_MAX}"
         )
-    return _HEADER.pack(len(body), _checksum(body)) + body
+    return _HEADER.pack(length, _checksum(length, *parts))
 
 
 def unframe(data: bytes, at: int) -> tuple[bytes, int] | None:
@@ -50,7 +60,7 @@ def unframe(data: bytes, at: int) -> tuple[bytes, int] | None:
     if not 0 < length <= FRAME_BYTES_MAX or end > len(data):
         return None
     body = data[start:end]
-    return (body, end) if _checksum(body) == checksum else None
+    return (body, end) if _checksum(length, body) == checksum else None
 
 
 class BadFrame(Exception):
@@ -67,8 +77,9 @@ class Unframer:
     [b'de']
     """
 
-    def __init__(self, bytes_max: int) -> None:
-        self._bytes_max = bytes_max
+    def __init__(self, bytes_max: int, *, first_bytes_max: int | None = None) -> None:
+        self._bytes_max = bytes_max if first_bytes_max is None else first_bytes_max
+        self._later_bytes_max = bytes_max
         self._buffer = bytearray()
 
     def feed(self, data: bytes) -> list[bytes]:
@@ -85,9 +96,10 @@ class Unframer:
             if end > len(buffer):
                 break
             body = bytes(buffer[at + HEADER_BYTES : end])
-            if _checksum(body) != checksum:
+            if _checksum(length, body) != checksum:
                 raise BadFrame("a frame whose checksum is wrong")
             bodies.append(body)
+            self._bytes_max = self._later_bytes_max
             at = end
         del buffer[:at]
         return bodies

@@ -27,17 +27,28 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from splitbrain.raft import logs, metrics
-from splitbrain.raft.api import Command, Compacted, Done, NotLeader, Reply, Request, Response, Unknown, Watch
+from splitbrain.raft import limits, logs, metrics
+from splitbrain.raft.api import (
+    Command,
+    Compacted,
+    Done,
+    Get,
+    NotLeader,
+    Reply,
+    Request,
+    Response,
+    Unknown,
+    Watch,
+)
 from splitbrain.raft.http1 import Answer, Call, Http1, Refusal, Respond
 from splitbrain.raft.http_admin import Admin
 from splitbrain.raft.http_calls import (
+    WATCH_WAIT_MS_MAX,
     answer_of,
     command_of,
     encode,
     error,
     refuse_deep,
-    refuse_long,
     watch_of,
 )
 from splitbrain.raft.proxy import FORWARDED, Proxy
@@ -148,16 +159,22 @@ class HttpFront:
                 respond(Answer(200, encode(response)))
 
         request = _decode_request(call.body)
-        refuse_long(request.command)
+        if isinstance(request.command, Watch):
+            wait_ms = min(request.command.wait_ms, WATCH_WAIT_MS_MAX)
+            request = Request(
+                request.client, request.seq, msgspec.structs.replace(request.command, wait_ms=wait_ms)
+            )
         self._ask(request, reply)
         return (
             (lambda: self._server.node.watches.forget(reply)) if isinstance(request.command, Watch) else None
         )
 
     def _on_command(self, call: Call, command: Command, respond: Respond) -> None:
+        kind, key = type(command), command.key if isinstance(command, Get) else ""
+
         def reply(response: Response) -> None:
             if not isinstance(response, NotLeader):
-                respond(answer_of(command, response))
+                respond(answer_of(kind, key, response))
             elif self._passes_on(call):
                 self._pass_on(response.leader, call, respond)
             else:
@@ -178,6 +195,8 @@ class HttpFront:
 
     def _ask(self, request: Request, reply: Reply) -> None:
         """Puts a request to the node, and replies what it answers, or Unknown if that takes too long."""
+        if (reason := limits.oversized(request)) is not None:
+            raise Refusal(413, reason)
         loop, timeout_s = self._loop, self._timeout_s
         if isinstance(request.command, Watch):  # which has a time of its own
             self._server.node.on_request(request, reply)
@@ -237,7 +256,7 @@ class HttpFront:
         if watch.wait_ms:
 
             def reply(response: Response) -> None:
-                respond(answer_of(watch, response))
+                respond(answer_of(Watch, "", response))
 
             self._ask(self._watching(watch), reply)
             return lambda: self._server.node.watches.forget(reply)

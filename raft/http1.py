@@ -7,7 +7,8 @@ Theory of operation
 
 Rules of this module
     1. Everything a client can make grow has a bound: the head, the body, what is sent ahead, the time a half-sent
-       call may take, the number of connections.
+       call may take, the number of connections, and the bytes that all connections hold together. A connection
+       whose client does not read its responses gets no further ones.
     2. What is no HTTP/1.1 is answered with why, and the connection ends, for nobody knows where its next call
        would begin.
 """
@@ -15,12 +16,18 @@ Rules of this module
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Callable
 from typing import NamedTuple, TypeAlias, cast
 
 HEAD_BYTES_MAX = 16 << 10
 BODY_BYTES_MAX = 4 << 20
+HEADERS_MAX = 100
 CONNECTIONS_MAX = 10_000
+REQUESTS_BYTES_MAX = 96 << 20  # received and not answered yet, on all connections; small requests are exempt
+RESPONSES_BYTES_MAX = 96 << 20  # written and not sent yet, on all connections
+_SMALL_BYTES = 4 << 10
+_CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 _HALF_CALL_S_MAX = 30.0
 _EMPTY_LINES_MAX = 2
 _REASONS = {
@@ -89,6 +96,22 @@ class Http1:
         self.connections_max = connections_max
         self.refuse = refuse  # how an error is worded
         self.connections: dict[Connection, None] = {}  # in the order in which they came
+        self.requests_bytes = 0
+        self._unsent: dict[asyncio.Transport, int] = {}  # bytes as last measured, the longest waiting first
+        self._unsent_bytes = 0
+
+    def note_unsent(self, transport: asyncio.Transport, size: int) -> None:
+        """Record a write buffer; beyond `RESPONSES_BYTES_MAX`, abort the connections that have waited longest."""
+        unsent = self._unsent
+        self._unsent_bytes += size - unsent.get(transport, 0)
+        if size:
+            unsent[transport] = size
+        else:
+            unsent.pop(transport, None)
+        while self._unsent_bytes > RESPONSES_BYTES_MAX and len(unsent) > 1:
+            oldest = next(iter(unsent))
+            self._unsent_bytes -= unsent.pop(oldest)
+            oldest.abort()
 
     def connection(self) -> Connection:
         """A protocol for one more connection."""
@@ -116,7 +139,10 @@ class Connection(asyncio.Protocol):
     def __init__(self, http1: Http1) -> None:
         self._http1 = http1
         self._transport: asyncio.Transport
-        self._buffer = b""
+        self._buffer = bytearray()
+        self._needed = 0  # the length of the next call, once its head has been read
+        self._call_bytes = 0  # of the call that is being answered
+        self._counted_bytes = 0  # this connection's part of `Http1.requests_bytes`
         self._keep = True  # whether another call may follow
         self._busy = False  # a call is being answered
         self._head_only = False  # it asks for no body
@@ -158,6 +184,11 @@ class Connection(asyncio.Protocol):
             self._pump.cancel()
         if self._abandon is not None and self._busy:
             self._abandon()
+        if self._abandon is not None or self._pump is not None:  # nothing will be answered any more
+            self._call_bytes = 0
+        self._buffer.clear()
+        self._count_bytes()
+        self._http1.note_unsent(self._transport, 0)
 
     def pause_writing(self) -> None:
         """The client reads more slowly than it is answered."""
@@ -166,14 +197,35 @@ class Connection(asyncio.Protocol):
     def resume_writing(self) -> None:
         """It has caught up."""
         self._may_write.set()
+        self._http1.note_unsent(self._transport, 0)
+        if not self._busy:
+            self._answered()
 
     def data_received(self, data: bytes) -> None:
         """More bytes of calls."""
-        self._buffer = self._buffer + data if self._buffer else data
-        if not self._busy:
+        self._buffer += data
+        self._count_bytes()
+        if self._http1.requests_bytes > REQUESTS_BYTES_MAX and len(self._buffer) > _SMALL_BYTES:
+            self._shed()
+        elif not self._busy and self._may_write.is_set():
             self._take_calls()
-        elif len(self._buffer) > HEAD_BYTES_MAX + BODY_BYTES_MAX:
+        elif len(self._buffer) > HEAD_BYTES_MAX:
             self._transport.pause_reading()
+
+    def _count_bytes(self) -> None:
+        held = len(self._buffer) + self._call_bytes
+        self._http1.requests_bytes += held - self._counted_bytes
+        self._counted_bytes = held
+
+    def _shed(self) -> None:
+        """Drop the calls in the buffer, and end the connection after the response that is pending, if there is one."""
+        self._buffer.clear()
+        self._count_bytes()
+        self._stop_timer()
+        self._keep = False
+        if not self._busy and not self._transport.is_closing():
+            why = f"this server holds more than {REQUESTS_BYTES_MAX} bytes of requests; try again later"
+            self._write(self._http1.refuse(Refusal(503, why)))
 
     def eof_received(self) -> bool:
         """The client sends no more; true if the connection is kept for the answers to what it has sent.
@@ -184,7 +236,8 @@ class Connection(asyncio.Protocol):
         self._ended = True
         watches = self._abandon is not None or self._pump is not None
         tls = self._transport.get_extra_info("sslcontext") is not None
-        return self._busy and not watches and not tls
+        pending = self._busy or (bool(self._buffer) and not self._may_write.is_set())
+        return pending and not watches and not tls
 
     # -- calls -------------------------------------------------------------------------------------
 
@@ -197,7 +250,7 @@ class Connection(asyncio.Protocol):
         """Takes calls off the buffer until one has to wait for its answer, or is not there as a whole."""
         self._taking = True
         try:
-            while self._buffer and not self._busy and self._keep:
+            while self._buffer and not self._busy and self._keep and self._may_write.is_set():
                 call = self._next_call()
                 if call is None:
                     self._wait_for_more()
@@ -210,6 +263,7 @@ class Connection(asyncio.Protocol):
             self._write(self._http1.refuse(refusal))
         finally:
             self._taking = False
+            self._count_bytes()
 
     def _wait_for_more(self) -> None:
         if self._ended:
@@ -222,10 +276,12 @@ class Connection(asyncio.Protocol):
     def _skip_empty_lines(self) -> None:
         """Drops what some clients send after a body (RFC 9112, section 2.2)."""
         while self._buffer.startswith(b"\r\n") and self._empty_lines < _EMPTY_LINES_MAX:
-            self._buffer = self._buffer[2:]
+            del self._buffer[:2]
             self._empty_lines += 1
 
     def _next_call(self) -> Call | None:
+        if len(self._buffer) < self._needed:
+            return None
         if self._buffer[0] == _CR:
             self._skip_empty_lines()
         buffer = self._buffer
@@ -236,17 +292,20 @@ class Connection(asyncio.Protocol):
             return None
         first, *lines = buffer[:end].decode("latin-1").split("\r\n")
         parts = first.split(" ")
-        if len(parts) != 3 or not parts[2].startswith("HTTP/1."):
+        if len(parts) != 3 or not parts[2].startswith("HTTP/1.") or _CONTROL.search(first):
             raise Refusal(400, f"{first[:100]!r} is no HTTP/1.1 request")
         headers = _headers_of(lines)
         length = _body_length(headers)
         start, stop = end + 4, end + 4 + length
         if len(buffer) < stop:
+            self._needed = stop
             if "expect" in headers and not self._told_to_go_on:
                 self._told_to_go_on = True
                 self._transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
             return None
-        self._buffer = buffer[stop:]
+        body = bytes(buffer[start:stop])
+        del buffer[:stop]
+        self._needed, self._call_bytes = 0, stop
         self._told_to_go_on = False
         self._empty_lines = 0
         self._keep = _keeps(parts[2], headers.get("connection", ""))
@@ -256,7 +315,7 @@ class Connection(asyncio.Protocol):
         path, _, query = parts[1].partition("?")
         if path[:1] != "/":
             path, _, query = _origin_form(parts[1]).partition("?")
-        return Call("GET" if self._head_only else parts[0], path, query, headers, buffer[start:stop])
+        return Call("GET" if self._head_only else parts[0], path, query, headers, body)
 
     def _start_timer(self) -> None:
         if self._timer is None:
@@ -275,6 +334,9 @@ class Connection(asyncio.Protocol):
     # -- answers -----------------------------------------------------------------------------------
 
     def _respond(self, answer: Answer) -> None:
+        if answer.chunks is None or self._head_only or self._transport.is_closing():
+            self._call_bytes = 0
+            self._count_bytes()
         if self._transport.is_closing():
             return
         if answer.chunks is not None and self._head_only:
@@ -295,14 +357,21 @@ class Connection(asyncio.Protocol):
             if not self._ended:
                 self._transport.resume_reading()
             self._take_calls()
-        if self._ended and not self._busy:
+        if self._ended and not self._busy and not (self._buffer and not self._may_write.is_set()):
             self.close()
 
     def _write(self, answer: Answer) -> None:
         head = f"{_FIRST[answer.status]}Content-Length: {len(answer.body)}\r\n{self._headers(answer)}\r\n"
-        self._transport.write(head.encode("latin-1") + (b"" if self._head_only else answer.body))
+        self._send(head.encode("latin-1") + (b"" if self._head_only else answer.body))
         if not self._keep:
             self._transport.close()
+
+    def _send(self, data: bytes) -> None:
+        self._transport.write(data)
+        if (
+            not self._may_write.is_set()
+        ):  # the transport has paused us: it buffers more than its high-water mark
+            self._http1.note_unsent(self._transport, self._transport.get_write_buffer_size())
 
     def _headers(self, answer: Answer) -> str:
         if not answer.headers:
@@ -322,9 +391,11 @@ class Connection(asyncio.Protocol):
         self._write_head_of_stream(answer)
         async for chunk in chunks:
             if chunk:
-                self._transport.write(b"%x\r\n%b\r\n" % (len(chunk), chunk) if self._chunked else chunk)
+                self._send(b"%x\r\n%b\r\n" % (len(chunk), chunk) if self._chunked else chunk)
                 await self._may_write.wait()
         self._pump = None
+        self._call_bytes = 0
+        self._count_bytes()
         if self._chunked:
             self._transport.write(b"0\r\n\r\n")
         self._end_stream()
@@ -359,10 +430,12 @@ def _headers_of(lines: list[str]) -> dict[str, str]:
     What two readers could take for two different things is refused: a request is not to be longer for us than
     for a proxy before us (RFC 9112, sections 5.1, 5.2 and 6.3).
     """
+    if len(lines) > HEADERS_MAX:
+        raise Refusal(413, f"the request has {len(lines)} headers; at most {HEADERS_MAX} are taken")
     headers: dict[str, str] = {}
     for line in lines:
         name, colon, value = line.partition(":")
-        if not colon or not name or " " in name or "\t" in name:
+        if not colon or not name or " " in name or "\t" in name or _CONTROL.search(line):
             raise Refusal(400, f"{line[:100]!r} is no header")
         name = name.lower()
         if name in headers and name in ("content-length", "transfer-encoding", "host"):
@@ -375,9 +448,10 @@ def _body_length(headers: dict[str, str]) -> int:
     if "transfer-encoding" in headers:
         raise Refusal(400, "a body needs Content-Length; chunks are not taken")
     text = headers.get("content-length", "0")
-    if not (text.isascii() and text.isdigit()) or int(text) > BODY_BYTES_MAX:
+    digits = text.lstrip("0") or "0"
+    if not (text.isascii() and text.isdigit()) or len(digits) > 18 or int(digits) > BODY_BYTES_MAX:
         raise Refusal(413, f"a body of {text[:20]} bytes; at most {BODY_BYTES_MAX} are taken")
-    return int(text)
+    return int(digits)
 
 
 def _keeps(version: str, connection: str) -> bool:

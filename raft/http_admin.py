@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import accumulate
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from splitbrain.raft.core import EntryKind, Leader
 from splitbrain.raft.core.progress import Progress
-from splitbrain.raft.http1 import Answer, Call
+from splitbrain.raft.http1 import Answer, Call, Refusal
 from splitbrain.raft.http_calls import as_json, error, number
 from splitbrain.raft.redirects import redirect, url_of
 from splitbrain.raft.settings import parse_member
@@ -18,7 +19,8 @@ if TYPE_CHECKING:
     from splitbrain.raft.server import Server
 
 _LOG_ENTRIES_MAX = 1_000
-_decode = msgspec.json.Decoder().decode
+_LOG_BYTES_MAX = 4 << 20  # of one reply, which has at least one entry
+ADMIN_BODY_BYTES_MAX = 64 << 10
 
 
 class _TransferBody(msgspec.Struct, forbid_unknown_fields=True):
@@ -34,6 +36,15 @@ class _MembersBody(msgspec.Struct, forbid_unknown_fields=True):
     address: str | None = None  # of who is added: "host:port,host:port", for peers and for clients
     promote: str | None = None
     remove: str | None = None
+
+
+def _small_body(call: Call) -> bytes:
+    """A membership goes into the log and into every snapshot, outside the quota."""
+    if len(call.body) > ADMIN_BODY_BYTES_MAX:
+        raise Refusal(
+            413, f"a body of {len(call.body)} bytes; {call.path} takes at most {ADMIN_BODY_BYTES_MAX}"
+        )
+    return call.body
 
 
 class Admin:
@@ -107,14 +118,17 @@ class Admin:
         core = self._server.node.core
         after = max(number(call, "after", 0), core.log.offset)
         last = min(core.commit_index, after + min(number(call, "limit", _LOG_ENTRIES_MAX), _LOG_ENTRIES_MAX))
+        found = core.log.slice(after + 1, last) if last > after else ()
+        sizes = accumulate(len(entry.data) for entry in found)
+        count = max(1, sum(size <= _LOG_BYTES_MAX for size in sizes))
         entries = [
             {
                 "index": entry.index,
                 "term": entry.term,
                 "kind": entry.kind.name.lower(),
-                "request": _decode(entry.data) if entry.kind is EntryKind.COMMAND else None,
+                "request": msgspec.Raw(entry.data) if entry.kind is EntryKind.COMMAND else None,
             }
-            for entry in (core.log.slice(after + 1, last) if last > after else ())
+            for entry in found[:count]
         ]
         return as_json(200, {"after": after, "commit_index": core.commit_index, "entries": entries})
 
@@ -149,7 +163,7 @@ class Admin:
 
     def on_change_members(self, call: Call) -> Answer:
         """Begins a change of membership."""
-        wanted = msgspec.json.decode(call.body, type=_MembersBody)
+        wanted = msgspec.json.decode(_small_body(call), type=_MembersBody)
         node = self._server.node
         if not isinstance(node.core.role, Leader):
             return redirect(self._server, node.core.leader, call)
@@ -207,7 +221,7 @@ class Admin:
 
     def on_transfer(self, call: Call) -> Answer:
         """Hands leadership over."""
-        target = msgspec.json.decode(call.body or b"{}", type=_TransferBody).to
+        target = msgspec.json.decode(_small_body(call) or b"{}", type=_TransferBody).to
         node = self._server.node
         if not isinstance(node.core.role, Leader):
             return redirect(self._server, node.core.leader, call)

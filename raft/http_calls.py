@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from itertools import accumulate
 from typing import Any
@@ -23,12 +22,12 @@ from splitbrain.raft.api import (
     Get,
     Grant,
     If,
-    Json,
     KeepAlive,
     LeaseInfo,
     Leases,
     Mismatch,
     OpenSession,
+    OverLimit,
     Put,
     Range,
     Refused,
@@ -41,7 +40,6 @@ from splitbrain.raft.api import (
 from splitbrain.raft.http1 import Answer, Call, Refusal
 
 WATCH_WAIT_MS_MAX = 60_000
-OPERATIONS_MAX = 10_000  # of a transaction: while a node applies it, it does nothing else
 _SPAN = ("prefix", "start", "end")  # which keys
 
 encode = msgspec.json.Encoder().encode
@@ -49,7 +47,6 @@ _decode = msgspec.json.Decoder().decode
 
 
 DEPTH_MAX = 100  # of lists and objects in each other
-_TEXTS = re.compile(rb'"(?:[^"\\]|\\.)*"', re.DOTALL)
 _STEPS = bytes(1 if byte in b"[{" else 255 for byte in range(256))  # in and, as a signed byte, out
 _NO_BRACKETS = bytes(byte for byte in range(256) if byte not in b"[]{}")
 
@@ -62,30 +59,11 @@ def refuse_deep(body: bytes) -> None:
     """
     if body.count(b"[") + body.count(b"{") <= DEPTH_MAX:
         return
-    steps = memoryview(_TEXTS.sub(b"", body).translate(_STEPS, _NO_BRACKETS)).cast("b")
+    unescaped = body.replace(b"\\\\", b"").replace(b'\\"', b"")
+    outside_strings = b"".join(unescaped.split(b'"')[::2])
+    steps = memoryview(outside_strings.translate(_STEPS, _NO_BRACKETS)).cast("b")
     if max(accumulate(steps), default=0) > DEPTH_MAX:
         raise Refusal(400, f"the JSON is nested more than {DEPTH_MAX} deep")
-
-
-def refuse_long(command: Command) -> Command:
-    """Refuses a transaction that would keep nodes from their heartbeats while they apply it.
-
-    Raises:
-        Refusal: it is one.
-    """
-    if isinstance(command, Txn | If) and (count := _size_of(command)) > OPERATIONS_MAX:
-        raise Refusal(
-            413, f"a transaction of {count} conditions and operations; at most {OPERATIONS_MAX} are taken"
-        )
-    return command
-
-
-def _size_of(command: Branch | Txn) -> int:
-    if isinstance(command, Txn):
-        return len(command.ops) + len(command.guards)
-    if isinstance(command, If):
-        return len(command.compare) + sum(map(_size_of, (*command.then, *command.otherwise)))
-    return 1
 
 
 # -- bodies --------------------------------------------------------------------------------------------------
@@ -152,6 +130,7 @@ class _OpsBody(msgspec.Struct, forbid_unknown_fields=True):
     guards: tuple[tuple[str, Any], ...] = ()
 
 
+_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _cas_body = msgspec.json.Decoder(_CasBody).decode
 _ttl_body = msgspec.json.Decoder(_TtlBody).decode
 _txn_body = msgspec.json.Decoder(_TxnBody).decode
@@ -208,11 +187,10 @@ def _on_keys(call: Call, key: str) -> Command:
 
 def _on_txn(call: Call, _rest: str) -> Command:
     _only(call, "POST")
-    body = _decode(call.body)
-    if isinstance(body, dict) and "ops" in body:
+    if "ops" in _members(call.body):
         ops = _ops_body(call.body)
-        return refuse_long(Txn(ops.ops, ops.guards))
-    return refuse_long(_if(_txn_body(call.body)))
+        return Txn(ops.ops, ops.guards)
+    return _if(_txn_body(call.body))
 
 
 def _if(body: _TxnBody) -> If:
@@ -329,38 +307,46 @@ def number(call: Call, name: str, default: int) -> int:
 # -- from answers to JSON ------------------------------------------------------------------------------------
 
 
-def answer_of(command: Command, response: Response) -> Answer:
-    """What a client gets for an answer that says what became of its command."""
+def answer_of(kind: type[Command], key: str, response: Response) -> Answer:
+    """Build the HTTP response to a command of this kind; `key` is that of a Get.
+
+    The command itself is not kept while it waits: parsed values may take many times the memory of the request.
+    """
     match response:
         case Done():
-            return as_json(200, _done(command, response))
+            return _done(kind, key, response)
         case Mismatch(current, mod_revision, revision):
             return as_json(409, {"current": current, "mod_revision": mod_revision, "revision": revision})
         case Expired(what, name):
             return error(404, f"there is no {what} {name!r}: it has ended, or never was")
         case Compacted(revision):
             return as_json(410, {"compacted": revision})
-        case Refused(reason):
-            return error(503, reason)
         case _:
-            return error(504, getattr(response, "reason", "the leader is not known"))
+            return error(
+                _STATUSES.get(type(response), 504), getattr(response, "reason", "the leader is not known")
+            )
 
 
-def _done(command: Command, done: Done) -> Json:
+_STATUSES: dict[type, int] = {OverLimit: 413, Refused: 503}
+_VALUE_NAMES: dict[type, str] = {Leases: "leases", Txn: "ops", Revoke: "deleted"}
+
+
+def _done(kind: type[Command], key: str, done: Done) -> Answer:
     revisions = {"mod_revision": done.mod_revision, "revision": done.revision}
-    match command:
-        case Get(key):
-            return {**(done.value or {"key": key, "value": None}), **revisions}
-        case Put() | Cas() | Delete():
-            deleted = {} if done.value is None else {"deleted": done.value}
-            return {"ok": True, **deleted, **revisions}
-        case Leases() | Txn() | Revoke():
-            name = {Leases: "leases", Txn: "ops", Revoke: "deleted"}[type(command)]
-            return {name: done.value, "revision": done.revision}
-        case Watch():
-            return done.value
-        case _:
-            return {**(done.value or {"ok": True}), "revision": done.revision}
+    if kind is Get:
+        return as_json(200, {**(done.value or {"key": key, "value": None}), **revisions})
+    if kind in (Put, Cas, Delete):
+        deleted = {} if done.value is None else {"deleted": done.value}
+        return as_json(200, {"ok": True, **deleted, **revisions})
+    if kind in _VALUE_NAMES:
+        return as_json(200, {_VALUE_NAMES[kind]: done.value, "revision": done.revision})
+    if kind is Watch:
+        return as_json(200, done.value)
+    if done.value and not isinstance(done.value, dict):  # the cached reply to another kind of command
+        return error(
+            400, "this Client and Seq were used for a different request; give each request a higher Seq"
+        )
+    return as_json(200, {**(done.value or {"ok": True}), "revision": done.revision})
 
 
 def as_json(status: int, value: Any) -> Answer:

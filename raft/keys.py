@@ -3,9 +3,9 @@
 Rules of this module
     1. What is changed between two calls of `commit` is one revision, whichever keys and however often.
     2. Values are canonical JSON text. Equality is equality of that text.
-    3. The last `events_max` changes are kept, as long as their values have no more than `events_bytes_max` bytes,
-       and are part of the state: a node that was restored from a snapshot answers a watcher as any other does.
-       `compacted` is the newest revision that was forgotten.
+    3. The last `events_max` changes are kept, as long as their values have no more than `events_bytes_max` bytes
+       and their keys no more than `EVENT_NAMES_BYTES_MAX`. They are part of the state: a node that was restored from
+       a snapshot answers a watcher as any other does. `compacted` is the newest revision that was forgotten.
 """
 
 from __future__ import annotations
@@ -13,17 +13,21 @@ from __future__ import annotations
 import itertools
 from bisect import bisect_left, insort
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
 from splitbrain.raft.api import Json
+from splitbrain.raft.limits import name_bytes
 
 canonical = msgspec.json.Encoder(order="deterministic").encode
 parse = msgspec.json.Decoder().decode
 NULL = b"null"
 PAGE_BYTES_MAX = 2 << 20
+EVENT_NAMES_BYTES_MAX = 16 << 20
 MANY = 100
+
+Load = Callable[[bytes], Json]  # turns a stored value into part of a reply
 
 
 class Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -73,18 +77,21 @@ class Keys:
     """
 
     __slots__ = (
-        "_changed", "_events", "_events_bytes", "_events_bytes_max", "_events_max", "_order", "compacted", "records",
-        "revision",
+        "_before", "_event_names_bytes", "_events", "_events_bytes", "_events_bytes_max", "_events_max", "_order",
+        "compacted", "records", "revision", "size_bytes",
     )  # fmt: skip
 
     def __init__(self, events_max: int, events_bytes_max: int = 64 << 20) -> None:
         self.records: dict[str, Record] = {}
         self.revision = 0
         self.compacted = 0
-        self._changed: dict[str, Record | None] = {}
+        self.size_bytes = 0  # of all keys, their values and the names of their leases
+        self._before: dict[
+            str, Record | None
+        ] = {}  # the keys changed since `commit`, with their records before
         self._events: deque[StoredRecord] = deque()  # as a snapshot has them, for snapshots may come often
         self._events_max = events_max
-        self._events_bytes = 0
+        self._events_bytes = self._event_names_bytes = 0
         self._events_bytes_max = events_bytes_max
         self._order: list[str] | None = None  # all keys in order, from when somebody has asked for it
 
@@ -95,23 +102,63 @@ class Keys:
         revision = self.revision + 1
         old = self.records.get(key)
         if old is None:
-            if self._order is not None:
-                insort(self._order, key)
             record = Record(value, revision, revision, 1, lease)
         else:
             version = old.version + (old.mod_revision != revision)
             record = Record(value, old.create_revision, revision, version, lease)
-        self.records[key] = self._changed[key] = record
+        self._before.setdefault(key, old)
+        self._replace(key, old, record)
         return revision
 
     def delete(self, key: str) -> Record | None:
         """Removes a key; returns what it was."""
-        old = self.records.pop(key, None)
+        old = self.records.get(key)
         if old is not None:
+            self._before.setdefault(key, old)
+            self._replace(key, old, None)
+        return old
+
+    def delete_between(self, start: str, end: str) -> list[tuple[str, Record]]:
+        """Remove the keys of a range, and return them with their records."""
+        removed = list(self.between(start, end))
+        order, self._order = self._order, None  # one slice is cheaper than a removal for each key
+        for key, _ in removed:
+            self.delete(key)
+        assert order is not None
+        first = bisect_left(order, start)
+        del order[first : first + len(removed)]
+        self._order = order
+        return removed
+
+    def _replace(self, key: str, old: Record | None, new: Record | None) -> None:
+        if old is not None:
+            self.size_bytes -= record_bytes(old)
+        elif new is not None:
+            self.size_bytes += name_bytes(key)
+            if self._order is not None:
+                insort(self._order, key)
+        if new is not None:
+            self.size_bytes += record_bytes(new)
+            self.records[key] = new
+        elif old is not None:
+            self.size_bytes -= name_bytes(key)
+            del self.records[key]
             if self._order is not None:
                 del self._order[bisect_left(self._order, key)]
-            self._changed[key] = None
-        return old
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether a key was changed since the last `commit`."""
+        return bool(self._before)
+
+    def rollback(self) -> list[tuple[str, Record | None, Record | None]]:
+        """Undo the changes since the last `commit`; return each key with its discarded and its restored record."""
+        undone = [(key, self.records.get(key), old) for key, old in self._before.items()]
+        self._before.clear()
+        self.expect(len(undone))
+        for key, discarded, restored in undone:
+            self._replace(key, discarded, restored)
+        return undone
 
     def expect(self, deletions: int) -> None:
         """So many keys are to go: of many, sorting the rest once takes less than taking out one by one."""
@@ -120,19 +167,33 @@ class Keys:
 
     def commit(self) -> None:
         """Makes what was changed one revision."""
-        if not self._changed:
+        if not self._before:
             return
         self.revision += 1
+        changed: Iterable[str] = self._before
+        if (excess := len(self._before) - self._events_max) > 0:  # these events would be dropped at once
+            self.forget_events()
+            self.compacted = self.revision
+            changed = itertools.islice(changed, excess, None)
+        for key in changed:
+            event = _stored_event(self.revision, key, self.records.get(key))
+            self._events.append(event)
+            self._events_bytes += _size(event)
+            self._event_names_bytes += _names_bytes(event)
+        self._before.clear()
+        self._trim_events()
+
+    def _trim_events(self) -> None:
         events = self._events
-        for key, record in self._changed.items():
-            events.append(_stored_event(self.revision, key, record))
-            if record is not None:
-                self._events_bytes += len(record.value)
-        self._changed.clear()
-        while len(events) > self._events_max or self._events_bytes > self._events_bytes_max:
+        while (
+            len(events) > self._events_max
+            or self._events_bytes > self._events_bytes_max
+            or self._event_names_bytes > EVENT_NAMES_BYTES_MAX
+        ):
             forgotten = events.popleft()
             self.compacted = forgotten.mod_revision
             self._events_bytes -= _size(forgotten)
+            self._event_names_bytes -= _names_bytes(forgotten)
 
     # -- reads -------------------------------------------------------------------------------------
 
@@ -147,24 +208,30 @@ class Keys:
 
     def between(self, start: str, end: str | None) -> Iterator[tuple[str, Record]]:
         """The keys from `start` up to but not including `end`, in order."""
+        order, places = self._span(start, end)
+        for at in places:
+            yield order[at], self.records[order[at]]
+
+    def count_between(self, start: str, end: str | None) -> int:
+        """Count the keys of a range without visiting them."""
+        return len(self._span(start, end)[1])
+
+    def _span(self, start: str, end: str | None) -> tuple[list[str], range]:
         if self._order is None:
             self._order = sorted(self.records)
         order = self._order
-        last = bisect_left(order, end) if end else len(order)
-        for at in range(bisect_left(order, start), last):
-            yield order[at], self.records[order[at]]
+        return order, range(bisect_left(order, start), bisect_left(order, end) if end else len(order))
 
-    def changed_since(self, revision: int) -> set[str] | None:
-        """The keys that have changed; None if that is forgotten."""
-        if revision < self.compacted:
-            return None
-        newer = itertools.takewhile(lambda event: event.mod_revision > revision, reversed(self._events))
-        return {event.key for event in newer}
+    def changes_since(self, revision: int) -> list[StoredRecord]:
+        """List the changes after a revision that are still kept, the newest first."""
+        return list(itertools.takewhile(lambda event: event.mod_revision > revision, reversed(self._events)))
 
-    def events(self, key: str, end: str | None, after: int, limit: int) -> tuple[list[Json], int]:
+    def events(
+        self, key: str, end: str | None, after: int, limit: int, load: Load = parse
+    ) -> tuple[list[Json], int]:
         """Changes since a revision, in order, and the revision up to which there are no others.
 
-        All changes of one revision come together, so `limit` may be exceeded by as many as one entry makes.
+        All changes of one revision come together, so `limit` and `PAGE_BYTES_MAX` may be exceeded by one entry's.
         """
         found: list[StoredRecord] = []
         for event in reversed(self._events):
@@ -174,15 +241,17 @@ class Keys:
                 found.append(event)
         found.reverse()
         upto = max(self.revision, after)
+        sizes = itertools.accumulate(len(event.key) + len(event.value) for event in found[:limit])
+        limit = next((count for count, size in enumerate(sizes, 1) if size > PAGE_BYTES_MAX), limit)
         if len(found) > limit:
             upto = found[limit - 1].mod_revision
             found = [event for event in found if event.mod_revision <= upto]
-        return [_as_event(event) for event in found], upto
+        return [_as_event(event, load) for event in found], upto
 
     def forget_events(self) -> None:
-        """Drops the changes that are kept, for the sake of `raft.bugs`."""
+        """Drop the changes that are kept."""
         self._events.clear()
-        self._events_bytes = 0
+        self._events_bytes = self._event_names_bytes = 0
 
     # -- the whole ---------------------------------------------------------------------------------
 
@@ -198,23 +267,28 @@ class Keys:
         # Copied, for a raw value that was decoded holds on to the whole snapshot.
         self._events = deque(_copied(event) for event in stored.events)
         self._events_bytes = sum(map(_size, self._events))
+        self._event_names_bytes = sum(map(_names_bytes, self._events))
+        self.size_bytes = sum(name_bytes(key) + record_bytes(record) for key, record in self.records.items())
+        self._trim_events()
 
 
-def page_of(found: list[tuple[str, Record]]) -> list[tuple[str, Record]]:
+def page_of(found: Iterable[tuple[str, Record]]) -> list[tuple[str, Record]]:
     """As many as one answer should hold, and at least one."""
+    page: list[tuple[str, Record]] = []
     size = 0
-    for at, (key, record) in enumerate(found):
+    for key, record in found:
         size += len(key) + len(record.value)
-        if size > PAGE_BYTES_MAX and at:
-            return found[:at]
-    return found
+        if size > PAGE_BYTES_MAX and page:
+            break
+        page.append((key, record))
+    return page
 
 
-def as_json(key: str, record: Record) -> Json:
+def as_json(key: str, record: Record, load: Load = parse) -> Json:
     """A record as a client sees it."""
     return {
         "key": key,
-        "value": parse(record.value),
+        "value": load(record.value),
         "create_revision": record.create_revision,
         "mod_revision": record.mod_revision,
         "version": record.version,
@@ -222,10 +296,19 @@ def as_json(key: str, record: Record) -> Json:
     }
 
 
-def _as_event(event: StoredRecord) -> Json:
+def _as_event(event: StoredRecord, load: Load) -> Json:
     if not event.version:
         return {"type": "delete", "key": event.key, "mod_revision": event.mod_revision}
-    return {"type": "put", **as_json(event.key, _restored(event))}
+    return {"type": "put", **as_json(event.key, _restored(event), load)}
+
+
+def record_bytes(record: Record) -> int:
+    """Measure the value and the lease name of a record."""
+    return len(record.value) + (name_bytes(record.lease) if record.lease else 0)
+
+
+def _names_bytes(event: StoredRecord) -> int:
+    return name_bytes(event.key) + (name_bytes(event.lease) if event.lease else 0)
 
 
 def _size(event: StoredRecord) -> int:

@@ -6,7 +6,7 @@ Rules of this module
     2. Time comes with the entries that need it, stamped by their leader (`raft.clock`). What that time ends
        is ended before the entry itself is looked at.
     3. Everything is bounded: sessions and leases by refusing more, sessions that nobody opened and events by
-       forgetting the oldest, in the order of the log.
+       forgetting the oldest, in the order of the log, and the cost of one entry by `raft.limits`.
     4. An entry changes the keys as a whole or not at all, and is one revision.
 """
 
@@ -20,8 +20,10 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.raft import limits
 from splitbrain.raft.api import (
     READS,
+    BadSnapshot,
     Cas,
     CloseSession,
     Command,
@@ -39,6 +41,7 @@ from splitbrain.raft.api import (
     Leases,
     Mismatch,
     OpenSession,
+    OverLimit,
     Put,
     Query,
     Range,
@@ -47,13 +50,25 @@ from splitbrain.raft.api import (
     Response,
     Revoke,
     Txn,
+    Unknown,
     Watch,
 )
-from splitbrain.raft.keys import NULL, Keys, StoredKeys, as_json, canonical, page_of, parse
+from splitbrain.raft.keys import (
+    NULL,
+    Keys,
+    Record,
+    StoredKeys,
+    as_json,
+    canonical,
+    page_of,
+    parse,
+    record_bytes,
+)
 from splitbrain.raft.leases import LeaseTable, StoredLease
+from splitbrain.raft.limits import Cost, LimitExceeded
 from splitbrain.raft.sessions import Sessions, StoredSessions, is_opened
 
-_RANGE_MAX = 10_000
+RANGE_MAX = 10_000  # records of a range, or events of a watch, in one reply
 _US_PER_MS = 1_000
 
 
@@ -70,6 +85,12 @@ class _Logged(msgspec.Struct, frozen=True, array_like=True):
     clock_us: int = 0
 
 
+class _Limited(_Logged, frozen=True, array_like=True):
+    """An entry as it is read. With a quota it is rejected at a limit: see `raft.limits`."""
+
+    quota_bytes: int = 0
+
+
 class _State(msgspec.Struct):
     keys: StoredKeys
     sessions: StoredSessions
@@ -78,16 +99,18 @@ class _State(msgspec.Struct):
     named: int
 
 
-_decode_logged = msgspec.json.Decoder(_Logged).decode
+_decode_logged = msgspec.json.Decoder(_Limited).decode
 _decode_state = msgspec.json.Decoder(_State).decode
 
 
-def encode_command(request: Request, clock_us: int = 0) -> bytes:
-    """The bytes of an entry that carries `request`, stamped with the cluster's time if that is given.
+def encode_command(request: Request, clock_us: int = 0, quota_bytes: int = 0) -> bytes:
+    """The bytes of an entry that carries `request`, with the cluster's time and the quota if these are given.
 
     >>> encode_command(Request("c1", 7, Cas("x", 1, 2)))
     b'["c1",7,["cas","x",1,2]]'
     """
+    if quota_bytes:
+        return canonical(_Limited(request.client, request.seq, request.command, clock_us, quota_bytes))
     if clock_us:
         return canonical(_Logged(request.client, request.seq, request.command, clock_us))
     return canonical(request)
@@ -127,9 +150,12 @@ class KeyValue:
     Mismatch(current=1, mod_revision=1, revision=1)
     >>> store.query(Get("x"))
     Done(value=1, mod_revision=1, revision=1)
+
+    Attributes:
+        raw_replies: large replies hold values as `msgspec.Raw`; for a host that only encodes them.
     """
 
-    __slots__ = ("_leases_max", "_named", "clock_us", "keys", "leases", "sessions")
+    __slots__ = ("_cost", "_leases_max", "_named", "clock_us", "keys", "leases", "raw_replies", "sessions")
 
     def __init__(
         self,
@@ -144,6 +170,8 @@ class KeyValue:
         self.leases = LeaseTable()
         self.clock_us = 0
         self._named = 0  # how many names of leases and sessions were made up
+        self.raw_replies = False
+        self._cost = Cost()  # of the current request
 
     # -- the log -----------------------------------------------------------------------------------
 
@@ -158,10 +186,48 @@ class KeyValue:
         if answer is None:
             if is_opened(logged.client):
                 self.sessions.touch(logged.client, self.clock_us)
-            answer = self._execute(logged)
+            answer = self._execute_within_limits(logged)
             self.keys.commit()
             self.sessions.remember(logged, answer)
         return answer
+
+    def _execute_within_limits(self, logged: Any) -> Response:
+        cost = self._cost = Cost(enforced=logged.quota_bytes > 0, raw=self.raw_replies)
+        try:
+            if cost.enforced:
+                used_bytes, leased = self.used_bytes, self.leases.key_count
+                answer = self._execute(logged)
+                self._check_growth(used_bytes, leased, logged.quota_bytes)
+            else:
+                answer = self._execute(logged)
+        except LimitExceeded as error:
+            for key, discarded, restored in self.keys.rollback():
+                self.leases.move(
+                    key, discarded.lease if discarded else "", restored.lease if restored else ""
+                )
+            return OverLimit(str(error))
+        if not cost.exceeded:
+            return answer
+        if self.keys.has_changes:
+            return Unknown(f"the writes were applied, but there is no reply: {cost.exceeded}")
+        return OverLimit(cost.exceeded)
+
+    def _check_growth(self, used_bytes: int, leased: int, quota_bytes: int) -> None:
+        """Reject growth beyond a limit. A state that is already beyond it may still shrink."""
+        if self.used_bytes > max(used_bytes, quota_bytes):
+            raise LimitExceeded(
+                f"the store would hold {self.used_bytes} bytes, and its quota is {quota_bytes}; "
+                "delete keys, or give the servers more memory or a higher state_bytes_max"
+            )
+        if self.leases.key_count > max(leased, limits.KEYS_MAX):
+            raise LimitExceeded(
+                f"more than {limits.KEYS_MAX} keys would have leases; delete some, or revoke a lease"
+            )
+
+    @property
+    def used_bytes(self) -> int:
+        """The size of the state as the quota counts it."""
+        return self.keys.size_bytes + limits.KEY_OVERHEAD_BYTES * len(self.keys.records)
 
     def advance(self, clock_us: int) -> None:
         """Takes the time of an entry, and ends what ends by then."""
@@ -173,8 +239,10 @@ class KeyValue:
         self.sessions.expire(clock_us)
 
     def _expire_leases(self, clock_us: int) -> None:
+        deleted = 0
         for lease in self.leases.deadlines.due(clock_us):
-            self._end_lease(lease)
+            deleted += self._end_lease(lease)
+            self.keys.expect(deleted)
 
     @property
     def next_end_us(self) -> int | None:
@@ -188,7 +256,7 @@ class KeyValue:
 
     def _answered(self, request: Request) -> Response | None:
         """The answer a request was given before, or None if it is new (thesis 6.3)."""
-        return self.sessions.answered(request)
+        return self.sessions.answered(request, raw=self.raw_replies)
 
     def _execute(self, request: Request) -> Response:
         command = request.command
@@ -198,7 +266,9 @@ class KeyValue:
             return self._on_cas(command)
         handler = _HANDLERS.get(type(command))
         if handler is None:
-            return self.query(command) if isinstance(command, READS) else Refused("this is not for the log")
+            return (
+                self._query(command, 0) if isinstance(command, READS) else Refused("this is not for the log")
+            )
         answer: Response = getattr(self, handler)(command, request.client)
         return answer
 
@@ -232,39 +302,62 @@ class KeyValue:
 
     def _delete(self, key: str, end: str | None = None) -> int:
         """Removes keys; returns how many there were."""
-        names = [key] if end is None else [name for name, _ in self.keys.between(key, end)]
-        count = 0
-        self.keys.expect(len(names))
-        for name in names:
-            old = self.keys.delete(name)
-            if old is not None:
-                self.leases.move(name, old.lease, "")
-                count += 1
-        return count
+        if end is None:
+            old = self.keys.delete(key)
+            removed = [] if old is None else [(key, old)]
+        else:
+            if self._cost.enforced:
+                self._cost.charge(0, self.keys.count_between(key, end))
+            removed = self.keys.delete_between(key, end)
+        for name, record in removed:
+            self.leases.move(name, record.lease, "")
+        return len(removed)
 
     def _mismatch(self, key: str) -> Mismatch:
         record = self.keys.get(key)
-        return Mismatch(parse(self.keys.text(key)), record.mod_revision if record else 0, self.keys.revision)
+        return Mismatch(
+            self._cost.load(self.keys.text(key)), record.mod_revision if record else 0, self.keys.revision
+        )
 
     def _on_txn(self, txn: Txn, _client: str) -> Response:
         for key, expected in txn.guards:
             if self.keys.text(key) != canonical(expected):
                 return self._mismatch(key)
-        revision = self.keys.revision
+        cost = self._cost
         done: list[list[Json]] = []
+        # Appends after a key's first wait here until it is read, so that a long list is not copied for each of them.
+        deferred: dict[str, list[bytes]] = {}
         for kind, key, value in txn.ops:
             if kind == "r":
-                done.append([kind, key, self.value_of(key)])
+                done.append([kind, key, None if cost.exceeded else self._read_appended(key, deferred)])
                 continue
-            record = self.keys.get(key)
-            if kind == "append":
-                held = self.value_of(key)
-                new = [*(held if isinstance(held, list) else []), value]
-                revision = self._put(key, canonical(new), record.lease if record else "")
+            text = canonical(value)
+            if kind == "w":
+                deferred.pop(key, None)
+                self._put(key, text, "")
             else:
-                revision = self._put(key, canonical(value), "")
+                if cost.enforced:
+                    cost.charge(len(text) + 1 + (0 if key in deferred else len(self.keys.text(key))), 0)
+                if key in deferred:
+                    deferred[key].append(text)
+                else:
+                    self._append(key, [text])
+                    deferred[key] = []
             done.append([kind, key, value])
-        return Done(done, revision=revision)
+        for key, values in deferred.items():
+            self._append(key, values)
+        return Done(done, revision=self.keys.revision + any(kind != "r" for kind, _, _ in txn.ops))
+
+    def _read_appended(self, key: str, deferred: dict[str, list[bytes]]) -> Json:
+        if deferred.get(key):
+            self._append(key, deferred[key])
+            deferred[key] = []
+        return self._read(Get(key))[0]
+
+    def _append(self, key: str, values: list[bytes]) -> None:
+        if values:
+            record = self.keys.get(key)
+            self._put(key, _appended(self.keys.text(key), values), record.lease if record else "")
 
     # -- transactions of etcd's shape --------------------------------------------------------------
 
@@ -376,6 +469,8 @@ class KeyValue:
 
     def _lease_as_json(self, lease: str, clock_us: int) -> Json:
         held = self.leases.leases[lease]
+        if not self._cost.charge(sum(map(len, held.keys)), len(held.keys)):
+            return None
         left_us = max(0, self.leases.deadlines.at_us(lease) - clock_us)
         return {
             "lease": lease,
@@ -388,9 +483,16 @@ class KeyValue:
 
     def query(self, command: Query, clock_us: int = 0) -> Response:
         """Reads the state as it is now; that this is recent enough is the caller's business."""
+        cost = self._cost = Cost(raw=self.raw_replies)
+        answer = self._query(command, clock_us)
+        return OverLimit(cost.exceeded) if cost.exceeded else answer
+
+    def _query(self, command: Query, clock_us: int) -> Response:
         match command:
-            case Get() | Range():
-                value, mod_revision = self._read(command)
+            case Get() | Range():  # one key is always served, and so is one page
+                value, mod_revision = self._read(
+                    command, charged=isinstance(command, Range) and not command.detail
+                )
                 return Done(value, mod_revision, self.keys.revision)
             case LeaseInfo(lease):
                 if lease not in self.leases.leases:
@@ -400,27 +502,35 @@ class KeyValue:
             case Leases():
                 return Done(sorted(self.leases.leases), revision=self.keys.revision)
 
-    def _read(self, command: Get | Range) -> tuple[Json, int]:
-        """What a read gives, and the revision of what it is about if that is one key."""
+    def _read(self, command: Get | Range, *, charged: bool = True) -> tuple[Json, int]:
+        """What a read gives, and the revision of what it is about if that is one key; nothing beyond a limit."""
+        cost = self._cost
+        if cost.exceeded:
+            return None, 0
         if isinstance(command, Get):
             record = self.keys.get(command.key)
-            if record is None:
+            if record is None or (charged and not cost.charge(_read_bytes(command.key, record))):
                 return None, 0
-            value = as_json(command.key, record) if command.detail else parse(record.value)
+            value = as_json(command.key, record, cost.load) if command.detail else cost.load(record.value)
             return value, record.mod_revision
-        limit = max(0, min(command.limit, _RANGE_MAX))
-        found = list(islice(self.keys.between(command.start, command.end), limit + 1))
+        found = islice(self.keys.between(command.start, command.end), max(0, min(command.limit, RANGE_MAX)))
+        page = page_of(found) if command.detail else list(found)
+        if charged and not all(cost.charge(_read_bytes(key, record)) for key, record in page):
+            return None, 0
         if not command.detail:
-            return [[key, parse(record.value)] for key, record in found[:limit]], 0
-        page = page_of(found[:limit])
-        records = [as_json(key, record) for key, record in page]
-        return {"records": records, "more": len(found) > len(page)}, 0
+            return [[key, cost.load(record.value)] for key, record in page], 0
+        records = [as_json(key, record, cost.load) for key, record in page]
+        return {
+            "records": records,
+            "more": self.keys.count_between(command.start, command.end) > len(page),
+        }, 0
 
     def events(self, watch: Watch, after: int) -> Done | Compacted:
         """The changes that a watch asks for which are there, with the revision that it has seen all of."""
         if after < self.keys.compacted:
             return Compacted(self.keys.compacted)
-        found, upto = self.keys.events(watch.key, watch.end, after, max(1, min(watch.limit, _RANGE_MAX)))
+        load = Cost(raw=self.raw_replies).load
+        found, upto = self.keys.events(watch.key, watch.end, after, max(1, min(watch.limit, RANGE_MAX)), load)
         return Done({"revision": upto, "events": found}, revision=self.keys.revision)
 
     def value_of(self, key: str) -> Json:
@@ -443,8 +553,15 @@ class KeyValue:
         )
 
     def restore(self, data: bytes) -> None:
-        """Replaces the state by one that `snapshot` gave."""
-        state = _decode_state(data)
+        """Replaces the state by one that `snapshot` gave.
+
+        Raises:
+            BadSnapshot: the data are something else.
+        """
+        try:
+            state = _decode_state(data)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            raise BadSnapshot(f"the snapshot holds no state of the store ({error})") from None
         self.keys.restore(state.keys)
         self.sessions.restore(state.sessions)
         self.leases.restore(state.leases)
@@ -481,6 +598,21 @@ _HANDLERS: Mapping[type, str] = {
 }
 
 _Decided = tuple[bool, list[Any]]  # which branch, and what is in it, with conditions decided in the same way
+
+
+def _read_bytes(key: str, record: Record) -> int:
+    return limits.name_bytes(key) + record_bytes(record)
+
+
+def _appended(held: bytes, values: list[bytes]) -> bytes:
+    """Append to a JSON list without parsing it; any other value counts as an empty list.
+
+    >>> _appended(b"[1]", [b"2", b"3"]), _appended(b"[]", [b"2"]), _appended(b"7", [b"2"])
+    (b'[1,2,3]', b'[2]', b'[2]')
+    """
+    if held.startswith(b"[") and held != b"[]":
+        return b"".join((memoryview(held)[:-1], b",", b",".join(values), b"]"))
+    return b"[%b]" % b",".join(values)
 
 
 def _leases_of(decided: _Decided) -> Iterable[str]:

@@ -80,10 +80,11 @@ class Lease:
 class LeaseTable:
     """All leases, and the keys that go with each."""
 
-    __slots__ = ("deadlines", "leases")
+    __slots__ = ("deadlines", "key_count", "leases")
 
     def __init__(self) -> None:
         self.leases: dict[str, Lease] = {}
+        self.key_count = 0  # of all leases together
         self.deadlines = Deadlines()
 
     def grant(self, name: str, ttl_us: int, clock_us: int) -> None:
@@ -100,15 +101,19 @@ class LeaseTable:
     def end(self, name: str) -> list[str]:
         """Ends a lease; returns the keys that go with it, in order."""
         self.deadlines.drop(name)
-        return sorted(self.leases.pop(name).keys)
+        keys = sorted(self.leases.pop(name).keys)
+        self.key_count -= len(keys)
+        return keys
 
     def move(self, key: str, old: str, new: str) -> None:
         """A key goes from one lease to another; "" is none."""
         if old != new:
-            if old in self.leases:
-                self.leases[old].keys.pop(key, None)
+            if old in self.leases and key in self.leases[old].keys:
+                del self.leases[old].keys[key]
+                self.key_count -= 1
             if new in self.leases:
                 self.leases[new].keys[key] = None
+                self.key_count += 1
 
     def stored(self) -> list[StoredLease]:
         """All leases, for a snapshot."""
@@ -119,6 +124,7 @@ class LeaseTable:
     def restore(self, stored: list[StoredLease]) -> None:
         """Takes over what `stored` gave; the keys are to be moved in afterwards."""
         self.leases = {one.name: Lease(one.ttl_us) for one in stored}
+        self.key_count = 0
         self.deadlines = Deadlines()
         for one in stored:
             self.deadlines.set(one.name, one.ends_us)

@@ -10,6 +10,7 @@ while their wall clocks are wrong.
 from __future__ import annotations
 
 import datetime as dt
+import json
 import logging
 import time
 from typing import Any
@@ -71,4 +72,5 @@ class _Text(logging.Formatter):
 
 def _plain(value: Any) -> str:
     text = str(value)
-    return text if text and not any(c.isspace() or c in '="' for c in text) else _encode(text).decode()
+    is_word = text.isprintable() and not any(c in ' ="' for c in text)
+    return text if text and is_word else json.dumps(text, ensure_ascii=not text.isprintable())

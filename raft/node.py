@@ -32,6 +32,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, ClassVar, NamedTuple
 
+from splitbrain.raft import limits
 from splitbrain.raft.api import READS, NotLeader, Query, Refused, Reply, Request, Unknown, Watch
 from splitbrain.raft.clock import ClusterClock
 from splitbrain.raft.core import (
@@ -247,13 +248,32 @@ class Node:
         if core.is_full:
             reply(Refused("too many writes are waiting"))
             return
-        clock_us = self._cluster_us() if needs_clock(request) else 0
-        index = core.propose(encode_command(request, clock_us), self.host.now_us())
+        index = core.propose(self._entry_of(request), self.host.now_us())
         if index is None:
             reply(Refused("leadership is being handed over"))
             return
         self._proposals[index] = _Proposal(core.term, reply)
         self._turn()
+
+    def _entry_of(self, request: Request) -> bytes:
+        """Encode a request, with the quota if it may reach a limit when it is applied."""
+        clock_us = self._cluster_us() if needs_clock(request) else 0
+        data = encode_command(request, clock_us)
+        keys, quota_bytes = self.machine.keys, self.options.state_bytes_max
+        pending_bytes = self._unapplied_bytes() + len(data)
+        if limits.may_exceed(request.command, len(keys.records), keys.size_bytes, pending_bytes, quota_bytes):
+            return encode_command(request, clock_us, quota_bytes)
+        return data
+
+    def _unapplied_bytes(self) -> int:
+        """An upper bound on the bytes of the leader's entries that are not applied yet."""
+        core = self.core
+        assert isinstance(core.role, Leader)
+        # The core counts the uncommitted entries of this term only.
+        last = core.commit_index if core.log.term(core.commit_index) == core.term else core.log.last_index
+        first = max(self.applied_index, core.log.offset) + 1
+        uncounted = sum(len(entry.data) for entry in core.log.slice(first, last)) if first <= last else 0
+        return core.role.uncommitted_bytes + uncounted
 
     # -- the turn ----------------------------------------------------------------------------------
 

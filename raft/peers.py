@@ -37,6 +37,7 @@ from splitbrain.raft.security import wrong_identity
 from splitbrain.raft.settings import Address
 
 _FRAME_BYTES_MAX = 64 << 20
+_HELLO_BYTES_MAX = 64 << 10
 _FRAME_BYTES_USUAL_MAX = 8 << 20  # more than that to send becomes several frames
 _QUEUE_MESSAGES_MAX = 4_096
 _DIAL_AGAIN_S_MIN = 0.02
@@ -258,7 +259,7 @@ class Inbound(asyncio.Protocol):
         self._take = take
         self._identified = identified  # by their certificates
         self._name: str | None = None  # whose connection it is, once that is known
-        self._unframer = Unframer(_FRAME_BYTES_MAX)
+        self._unframer = Unframer(_FRAME_BYTES_MAX, first_bytes_max=_HELLO_BYTES_MAX)
         self._transport: asyncio.BaseTransport
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -284,7 +285,7 @@ class Inbound(asyncio.Protocol):
                     self._take(self._own(_decode(body)))
                 else:
                     self._greet(_decode_hello(body))
-        except (BadFrame, msgspec.DecodeError) as error:
+        except (BadFrame, msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             logs.event("peer's connection ended", level=logging.WARNING, reason=str(error))
             self._transport.close()
 

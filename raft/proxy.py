@@ -13,12 +13,11 @@ import asyncio
 import ssl
 from typing import NamedTuple
 
-from splitbrain.raft.http1 import BODY_BYTES_MAX, Answer, Call
+from splitbrain.raft.http1 import RESPONSES_BYTES_MAX, Answer, Call
 from splitbrain.raft.http_calls import error
 from splitbrain.raft.settings import Address
 
 _IDLE_MAX = 64
-_ANSWER_BYTES_MAX = 4 * BODY_BYTES_MAX
 _HOP_BY_HOP = ("connection", "content-length", "expect", "host", "keep-alive", "transfer-encoding")
 FORWARDED = "raft-forwarded-by"
 
@@ -36,6 +35,7 @@ class Proxy:
         self._tls = tls
         self._timeout_s = timeout_s
         self._idle: dict[Address, list[_Connection]] = {}
+        self._receiving_bytes = 0  # of all responses that are being read
 
     def close(self) -> None:
         """Ends all connections."""
@@ -54,7 +54,7 @@ class Proxy:
         answer = None
         try:
             async with asyncio.timeout(self._timeout_s):
-                answer, keep = await _exchange(connection, self._head(address, call) + call.body)
+                answer, keep = await self._exchange(connection, self._head(address, call) + call.body)
         except (OSError, EOFError, ValueError, TimeoutError, asyncio.LimitOverrunError) as cause:
             return error(504, f"the leader did not answer: {str(cause) or 'not in time'}")
         finally:
@@ -84,21 +84,24 @@ class Proxy:
         target = f"{call.path}?{call.query}" if call.query else call.path
         return f"{call.method} {target} HTTP/1.1\r\n{lines}\r\n".encode("latin-1")
 
-
-async def _exchange(connection: _Connection, call: bytes) -> tuple[Answer, bool]:
-    """Sends a call; returns the answer, and whether the connection may be used again."""
-    connection.writer.write(call)
-    head = (await connection.reader.readuntil(b"\r\n\r\n")).decode("latin-1")
-    first, *lines = head.split("\r\n")
-    headers = {}
-    for line in lines:
-        name, _, value = line.partition(":")
-        headers[name.strip().lower()] = value.strip()
-    length = int(headers["content-length"]) if "content-length" in headers else -1
-    if not 0 <= length <= _ANSWER_BYTES_MAX:
-        raise ValueError("the answer is not of a length that can be passed on")
-    body = await connection.reader.readexactly(length)
-    passed = [
-        (name, headers[name.lower()]) for name in ("Location", "Content-Type") if name.lower() in headers
-    ]
-    return Answer(int(first.split(" ")[1]), body, tuple(passed)), headers.get("connection") != "close"
+    async def _exchange(self, connection: _Connection, call: bytes) -> tuple[Answer, bool]:
+        """Sends a call; returns the answer, and whether the connection may be used again."""
+        connection.writer.write(call)
+        head = (await connection.reader.readuntil(b"\r\n\r\n")).decode("latin-1")
+        first, *lines = head.split("\r\n")
+        headers = {}
+        for line in lines:
+            name, _, value = line.partition(":")
+            headers[name.strip().lower()] = value.strip()
+        length = int(headers["content-length"]) if "content-length" in headers else -1
+        if not 0 <= length <= RESPONSES_BYTES_MAX - self._receiving_bytes:
+            raise ValueError("the answer is not of a length that can be passed on now")
+        self._receiving_bytes += length
+        try:
+            body = await connection.reader.readexactly(length)
+        finally:
+            self._receiving_bytes -= length
+        passed = [
+            (name, headers[name.lower()]) for name in ("Location", "Content-Type") if name.lower() in headers
+        ]
+        return Answer(int(first.split(" ")[1]), body, tuple(passed)), headers.get("connection") != "close"

@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from splitbrain.raft import logs, security
+from splitbrain.raft.api import BadSnapshot
 from splitbrain.raft.bugs import assemble
 from splitbrain.raft.core import Entry, Message
 from splitbrain.raft.digests import Digests
@@ -29,7 +30,7 @@ from splitbrain.raft.http1 import CONNECTIONS_MAX
 from splitbrain.raft.node import Node
 from splitbrain.raft.peers import Guests, Hello, Inbound, Peer
 from splitbrain.raft.settings import Address, Member, Settings, SettingsError, parse_member
-from splitbrain.raft.wal import Wal
+from splitbrain.raft.wal import CorruptLog, Wal
 
 
 class Broken(Exception):
@@ -170,6 +171,7 @@ class Server:
         self.node = node_class(
             settings.name, names, self, settings.options, self._observe, joining=settings.join
         )
+        self.node.machine.raw_replies = True
         async with contextlib.AsyncExitStack() as stack:
             stack.callback(disk.close)
             stack.callback(self.storage.close)
@@ -256,6 +258,8 @@ class Server:
     def _using_the_disk(self) -> Iterator[None]:
         try:
             yield
+        except BadSnapshot as error:
+            raise CorruptLog(f"data_dir {self.settings.data_dir}: {error}. Restore the directory") from None
         except OSError as error:
             if (explained := self._explained(error)) is error:
                 raise

@@ -6,6 +6,8 @@ Rules of this module
        many, the one whose last write is the oldest entry goes.
     3. Sessions that were opened (`api.OpenSession`; their names begin with "@") end by the cluster's clock
        or by being closed, and in no other way: no more are opened than the bound allows.
+    4. Replies are cached as JSON text. Those above `SMALL_REPLY_BYTES` share `REPLIES_BYTES_MAX`; beyond that the one
+       of the oldest revision is replaced by Unknown. Its sequence number stays, so a retry is never applied again.
 """
 
 from __future__ import annotations
@@ -14,8 +16,25 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.raft.api import Expired, Request, Response, Unknown
+from splitbrain.raft.api import Done, Expired, Mismatch, Request, Response, Unknown
+from splitbrain.raft.keys import NULL, canonical, parse
 from splitbrain.raft.leases import Deadlines
+from splitbrain.raft.limits import PARSED_BYTES_MAX
+
+SMALL_REPLY_BYTES = 1 << 10
+REPLIES_BYTES_MAX = 32 << 20
+
+_encode = msgspec.json.Encoder().encode
+_decode_reply = msgspec.json.Decoder(Response | None).decode
+_decode_fields = msgspec.json.Decoder(list[msgspec.Raw]).decode
+_decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+_WITH_VALUE: dict[bytes, type[Done | Mismatch]] = {b'"done"': Done, b'"mismatch"': Mismatch}
+_NO_REPLY = msgspec.Raw(NULL)
+_EVICTED = msgspec.Raw(
+    _encode(
+        Unknown("this request was decided before and is not applied again, but its reply is no longer cached")
+    )
+)
 
 
 class OpenedSession(msgspec.Struct, array_like=True):
@@ -24,24 +43,28 @@ class OpenedSession(msgspec.Struct, array_like=True):
     ttl_us: int
     ends_us: int
     seq: int = -1
-    answer: Response | None = None
+    answer: msgspec.Raw = _NO_REPLY
 
 
 class StoredSessions(msgspec.Struct, array_like=True):
     """Everything, in a snapshot."""
 
-    implicit: dict[str, tuple[int, Response]]
+    implicit: dict[str, tuple[int, msgspec.Raw]]
     opened: dict[str, OpenedSession]
 
 
 class Sessions:
     """See the module."""
 
-    __slots__ = ("_implicit", "_max", "_opened", "deadlines")
+    __slots__ = ("_implicit", "_large", "_large_bytes", "_max", "_opened", "deadlines")
 
     def __init__(self, sessions_max: int) -> None:
         # client -> (seq, answer); the order of insertion is the order of the sessions' last writes.
-        self._implicit: dict[str, tuple[int, Response]] = {}
+        self._implicit: dict[str, tuple[int, msgspec.Raw]] = {}
+        self._large: dict[
+            str, tuple[int, str, int]
+        ] = {}  # client -> (revision, client, bytes) of a large reply
+        self._large_bytes = 0
         self._opened: dict[str, OpenedSession] = {}
         self._max = sessions_max
         self.deadlines = Deadlines()
@@ -56,10 +79,10 @@ class Sessions:
         """Whether no session may be opened any more."""
         return len(self._opened) >= self._max
 
-    def answered(self, request: Request) -> Response | None:
-        """The answer a request was given before, or None if it is new."""
+    def answered(self, request: Request, *, raw: bool = False) -> Response | None:
+        """The answer a request was given before, or None if it is new; for `raw` see `limits.Cost.load`."""
         client = request.client
-        last: tuple[int, Response | None] | None = self._implicit.get(client)
+        last = self._implicit.get(client)
         if last is None:
             if not is_opened(client):
                 return None
@@ -70,22 +93,55 @@ class Sessions:
         if last[0] < request.seq:
             return None
         if last[0] == request.seq:
-            return last[1]
+            return _reply_of(last[1], raw=raw)
         return Unknown(f"request {request.seq} of this client came after its request {last[0]}")
 
     def remember(self, request: Request, answer: Response) -> None:
         """Keeps the answer to the newest request of its client."""
         client = request.client
         sessions = self._implicit
+        reply = msgspec.Raw(_encode(answer))
         if sessions.pop(client, None) is None and is_opened(client):
             session = self._opened.get(client)
-            if session is not None:
-                session.seq, session.answer = request.seq, answer
+            if session is None:
+                return
+            session.seq, session.answer = request.seq, reply
+        else:
+            # Taken out and put in again, the client is at the end of the order.
+            sessions[client] = (request.seq, reply)
+            if len(sessions) > self._max:
+                oldest = next(iter(sessions))
+                del sessions[oldest]
+                self._uncount(oldest)
+        if self._large or len(reply) > SMALL_REPLY_BYTES:
+            self._uncount(client)
+            self._count(client, reply)
+            self._evict(keep=client)
+
+    def _count(self, client: str, reply: msgspec.Raw) -> None:
+        if len(reply) > SMALL_REPLY_BYTES:
+            last_field = bytes(memoryview(reply)[-32:]).rpartition(b",")[2].removesuffix(b"]")
+            revision = int(last_field) if last_field.isdigit() else 0
+            self._large[client] = (revision, client, len(reply))
+            self._large_bytes += len(reply)
+
+    def _uncount(self, client: str) -> None:
+        if client in self._large:
+            self._large_bytes -= self._large.pop(client)[2]
+
+    def _evict(self, keep: str | None = None) -> None:
+        """Drop large replies by rule 4. The order is derived from the replies, so a snapshot preserves it."""
+        if self._large_bytes <= REPLIES_BYTES_MAX:
             return
-        # Taken out and put in again, the client is at the end of the order.
-        sessions[client] = (request.seq, answer)
-        if len(sessions) > self._max:
-            del sessions[next(iter(sessions))]
+        # `keep` goes last: only if its reply alone is too large.
+        for _, client, _ in sorted(self._large.values(), key=lambda large: (large[1] == keep, large)):
+            self._uncount(client)
+            if client in self._implicit:
+                self._implicit[client] = (self._implicit[client][0], _EVICTED)
+            else:
+                self._opened[client].answer = _EVICTED
+            if self._large_bytes <= REPLIES_BYTES_MAX:
+                return
 
     def open(self, name: str, ttl_us: int, clock_us: int) -> None:
         """Opens a session."""
@@ -104,12 +160,14 @@ class Sessions:
     def close(self, client: str) -> None:
         """Forgets an opened session."""
         self._opened.pop(client, None)
+        self._uncount(client)
         self.deadlines.drop(client)
 
     def expire(self, clock_us: int) -> None:
         """Forgets the sessions whose time is over."""
         for name in self.deadlines.due(clock_us):
             del self._opened[name]
+            self._uncount(name)
 
     def stored(self) -> StoredSessions:
         """All sessions, for a snapshot."""
@@ -117,15 +175,45 @@ class Sessions:
 
     def restore(self, stored: StoredSessions) -> None:
         """Takes over what `stored` gave."""
-        self._implicit = dict(stored.implicit)
+        # Copied, because a decoded raw value holds on to the whole snapshot.
+        self._implicit = {client: (seq, reply.copy()) for client, (seq, reply) in stored.implicit.items()}
         self._opened = dict(stored.opened)
         self.deadlines = Deadlines()
         for name, session in self._opened.items():
             self.deadlines.set(name, session.ends_us)
+            session.answer = session.answer.copy()
+        self._large, self._large_bytes = {}, 0
+        for client, (_, reply) in self._implicit.items():
+            self._count(client, reply)
+        for client, session in self._opened.items():
+            self._count(client, session.answer)
+        self._evict()
 
     def fingerprint(self) -> list[Any]:
         """What must be equal on nodes that have applied the same log."""
-        return [list(self._implicit.items()), list(self._opened.items())]
+        return [
+            [(client, (seq, _sorted(reply))) for client, (seq, reply) in self._implicit.items()],
+            [
+                (client, msgspec.structs.replace(session, answer=_sorted(session.answer)))
+                for client, session in self._opened.items()
+            ],
+        ]
+
+
+def _reply_of(text: msgspec.Raw, *, raw: bool) -> Response | None:
+    """Decode a cached reply; with `raw`, the value of a large one only as far as its outermost object."""
+    if raw and len(text) > PARSED_BYTES_MAX:
+        tag, value, *revisions = _decode_fields(text)
+        if (kind := _WITH_VALUE.get(bytes(tag))) is not None:
+            is_object = memoryview(value)[:1] == b"{"
+            return kind(_decode_members(value) if is_object else value, *map(parse, revisions))
+    reply: Response | None = _decode_reply(text)
+    return reply
+
+
+def _sorted(reply: msgspec.Raw) -> msgspec.Raw:
+    """Order the members of a reply's objects, as digests have them; a large reply is not worth parsing for that."""
+    return reply if len(reply) > PARSED_BYTES_MAX else msgspec.Raw(canonical(parse(reply)))
 
 
 def is_opened(client: str) -> bool:

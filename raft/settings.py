@@ -359,6 +359,7 @@ _OPTION_TEXTS = {
     "uncommitted_bytes_max": "most uncommitted bytes; beyond that writes are refused",
     "pending_reads_max": "most waiting reads",
     "committed_per_turn_max": "most entries applied at a time",
+    "state_bytes_max": "most bytes of keys and values; the default is lowered to a twelfth of the memory",
     "sessions_max": "most client sessions that are remembered",
     "leases_max": "most leases at a time",
     "watches_max": "most clients that watch at a time",

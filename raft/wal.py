@@ -26,16 +26,19 @@ Rules of this module
     1. Whatever fails (no space, an error of the device) leaves as an exception, and the process ends: after a
        failed sync nobody knows what is on the disk, and trying again would only hide it.
     2. File names are durable only after their directory is synced.
+    3. Whatever recovery discards is logged as a warning, with the file, the position and the number of bytes.
 """
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Sequence
 from typing import Protocol
 
 import msgspec
 
+from splitbrain.raft import logs
 from splitbrain.raft.core import (
     Config,
     Entry,
@@ -49,7 +52,7 @@ from splitbrain.raft.core import (
     TruncateFrom,
     replay,
 )
-from splitbrain.raft.framing import HEADER_BYTES, frame, unframe
+from splitbrain.raft.framing import HEADER_BYTES, frame, header_of, unframe
 
 _SEGMENT_MAGIC = b"raft-wal 1\n"
 _CHECKPOINT_MAGIC = b"raft-chk 1\n"
@@ -57,6 +60,8 @@ _SNAPSHOT_MAGIC = b"raft-snapshot 1\n"
 # A copy that somebody has made beside them is neither.
 _SEGMENT_NAME = re.compile("wal-[0-9a-f]{16}")
 _SNAPSHOT_NAME = re.compile("snapshot-[0-9a-f]{16}-[0-9a-f]{16}")
+_UNDECODABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
+_LARGE_BYTES = 1 << 20
 _REMEDY = "Restore the directory, or remove this node from the cluster and add it again with an empty one"
 
 
@@ -136,7 +141,10 @@ class Wal:
         records: list[Record] = []
         for number in segments:
             records += self._read_segment(number, last=number == segments[-1])
-        saved = replay(records)
+        try:
+            saved = replay(records)
+        except ValueError as error:
+            raise CorruptLog(f"the log has a gap: {error}. {_REMEDY}") from None
         self._hard_state, self._entries, self._snapshot = (
             saved.hard_state,
             list(saved.entries),
@@ -149,6 +157,7 @@ class Wal:
         names = self.disk.names()
         for name in names:
             if name.endswith(".tmp"):
+                _log_discarded("an unfinished snapshot", name, 0, len(self.disk.read(name)))
                 self.disk.remove(name)
         numbers = sorted(int(name.removeprefix("wal-"), 16) for name in names if _is_segment(name))
         if not numbers and any(name.startswith("snapshot-") for name in names):
@@ -166,6 +175,7 @@ class Wal:
         data = self.disk.read(name)
         if _intact_frame_after(data, len(_CHECKPOINT_MAGIC)) is not None:
             raise CorruptLog(f"the checkpoint of {name} is damaged, and records follow it. {_REMEDY}")
+        _log_discarded("an unfinished checkpoint", name, 0, len(data))
         self.disk.remove(name)
 
     def _is_checkpoint(self, number: int) -> bool | None:
@@ -185,8 +195,14 @@ class Wal:
             found = unframe(data, at)
             if found is None:
                 break
-            body, at = found
-            records += map(self._unstore, _decode(body))
+            try:
+                stored = _decode(found[0])
+            except _UNDECODABLE as error:
+                raise CorruptLog(
+                    f"{name} has an unreadable record at byte {at} ({error}). {_REMEDY}"
+                ) from None
+            records += map(self._unstore, stored)
+            at = found[1]
         if at < len(data) or not at:
             self._cut_tail(name, data, at, last=last)
         return records
@@ -202,6 +218,8 @@ class Wal:
             torn = _intact_frame_after(data, at) is None
         if not torn:
             raise CorruptLog(f"{name} is damaged at byte {at}, in what was durable. {_REMEDY}")
+        if (size := len(data.rstrip(b"\0")) - at) > 0:  # zeros alone are preallocated room
+            _log_discarded("a torn or damaged last record", name, at, size)
         self.disk.truncate(name, at)
         if at == 0:
             self.disk.append(name, _SEGMENT_MAGIC)
@@ -215,7 +233,11 @@ class Wal:
         found = unframe(data, len(_SNAPSHOT_MAGIC)) if data.startswith(_SNAPSHOT_MAGIC) else None
         if found is None or found[1] != len(data):
             raise CorruptLog(f"{name} is missing or damaged, and the log before it is gone. {_REMEDY}")
-        return SaveSnapshot(msgspec.msgpack.decode(found[0], type=Snapshot))
+        del data
+        try:
+            return SaveSnapshot(msgspec.msgpack.decode(found[0], type=Snapshot))
+        except _UNDECODABLE as error:
+            raise CorruptLog(f"{name} holds no snapshot ({error}). {_REMEDY}") from None
 
     # -- writing -----------------------------------------------------------------------------------
 
@@ -261,7 +283,8 @@ class Wal:
         snapshot = self._snapshot
         assert snapshot is not None
         name = _snapshot_name(snapshot.index, snapshot.term)
-        self.disk.append(f"{name}.tmp", _SNAPSHOT_MAGIC + frame(msgspec.msgpack.encode(snapshot)))
+        for part in _snapshot_file(snapshot):
+            self.disk.append(f"{name}.tmp", part)
         self.disk.sync(f"{name}.tmp")
         self.disk.rename(f"{name}.tmp", name)
         self.disk.sync_names()
@@ -293,9 +316,27 @@ class Wal:
         self.disk.sync_names()
 
 
+def _snapshot_file(snapshot: Snapshot) -> tuple[bytes, ...]:
+    """Encode a snapshot's file in parts, so that large data are written without a copy."""
+    if len(snapshot.data) < _LARGE_BYTES:
+        return (_SNAPSHOT_MAGIC + frame(_encode(snapshot)),)
+    # The data are the last field: replace the empty "bin 8" of msgpack by the head of a "bin 32".
+    head = (
+        _encode(msgspec.structs.replace(snapshot, data=b""))[:-2] + b"\xc6" + len(snapshot.data).to_bytes(4)
+    )
+    return _SNAPSHOT_MAGIC + header_of(head, snapshot.data) + head, snapshot.data
+
+
+def _log_discarded(what: str, name: str, at: int, size: int) -> None:
+    logs.event(f"recovery discarded {what}", level=logging.WARNING, file=name, position=at, bytes=size)
+
+
 def _intact_frame_after(data: bytes, at: int) -> int | None:
     """Where an intact frame begins behind a broken one, if there is any; nowhere among zeros."""
-    places = range(at + 1, min(len(data) - HEADER_BYTES, len(data.rstrip(b"\0"))))
+    end = min(len(data) - HEADER_BYTES, len(data.rstrip(b"\0")))
+    # The fourth byte of a frame is the highest of its length, which the file must hold. JSON text has no such byte.
+    high_byte = re.compile(b"[\\x00-\\x%02x]" % min(len(data) >> 24, 255))
+    places = (match.start() - 3 for match in high_byte.finditer(data, at + 4, max(0, end + 3)))
     return next((place for place in places if unframe(data, place) is not None), None)
 
 

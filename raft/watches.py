@@ -6,23 +6,32 @@ Theory of operation
     for whom nothing has happened yet. After each group of applied entries those are looked at whose keys have
     changed. Who is not has seen all up to there: it costs nothing, and what is forgotten meanwhile was not its own.
     Whoever's time is over is answered with nothing.
+
+    One entry may concern every watch with thousands of events. Beyond `NOTIFY_EVENTS_MAX` the remaining watches are
+    answered in later turns of the loop, so that heartbeats go out in between.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Sequence
 
 from splitbrain.raft.api import Compacted, Done, Refused, Reply, Watch
 from splitbrain.raft.host import Host, Timer
 from splitbrain.raft.kv import KeyValue
 
+NOTIFY_EVENTS_MAX = 50_000  # events that are examined for watches in one turn
+_BYTES_PER_EVENT = 100  # so many bytes of a value cost as much time as one more event
+
 
 class _Waiting:
-    __slots__ = ("after", "reply", "timer", "watch")
+    __slots__ = ("after", "deferred", "reply", "timer", "watch")
 
     def __init__(self, watch: Watch, after: int, reply: Reply) -> None:
         self.watch = watch
         self.after = after
+        self.deferred = False  # it has unseen events after `after`, and waits for its turn
         self.reply = reply
         self.timer: Timer | None = None
 
@@ -39,6 +48,7 @@ class Watches:
         self._of_ranges: dict[int, None] = {}
         self._seen = 0  # the revision up to which all who wait have seen what there was for them
         self._count = 0
+        self._deferred: deque[tuple[int, int]] = deque()  # watches, each with its cost in events
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -63,15 +73,43 @@ class Watches:
 
     def notify(self) -> None:
         """Tells those for whom something has happened."""
-        concerned, seen = self._concerned(), self._seen
+        changes = self._machine.keys.changes_since(self._seen)
+        concerned, seen = self._concerned({change.key for change in changes}), self._seen
         self._seen = self._machine.keys.revision  # now, for who is told may ask for what follows at once
-        for number in concerned:
+        cost = (
+            len(changes) + sum(len(change.key) + len(change.value) for change in changes) // _BYTES_PER_EVENT
+        )
+        for place, number in enumerate(concerned):
             waiting = self._waiting.get(number)  # whose client may just have gone
-            if waiting is None:
+            if waiting is None or waiting.deferred:
                 continue
-            answer = self._news(waiting, seen)
-            if _is_news(answer):
-                self._answer(number, answer)
+            if place * cost <= NOTIFY_EVENTS_MAX:
+                self._answer_if_news(number, seen)
+                continue
+            waiting.after, waiting.deferred = max(waiting.after, seen), True
+            if not self._deferred:
+                self._host.call_later(0, self._on_deferred)
+            self._deferred.append((number, cost))
+
+    def _on_deferred(self) -> None:
+        spent = 0
+        batch = []
+        while self._deferred and spent <= NOTIFY_EVENTS_MAX:
+            number, cost = self._deferred.popleft()
+            batch.append(number)
+            spent += cost
+        if self._deferred:
+            self._host.call_later(0, self._on_deferred)
+        for number in batch:
+            if number in self._waiting:
+                self._answer_if_news(number, self._seen)
+
+    def _answer_if_news(self, number: int, seen: int) -> None:
+        waiting = self._waiting[number]
+        answer = self._news(waiting, seen)
+        waiting.deferred = False
+        if _is_news(answer):
+            self._answer(number, answer)
 
     def forget(self, reply: Reply) -> None:
         """Whoever would have been told so is gone."""
@@ -79,17 +117,19 @@ class Watches:
         if number is not None:
             self._take(number)
 
-    def _concerned(self) -> list[int]:
+    def _concerned(self, changed: set[str]) -> list[int]:
         """Who waits for a key that has changed, in the order in which they came; all where nobody knows."""
-        changed = self._machine.keys.changed_since(self._seen)
-        if changed is None:
+        if self._seen < self._machine.keys.compacted:
             return list(self._waiting)
         found = [number for key in changed for number in self._of_key.get(key, ())]
-        found += [number for number in self._of_ranges if _has_any(self._waiting[number].watch, changed)]
+        ordered = sorted(changed) if self._of_ranges else []
+        found += [number for number in self._of_ranges if _has_any(self._waiting[number].watch, ordered)]
         return sorted(found)
 
     def _news(self, waiting: _Waiting, seen: int) -> Done | Compacted:
-        return self._machine.events(waiting.watch, max(waiting.after, seen))
+        return self._machine.events(
+            waiting.watch, waiting.after if waiting.deferred else max(waiting.after, seen)
+        )
 
     def _on_timer(self, number: int) -> None:
         waiting = self._waiting.get(number)
@@ -113,10 +153,10 @@ class Watches:
         return self._of_key.setdefault(watch.key, {}) if watch.end is None else self._of_ranges
 
 
-def _has_any(watch: Watch, keys: Collection[str]) -> bool:
+def _has_any(watch: Watch, ordered_keys: Sequence[str]) -> bool:
     """Whether one of the keys is in the range of a watch."""
-    end = watch.end
-    return any(watch.key <= key and (not end or key < end) for key in keys)
+    at = bisect_left(ordered_keys, watch.key)
+    return at < len(ordered_keys) and (not watch.end or ordered_keys[at] < watch.end)
 
 
 def _is_news(answer: Done | Compacted) -> bool:

@@ -34,6 +34,7 @@ class Options:
     uncommitted_bytes_max: int = 64 << 20
     pending_reads_max: int = 1024
     committed_per_turn_max: int = 256
+    state_bytes_max: int = 512 << 20  # the quota on keys and values; a snapshot must stay below 1 GiB
     sessions_max: int = 10_000
     leases_max: int = 10_000
     watches_max: int = 1_024  # requests that wait for a change
@@ -74,6 +75,7 @@ _LIMITS = (
     "uncommitted_bytes_max",
     "pending_reads_max",
     "committed_per_turn_max",
+    "state_bytes_max",
     "sessions_max",
     "leases_max",
     "watches_max",

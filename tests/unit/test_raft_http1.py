@@ -23,6 +23,9 @@ class Transport:
     def close(self):
         self.closed = True
 
+    def get_write_buffer_size(self):
+        return 0
+
     def get_extra_info(self, name):
         return self.tls if name == "sslcontext" else None
 

@@ -208,6 +208,8 @@ def _decided(response: api.Response, node: str, *, is_unsure: bool) -> Outcome |
         return Outcome("fail", error="mismatch", node=node, revision=response.mod_revision or None)
     if isinstance(response, api.Compacted):
         return Outcome("fail", value=response.revision, error="compacted", node=node)
+    if isinstance(response, api.OverLimit):
+        return Outcome("fail", error="over-limit", node=node)
     if isinstance(response, api.Expired):
         # In a session that has ended, an attempt before its end may have had an effect.
         unsure = response.what == "session" and is_unsure

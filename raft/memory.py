@@ -1,0 +1,41 @@
+"""The memory available to a server, and the quota on the state that fits into it."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import resource
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+from splitbrain.raft import logs
+from splitbrain.raft.node import DEFAULTS
+from splitbrain.raft.settings import Settings
+
+# Beside the state, a server holds two snapshots, a log of the same size, the events for watches, and buffers.
+MEMORY_PER_STATE_BYTE = 12
+_CGROUPS = Path("/sys/fs/cgroup")
+
+
+def with_quota_for_this_process(settings: Settings) -> Settings:
+    """Lower the default `state_bytes_max` to what the memory of this process can hold; any other value stays."""
+    quota_bytes = min(_memory_limits_bytes()) // MEMORY_PER_STATE_BYTE
+    if not quota_bytes < settings.options.state_bytes_max == DEFAULTS.state_bytes_max:
+        return settings
+    logs.event("quota lowered to fit the memory", state_bytes_max=quota_bytes)
+    return replace(settings, options=replace(settings.options, state_bytes_max=quota_bytes))
+
+
+def _memory_limits_bytes() -> Iterator[int]:
+    yield os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    for kind in (resource.RLIMIT_AS, resource.RLIMIT_DATA):
+        if (soft := resource.getrlimit(kind)[0]) != resource.RLIM_INFINITY:
+            yield soft
+    files = [_CGROUPS / "memory.max", _CGROUPS / "memory" / "memory.limit_in_bytes"]
+    with contextlib.suppress(OSError):
+        own = Path("/proc/self/cgroup").read_text().rpartition("0::/")[2].strip()
+        files.append(_CGROUPS / own / "memory.max")
+    for file in files:
+        with contextlib.suppress(OSError, ValueError):  # absent, or "max"
+            yield int(file.read_text())
