@@ -89,7 +89,7 @@ async def exchange(data):
         for request in data.split(b"\xc1\xff"):
             head, has_body, body = request.partition(SEPARATOR)
             length = b"\r\nContent-Length: %d\r\n\r\n" % len(body) if has_body else b""
-            written = await server.send(head + length + body)
+            written = await server.exchange(head + length + body)
             assert not written.startswith(b"HTTP/1.1 500"), written
 
 

@@ -33,6 +33,7 @@ def main(argv: list[str] | None = None) -> int:
         return _end(254, error)
     # The disk's thread wakes up to say that it is done, and must not wait 5 ms, Python's default, for its turn.
     sys.setswitchinterval(0.000_5)
+    memory.tune_allocator()
     gc.freeze()  # what is imported stays: the collector need not look at it again
     gc.set_threshold(50_000)  # nothing in the path of a request makes cycles
     logs.set_up(settings.name, settings.log_format, settings.log_level)

@@ -14,20 +14,32 @@ import itertools
 from bisect import bisect_left, insort
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from typing import Any
 
 import msgspec
 
 from splitbrain.raft.api import Json
 from splitbrain.raft.limits import name_bytes
 
-canonical = msgspec.json.Encoder(order="deterministic").encode
+_encode_sorted = msgspec.json.Encoder(order="deterministic").encode
 parse = msgspec.json.Decoder().decode
 NULL = b"null"
 PAGE_BYTES_MAX = 2 << 20
 EVENT_NAMES_BYTES_MAX = 16 << 20
 MANY = 100
+_LARGE_BYTES = 64 << 10
 
 Load = Callable[[bytes], Json]  # turns a stored value into part of a reply
+
+
+def canonical(value: Any) -> bytes:
+    """Encode a value as JSON with sorted members."""
+    return exact(_encode_sorted(value))
+
+
+def exact(encoded: bytes) -> bytes:
+    """Copy large output of msgspec that is to be kept: it holds on to half as much address space again."""
+    return encoded if len(encoded) < _LARGE_BYTES else bytes(memoryview(encoded))
 
 
 class Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -77,8 +89,8 @@ class Keys:
     """
 
     __slots__ = (
-        "_before", "_event_names_bytes", "_events", "_events_bytes", "_events_bytes_max", "_events_max", "_order",
-        "compacted", "records", "revision", "size_bytes",
+        "_before", "_event_names_bytes", "_events", "_events_bytes_max", "_events_max", "_order",
+        "compacted", "events_bytes", "records", "revision", "size_bytes",
     )  # fmt: skip
 
     def __init__(self, events_max: int, events_bytes_max: int = 64 << 20) -> None:
@@ -91,7 +103,7 @@ class Keys:
         ] = {}  # the keys changed since `commit`, with their records before
         self._events: deque[StoredRecord] = deque()  # as a snapshot has them, for snapshots may come often
         self._events_max = events_max
-        self._events_bytes = self._event_names_bytes = 0
+        self.events_bytes = self._event_names_bytes = 0
         self._events_bytes_max = events_bytes_max
         self._order: list[str] | None = None  # all keys in order, from when somebody has asked for it
 
@@ -178,7 +190,7 @@ class Keys:
         for key in changed:
             event = _stored_event(self.revision, key, self.records.get(key))
             self._events.append(event)
-            self._events_bytes += _size(event)
+            self.events_bytes += _size(event)
             self._event_names_bytes += _names_bytes(event)
         self._before.clear()
         self._trim_events()
@@ -187,12 +199,12 @@ class Keys:
         events = self._events
         while (
             len(events) > self._events_max
-            or self._events_bytes > self._events_bytes_max
+            or self.events_bytes > self._events_bytes_max
             or self._event_names_bytes > EVENT_NAMES_BYTES_MAX
         ):
             forgotten = events.popleft()
             self.compacted = forgotten.mod_revision
-            self._events_bytes -= _size(forgotten)
+            self.events_bytes -= _size(forgotten)
             self._event_names_bytes -= _names_bytes(forgotten)
 
     # -- reads -------------------------------------------------------------------------------------
@@ -251,7 +263,7 @@ class Keys:
     def forget_events(self) -> None:
         """Drop the changes that are kept."""
         self._events.clear()
-        self._events_bytes = self._event_names_bytes = 0
+        self.events_bytes = self._event_names_bytes = 0
 
     # -- the whole ---------------------------------------------------------------------------------
 
@@ -266,7 +278,7 @@ class Keys:
         self.records = {record.key: _restored(record) for record in stored.records}
         # Copied, for a raw value that was decoded holds on to the whole snapshot.
         self._events = deque(_copied(event) for event in stored.events)
-        self._events_bytes = sum(map(_size, self._events))
+        self.events_bytes = sum(map(_size, self._events))
         self._event_names_bytes = sum(map(_names_bytes, self._events))
         self.size_bytes = sum(name_bytes(key) + record_bytes(record) for key, record in self.records.items())
         self._trim_events()

@@ -13,8 +13,9 @@ Rules of this module
 from __future__ import annotations
 
 import hashlib
+import io
 import operator
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Any
 
@@ -58,6 +59,7 @@ from splitbrain.raft.keys import (
     Keys,
     Record,
     StoredKeys,
+    StoredRecord,
     as_json,
     canonical,
     page_of,
@@ -70,6 +72,8 @@ from splitbrain.raft.sessions import Sessions, StoredSessions, is_opened
 
 RANGE_MAX = 10_000  # records of a range, or events of a watch, in one reply
 _US_PER_MS = 1_000
+_STREAMED_BYTES_MIN = 4 << 20  # of a snapshot that is encoded in batches
+_BATCH_BYTES = 1 << 20
 
 
 class Clock(msgspec.Struct, frozen=True, array_like=True, tag="clock"):
@@ -99,6 +103,7 @@ class _State(msgspec.Struct):
     named: int
 
 
+_encode = msgspec.json.Encoder().encode
 _decode_logged = msgspec.json.Decoder(_Limited).decode
 _decode_state = msgspec.json.Decoder(_State).decode
 
@@ -541,7 +546,19 @@ class KeyValue:
 
     def snapshot(self) -> bytes:
         """The whole state, sessions included: without them a retry after a restore would be applied again."""
-        return msgspec.json.encode(self._stored())
+        state = self._stored()
+        if self.keys.size_bytes + self.keys.events_bytes < _STREAMED_BYTES_MIN:
+            return _encode(state)
+        # One call of msgspec reserves half as much again, and crashes the process if it cannot.
+        keys, out = state.keys, io.BytesIO()
+        out.write(b'{"keys":[%d,%d' % (keys.revision, keys.compacted))
+        for records in (keys.records, keys.events):
+            out.write(b",[")
+            out.writelines(_encoded_in_batches(records))
+            out.write(b"]")
+        rest = {name: getattr(state, name) for name in state.__struct_fields__ if name != "keys"}
+        out.writelines((b"],", memoryview(_encode(rest))[1:]))
+        return out.getvalue()
 
     def _stored(self) -> _State:
         return _State(
@@ -598,6 +615,17 @@ _HANDLERS: Mapping[type, str] = {
 }
 
 _Decided = tuple[bool, list[Any]]  # which branch, and what is in it, with conditions decided in the same way
+
+
+def _encoded_in_batches(records: list[StoredRecord]) -> Iterator[bytes | memoryview]:
+    """Encode the members of a JSON array, without its brackets."""
+    first = size = 0
+    for end, record in enumerate(records, 1):
+        size += len(record.key) + len(record.value)
+        if size >= _BATCH_BYTES or end == len(records):
+            yield b"," if first else b""
+            yield memoryview(_encode(records[first:end]))[1:-1]
+            first, size = end, 0
 
 
 def _read_bytes(key: str, record: Record) -> int:

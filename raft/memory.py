@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import os
 import resource
+import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -16,6 +18,21 @@ from splitbrain.raft.settings import Settings
 # Beside the state, a server holds two snapshots, a log of the same size, the events for watches, and buffers.
 MEMORY_PER_STATE_BYTE = 12
 _CGROUPS = Path("/sys/fs/cgroup")
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # of glibc's malloc.h
+
+
+def tune_allocator() -> None:
+    """Make glibc return large blocks when they are freed, and reserve no arena for the disk's thread.
+
+    Otherwise values of some megabytes fragment the heap, and the arena takes 128 MiB of address space.
+    """
+    if sys.platform == "linux" and (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)) is not None:
+        for parameter, value in (
+            (_M_MMAP_THRESHOLD, 1 << 20),
+            (_M_TRIM_THRESHOLD, 16 << 20),
+            (_M_ARENA_MAX, 1),
+        ):
+            mallopt(parameter, value)
 
 
 def with_quota_for_this_process(settings: Settings) -> Settings:

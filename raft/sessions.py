@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.raft.api import Done, Expired, Mismatch, Request, Response, Unknown
-from splitbrain.raft.keys import NULL, canonical, parse
+from splitbrain.raft.keys import NULL, canonical, exact, parse
 from splitbrain.raft.leases import Deadlines
 from splitbrain.raft.limits import PARSED_BYTES_MAX
 
@@ -100,7 +100,7 @@ class Sessions:
         """Keeps the answer to the newest request of its client."""
         client = request.client
         sessions = self._implicit
-        reply = msgspec.Raw(_encode(answer))
+        reply = msgspec.Raw(exact(_encode(answer)))
         if sessions.pop(client, None) is None and is_opened(client):
             session = self._opened.get(client)
             if session is None:
@@ -205,7 +205,7 @@ def _reply_of(text: msgspec.Raw, *, raw: bool) -> Response | None:
     if raw and len(text) > PARSED_BYTES_MAX:
         tag, value, *revisions = _decode_fields(text)
         if (kind := _WITH_VALUE.get(bytes(tag))) is not None:
-            is_object = memoryview(value)[:1] == b"{"
+            is_object = memoryview(value)[0] == ord("{")
             return kind(_decode_members(value) if is_object else value, *map(parse, revisions))
     reply: Response | None = _decode_reply(text)
     return reply

@@ -115,9 +115,20 @@ class _InlineWorker:
 
 
 class MemoryServer(Server):
-    """The real server, with `send` in the place of its listening sockets."""
+    """The real server, with `exchange` in the place of its listening sockets."""
 
     front: HttpFront | None = None
+    _skipped_us = 0
+
+    def now_us(self) -> int:
+        """Monotonic time, with the skipped election timeout."""
+        return super().now_us() + self._skipped_us
+
+    def call_later(self, delay_us: int, callback: Callable[..., None], *args: Any) -> asyncio.TimerHandle:
+        """Call back once; the first timer, which is the election timeout, fires at once."""
+        if not self._skipped_us:
+            self._skipped_us, delay_us = delay_us, 0
+        return super().call_later(delay_us, callback, *args)
 
     async def _listen(self, stack: contextlib.AsyncExitStack) -> None:
         self.front = HttpFront(self)
@@ -125,8 +136,10 @@ class MemoryServer(Server):
 
     def _meet(self, addresses: Any) -> None:
         """Dial no peer, whatever address a request adds."""
+        del addresses
+        self._members = {self.settings.name: self.settings.me}
 
-    async def send(self, data: bytes) -> bytes:
+    async def exchange(self, data: bytes) -> bytes:
         """Send bytes on a new connection, and return what the server writes without waiting for a timer."""
         assert self.front is not None
         connection, transport = self.front.http1.connection(), MemoryTransport()

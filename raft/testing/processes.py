@@ -70,6 +70,9 @@ class Processes:
         ]
         self.running: dict[str, subprocess.Popen[bytes]] = {}
         self.headers: dict[str, str] = {}
+        self.launcher: Sequence[
+            str
+        ] = ()  # a command that executes the server, for example under a resource limit
         self._scheme = "https" if tls else "http"
         handlers: list[Any] = [_NoRedirect, urllib.request.ProxyHandler({})]
         if tls is not None:
@@ -92,7 +95,7 @@ class Processes:
         ]
         with self.log_file(name).open("ab") as log:
             self.running[name] = subprocess.Popen(  # noqa: S603 - our own program
-                [*command, *members, *self.flags, *flags], stdout=log, stderr=log
+                [*self.launcher, *command, *members, *self.flags, *flags], stdout=log, stderr=log
             )
 
     def kill(self, name: str) -> None:
