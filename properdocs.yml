@@ -40,6 +40,7 @@ nav:
       - store.md
       - report.md
       - results.md
+      - limits.md
   - Checks:
       - models.md
       - own-model.md

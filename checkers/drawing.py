@@ -13,8 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
-#: As `html.escape`, whose module takes a while to import.
-_ESCAPED = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "'": "&#x27;"})
+from splitbrain.checkers.text import one_line, xml_text
 
 #: The node of the value that was there before.
 START = -1
@@ -107,7 +106,7 @@ def _node(index: int) -> str:
 
 
 def _quoted(text: str) -> str:
-    return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
+    return '"' + one_line(text).replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
 def svg(figure: Figure) -> str:
@@ -210,7 +209,7 @@ class _Picture:
         left, right, y, half = self.places[box.index]
         fill = _BOX_COLOURS.get(box.status, "#ffffff")
         dashed = ' stroke-dasharray="4 3"' if box.ret is None else ""
-        said = f"[{box.index}] {box.text}".translate(_ESCAPED)
+        said = xml_text(f"[{box.index}] {box.text}")
         yield (
             f'<rect x="{left:.0f}" y="{y - half:.0f}" width="{right - left:.0f}" height="{2 * half:.0f}" rx="4" '
             f'fill="{fill}" stroke="#446688"{dashed}><title>{said}</title></rect>'
@@ -231,7 +230,7 @@ class _Picture:
             middle_x += bend
         yield (
             f'<path d="M {x1:.0f} {y1:.0f} Q {middle_x:.0f} {middle_y:.0f} {x2:.0f} {y2:.0f}" fill="none" '
-            f'stroke="{colour}" stroke-width="{width}"{dashed}><title>{arrow.text.translate(_ESCAPED)}</title></path>'
+            f'stroke="{colour}" stroke-width="{width}"{dashed}><title>{xml_text(arrow.text)}</title></path>'
         )
         yield _head(x2, y2, x2 - middle_x, y2 - middle_y, colour)
 
@@ -267,7 +266,7 @@ def _broken(text: str) -> list[str]:
 
 
 def _text(x: float, y: float, text: str, *, weight: str = "normal", colour: str = "#222222") -> str:
-    return f'<text x="{x:.0f}" y="{y:.0f}" font-weight="{weight}" fill="{colour}">{text.translate(_ESCAPED)}</text>'
+    return f'<text x="{x:.0f}" y="{y:.0f}" font-weight="{weight}" fill="{colour}">{xml_text(text)}</text>'
 
 
 def _head(x: float, y: float, dx: float, dy: float, colour: str) -> str:

@@ -50,7 +50,7 @@ def said_of_the_run(source: str) -> Iterator[Verdict]:
         cause = "the run has not come to its end: it was killed, or it goes on"
         yield Verdict(valid="unknown", checker="harness", cause=cause)
         return
-    except (OSError, ValueError, KeyError, TypeError):
+    except (OSError, ValueError, KeyError, TypeError, RecursionError):
         cause = f"{run / _RESULTS} is damaged, so that nobody knows whether the run came to its end"
         yield Verdict(valid="unknown", checker="harness", cause=cause)
         return

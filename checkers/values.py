@@ -20,6 +20,7 @@ False
 from __future__ import annotations
 
 import enum
+import json
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
@@ -98,7 +99,10 @@ def number(text: str) -> int | float | Decimal:
     near = float(text)
     if len(text) < _FLOAT_DIGITS and _SMALL < abs(near) < _LARGE:
         return near
-    exact = Decimal(text)
+    try:
+        exact = Decimal(text)
+    except ArithmeticError:
+        raise ValueError(f"the exponent of {text[:40]} is too large") from None
     if _EXACT.to_integral_value(exact) == exact and exact.adjusted() < _INTEGER_DIGITS - 1:
         return int(exact)
     return near if Decimal(repr(near)) == exact else _EXACT.normalize(exact)
@@ -177,7 +181,11 @@ def show(value: Any, limit: int = 0) -> str:
     if type(value) is Words:
         return value.text
     plain = value is None or type(value) in {int, str}
-    text = _encoder.encode(value if plain else thaw(value)).decode()
+    thawed = value if plain else thaw(value)
+    try:
+        text = _encoder.encode(thawed).decode()
+    except UnicodeEncodeError:  # half of a surrogate pair, which JSON and EDN can write as an escape
+        text = json.dumps(thawed, separators=(",", ":"), default=str)
     if limit and len(text) > limit:
         return text[: limit - 3] + "..."
     return text

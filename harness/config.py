@@ -9,21 +9,24 @@ splitbrain.harness.errors.ConfigError: rate is -1.0; give a number above 0, in o
 
 from __future__ import annotations
 
+import math
+import os
 import re
-import tomllib
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Literal, TypeAlias, get_args
 
 import msgspec
 
-from splitbrain.checkers.formats.unpack import decode
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.own_code import MAELSTROM, absolute, file_beside
 from splitbrain.harness.seeds import MAX_SEED
+from splitbrain.harness.toml_files import line_of
+from splitbrain.harness.toml_files import read_toml as read_toml  # noqa: PLC0414 - a released name of this module
 
 DEFAULT_FAULTS = ("partition", "latency", "kill", "pause")
 OPERATIONS_MAX = 5_000_000
+FILE_NAME_BYTES_MAX = 255
 _UNITS_S = {"": 1.0, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86_400.0}
 VIA = ("nodes", "leader", "lb", "mixed", "own")
 Depth: TypeAlias = Literal["fast", "whole"]
@@ -149,16 +152,31 @@ def load(file: Path | None, options: Mapping[str, Any], *, beside: Path | None =
     Raises:
         ConfigError: an unreadable file, an unknown name, or a value out of range.
     """
-    values: dict[str, Any] = read_toml(file) if file is not None else {}
-    values.update({name: value for name, value in options.items() if value is not None})
+    given = {name: value for name, value in options.items() if value is not None}
+    try:
+        if file is None:
+            return _of_values(given, beside)
+        return _of_values(read_toml(file) | given, file.parent)
+    except ConfigError as error:
+        if file is None or error.setting is None or error.setting in given:
+            raise
+        raise ConfigError(f"{file}: {error}{line_of(file, error.setting)}") from None
+
+
+def _of_values(values: Mapping[str, Any], beside: Path | None) -> Config:
     try:
         config = msgspec.convert(values, Config, strict=False)
     except msgspec.ValidationError as error:
-        where = f"{file}: " if file is not None else ""
-        raise ConfigError(f"{where}{_mistake(str(error), values)}") from None
+        raise ConfigError(_mistake(str(error), values), setting=setting_in(str(error))) from None
     if config.hosts:
         config = msgspec.structs.replace(config, nodes=len(config.hosts))
-    return validate(located(config, file.parent if file is not None else beside))
+    return validate(located(config, beside))
+
+
+def setting_in(message: str) -> str | None:
+    """Find the name of the setting that a message of msgspec is about."""
+    match = re.search(r" - at `\$\.(\w+)|unknown field `([^`]*)`", message)
+    return match and (match[1] or match[2])
 
 
 #: What msgspec calls the kinds of values, and what people do; lists of names and places of classes are told apart.
@@ -229,11 +247,17 @@ def located(config: Config, beside: Path | None = None) -> Config:
         ConfigError: a value is of another kind than its setting, or no operation can be planned with it.
     """
     config = _typed(config)
+    for field in ("store", "compose_file", "ssh_key", "ssh_known_hosts"):
+        path = getattr(config, field) or ""
+        if any(len(os.fsencode(part)) > FILE_NAME_BYTES_MAX for part in path.split("/")):
+            message = f"{field} has a file name of more than {FILE_NAME_BYTES_MAX} bytes; give a shorter one"
+            raise ConfigError(message, setting=field)
     for field, name, _, _, what in _LIMITS:
         if field in _ABOVE_0 and not getattr(config, field) > 0:
-            raise ConfigError(f"{name} is {getattr(config, field)}; give {what}")
+            raise ConfigError(f"{name} is {getattr(config, field)}; give {what}", setting=field)
     return msgspec.structs.replace(
         config,
+        faults=tuple(kind for kind in config.faults if kind != "none"),
         system=absolute(config.system, beside),
         workload=absolute(config.workload, beside),
         checkers=tuple(absolute(name, beside) for name in config.checkers),
@@ -250,9 +274,12 @@ def validate(config: Config) -> Config:
     for field, name, low, high, what in _LIMITS:
         value = getattr(config, field)
         if value is not None and not low <= value <= high:
-            raise ConfigError(f"{name} is {value}; give {what}")
+            # "Above 0" is not the rule that a positive value has broken.
+            bounds = f"from {f'{low:f}'.rstrip('0')} to {high:.0f}"
+            rule = what.replace("above 0", bounds) if value > 0 else what
+            raise ConfigError(f"{name} is {value}; give {rule}", setting=field)
     if config.via not in VIA:
-        raise ConfigError(f"via is {config.via!r}; give one of {', '.join(VIA)}")
+        raise ConfigError(f"via is {config.via!r}; give one of {', '.join(VIA)}", setting="via")
     if config.hosts and config.cluster not in ("ssh", "compose") and not config.system.startswith(MAELSTROM):
         raise ConfigError(
             f"node {config.hosts[0]!r} names a host, but cluster is {config.cluster!r}; add --cluster ssh"
@@ -267,7 +294,7 @@ def validate(config: Config) -> Config:
             f"{limits[0]} is set, but cluster {config.cluster!r} has no limits for nodes; leave it out"
         )
     if config.seed is not None and not 0 <= config.seed <= MAX_SEED:
-        raise ConfigError(f"seed is {config.seed}; give a whole number from 0 to {MAX_SEED}")
+        raise ConfigError(f"seed is {config.seed}; give a whole number from 0 to {MAX_SEED}", setting="seed")
     if config.depth != "fast" and config.cluster != "sim":
         raise ConfigError(
             f"depth is {config.depth!r}, but cluster {config.cluster!r} always runs the whole system; leave it out"
@@ -307,20 +334,6 @@ def seconds(text: str, what: str) -> float:
     """
     match = re.fullmatch(r"(\d+(?:\.\d+)?)([smhd]?)", text)
     found = float(match[1]) * _UNITS_S[match[2]] if match else 0.0
-    if not found > 0:
+    if not 0 < found < math.inf:
         raise ConfigError(f"{what} is {text!r}; give a time as in 90s, 10m or 2h")
     return found
-
-
-def read_toml(file: Path) -> dict[str, Any]:
-    """What a TOML file says, in whatever encoding it was saved.
-
-    Raises:
-        ConfigError: it cannot be read, or is none.
-    """
-    try:
-        return tomllib.loads(decode(file.read_bytes()).data.decode())
-    except OSError as error:
-        raise ConfigError(f"config file {file}: {error.strerror}; give a file that can be read") from None
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        raise ConfigError(f"config file {file}: not TOML: {error}; mend the file") from None

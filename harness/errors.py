@@ -27,9 +27,17 @@ class SplitbrainError(Exception):
 
 
 class ConfigError(SplitbrainError):
-    """The user must act: an argument, a config file or an input file is wrong."""
+    """The user must act: an argument, a config file or an input file is wrong.
+
+    Attributes:
+        setting: the field of the configuration that is wrong, so that its line in a file can be named.
+    """
 
     exit_code = EXIT_BAD_INPUT
+
+    def __init__(self, *args: object, setting: str | None = None) -> None:
+        super().__init__(*args)
+        self.setting = setting
 
 
 class SetupError(SplitbrainError):

@@ -9,6 +9,7 @@ Rules of this module
 
 from __future__ import annotations
 
+import errno
 import re
 import sys
 from collections.abc import Callable, Iterable, Sequence
@@ -41,6 +42,8 @@ __all__ = [
 
 FORMATS = ("jsonl", "json", "edn", "jepsen-log", "csv")
 
+DIGITS_MAX = 4300  # of an integer that Python reads
+_TOO_MANY_DIGITS = re.compile(rb"(?<![0-9])[0-9]{%d}" % (DIGITS_MAX + 1))
 _SNIFF_BYTES = 65_536
 _STANDARD_INPUT = "-"
 
@@ -112,13 +115,17 @@ def read_files(files: Sequence[stores.Place], format: str = "auto", *, order: st
             texts.append(unpack.read_text(file, str(file)))
         except OSError as error:
             raise _unreadable(str(file), error) from None
+        if sum(len(text.data) for text in texts) > unpack.TEXT_BYTES_MAX:
+            raise unpack.long_text(str(stores.run_of(files)))
     if len(texts) == 1:
         return _parse(texts[0], format, str(files[0]), order)
     whole = unpack.Text(b"\n".join(text.data for text in texts), any(text.cut for text in texts))
     return _parse(whole, format, str(stores.run_of(files)), order)
 
 
-def _unreadable(source: str, error: OSError) -> HistoryError:
+def _unreadable(source: str, error: OSError) -> Exception:
+    if error.errno == errno.ENOMEM:  # of mmap: nothing is wrong with the file
+        return MemoryError()
     return HistoryError(f"{source}: cannot be read ({error.strerror}): give the path of a history")
 
 
@@ -142,7 +149,17 @@ def _parse(text: unpack.Text, form: str, source: str, order: str) -> History:
     reader = _READERS.get(form)
     if reader is None:
         raise HistoryError(f"{source}: unknown format {form!r}: use auto, {', '.join(FORMATS)}")
-    history = reader(data, source).history(source, order)
+    try:
+        history = reader(data, source).history(source, order)
+    except ValueError as error:
+        # Processes, indexes and times become integers in many places, and Python rejects the longest ones.
+        digits = None if isinstance(error, HistoryError) else _TOO_MANY_DIGITS.search(data)
+        if digits is None:
+            raise
+        line = data.count(b"\n", 0, digits.start()) + 1
+        raise HistoryError(
+            f"{source}: line {line} has a number of more than {DIGITS_MAX} digits, which only a value may have"
+        ) from None
     _expect_values(history, source)
     if text.cut and not history.truncated:
         history.truncated = True

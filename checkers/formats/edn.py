@@ -21,6 +21,7 @@ from collections.abc import Iterator
 from functools import lru_cache
 from typing import Any
 
+from splitbrain.checkers.formats.nesting import DEPTH_MAX
 from splitbrain.checkers.values import freeze, number
 
 _TOKEN = re.compile(
@@ -46,7 +47,6 @@ _CONSTANTS: dict[str, Any] = {"nil": None, "true": True, "false": False}
 _CLOSERS = {"[": "]", "(": ")", "{": "}", "#{": "}"}
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", '"': '"', "\\": "\\", "b": "\b", "f": "\f"}
 _CHARACTERS = {"newline": "\n", "space": " ", "tab": "\t", "return": "\r"}
-_DEPTH_MAX = 200
 
 
 class EdnError(ValueError):
@@ -55,6 +55,10 @@ class EdnError(ValueError):
 
 class EdnEndsError(EdnError):
     """Text that ends in the middle of a value."""
+
+
+class EdnDepthError(EdnError):
+    """Text that is nested beyond the limit."""
 
 
 def read_members(text: str) -> Iterator[Any]:
@@ -128,10 +132,13 @@ class _Reader:
         column = self.token_at - (self.text.rfind("\n", 0, self.token_at) + 1) + 1
         return EdnError(f"line {line}, column {column}: {message}")
 
+    def too_deep(self) -> EdnError:
+        return EdnDepthError(str(self.error(f"brackets are nested deeper than {DEPTH_MAX}")))
+
     def form(self, depth: int) -> tuple[bool, Any]:
         """The next value; (False, None) at the end of the text or at a closing bracket (`closer`)."""
-        if depth > _DEPTH_MAX:
-            raise self.error(f"brackets are nested deeper than {_DEPTH_MAX}")
+        if depth > DEPTH_MAX:
+            raise self.too_deep()
         self.closer = tag = ""
         while True:
             match = _TOKEN.match(self.text, self.at)
@@ -237,7 +244,7 @@ def _atom(token: str) -> Any:
     if _NUMBER.match(token):
         try:
             return number(token.rstrip("NM"))
-        except ArithmeticError:  # an exponent that is too large for any number
+        except ValueError:  # an exponent that is too large for any number
             return token
     return token
 

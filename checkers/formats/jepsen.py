@@ -17,7 +17,15 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
-from splitbrain.checkers.formats.edn import EdnEndsError, EdnError, read_first, read_forms, read_members
+from splitbrain.checkers.formats import nesting
+from splitbrain.checkers.formats.edn import (
+    EdnDepthError,
+    EdnEndsError,
+    EdnError,
+    read_first,
+    read_forms,
+    read_members,
+)
 from splitbrain.checkers.formats.flat import read_flat
 from splitbrain.checkers.formats.maps import read_maps
 from splitbrain.checkers.formats.reading import Reading
@@ -64,9 +72,10 @@ def _read_any_edn(text: str, source: str) -> Reading:
     records: list[dict[Any, Any]] = []
     notes: tuple[str, ...] = ()
     try:
-        for form in read_forms(text) if _OLD.match(text) else read_members(text):
-            if isinstance(form, list) and _OLD.match(text):
-                rows = form if form and isinstance(form[0], list) else [form]
+        is_old = is_old_edn(text)
+        for form in read_forms(text) if is_old else read_members(text):
+            if isinstance(form, list) and is_old:
+                rows = form if all(isinstance(row, list) for row in form) else [form]
                 records.extend(dict(zip(_COLUMNS, row, strict=False)) for row in rows)
                 continue
             if not isinstance(form, dict):
@@ -96,12 +105,13 @@ def read_jepsen_log(data: bytes, source: str) -> Reading:
             f"{source}: operation {unknown} has the type {found[unknown][1]!r}: use one of {', '.join(TYPES)}"
         )
     processes, kinds, fs, rests = ([one[part] for one in found] for part in range(4))
+    try:
+        values = column(rests, _value_and_error)
+    except EdnDepthError:
+        deep = next(rest for rest in rests if _is_too_deep(rest))
+        raise nesting.too_deep(source, text.count("\n", 0, text.index(deep)) + 1) from None
     told = zip(
-        column(processes, process_of),
-        column(kinds, word_of),
-        column(fs, word_of),
-        column(rests, _value_and_error),
-        strict=True,
+        column(processes, process_of), column(kinds, word_of), column(fs, word_of), values, strict=True
     )
     lines = [Op(place, 0, who, kind, f, None, *said) for place, (who, kind, f, said) in enumerate(told)]
     if not lines:
@@ -154,10 +164,20 @@ def _log_lines(text: str) -> Iterator[tuple[str, str, str, str]]:
             yield process, kind, f, (rest or "").rstrip()
 
 
+def _is_too_deep(rest: str) -> bool:
+    try:
+        _value_and_error(rest)
+    except EdnDepthError:
+        return True
+    return False
+
+
 def _value_and_error(rest: str) -> tuple[Any, str | None]:
     """The value as EDN, or as it stands where it is none; the error is for people, and may be anything."""
     try:
         value, error = read_first(rest)
+    except EdnDepthError:
+        raise
     except EdnError:
         return rest, None
     return value, error.strip().removeprefix(":") or None

@@ -22,6 +22,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.compiled import jit
+from splitbrain.checkers.formats import nesting
 from splitbrain.checkers.formats.maps import read_maps, told_times
 from splitbrain.checkers.formats.reading import Reading, Told
 from splitbrain.checkers.formats.records import FIELDS, READS, field_of, operation, plain, says_nothing
@@ -114,6 +115,7 @@ def read_jsonl(data: bytes, source: str) -> Reading:
 
 def _read_lines(body: bytes, first_line: int, source: str) -> Reading:
     """By the fastest reader that gets them right: see rule 3."""
+    nesting.check_json_lines(body, source, first_line)
     if not _usual_names(body):
         return _read_one_by_one(body, first_line, source)
     scanned = _scanned(body, source)
@@ -237,6 +239,7 @@ def read_json(data: bytes, source: str) -> Reading:
     Raises:
         HistoryError: it is none; with the place.
     """
+    nesting.check_json(data, source)
     try:
         found = _any_decoder.decode(data)
     except _UNREADABLE:
@@ -274,13 +277,9 @@ def _values(text: str, source: str) -> Iterator[tuple[Any, int]]:
         counted = at
         try:
             value, end = decoder.raw_decode(text, at)
-        except (ValueError, RecursionError) as error:
+        except ValueError as error:
             where = line + text.count("\n", at, getattr(error, "pos", at))
-            reason = (
-                "values are nested too deep"
-                if isinstance(error, RecursionError)
-                else getattr(error, "msg", error)
-            )
+            reason = getattr(error, "msg", error)
             raise HistoryError(f"{source}: line {where} is no JSON ({reason}): correct it there") from None
         for one in value if isinstance(value, list) else [value]:
             yield one, line
@@ -327,6 +326,7 @@ def split_header(data: bytes, source: str) -> tuple[Header, bytes, int]:
     first = data if end < 0 else data[:end]
     if b'"splitbrain"' not in first:
         return none, data, 1
+    nesting.check_json_lines(first, source)
     try:
         found = _any_decoder.decode(first)
     except _UNREADABLE as error:
@@ -375,6 +375,7 @@ def _drop_cut_line(body: bytes, first_line: int, source: str) -> tuple[bytes, tu
     start = body.rfind(b"\n") + 1
     if is_cut(body[start:]):
         number = first_line + body.count(b"\n")
+        nesting.check_json_lines(body[start:], source, number)
         note = (
             f"{source}: line {number} is cut off (its writer was stopped); the {number - first_line} "
             "whole lines "
@@ -396,6 +397,7 @@ def decode_line(raw: bytes, number: int, source: str, place: int) -> tuple[Op, b
     Raises:
         HistoryError: where it is none.
     """
+    nesting.check_json_lines(raw, source, number)
     if b'"result"' not in raw:
         try:
             return _op_decoder.decode(raw), True

@@ -81,7 +81,9 @@ def told_times(reading: Reading, times_ns: Sequence[Any], source: str) -> Readin
     """
     missing = sum(time is None for time in times_ns)
     if 0 < missing < len(times_ns):
+        first = reading.where(next(place for place, time in enumerate(times_ns) if time is None))
         raise HistoryError(
-            f"{source}: {missing} of {len(times_ns)} lines have no time_ns: give it on all lines or none"
+            f"{source}: {missing} of {len(times_ns)} lines have no time_ns, the first is {first}: give it on all lines "
+            "or none"
         )
     return reading if missing else replace(reading, timed=any(op.time_ns for op in reading.lines))

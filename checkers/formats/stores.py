@@ -120,9 +120,13 @@ def run_of(files: Sequence[Place]) -> Place:
 
 
 def folder_of(path: Path) -> Place:
-    """The folder, or the archive as one."""
+    """The folder, or the archive as one.
+
+    Raises:
+        HistoryError: the archive is damaged, or beyond a limit.
+    """
     if path.is_dir():
         return path
-    import zipfile  # noqa: PLC0415  (see `is_archive`)
+    from splitbrain.checkers.formats.archives import open_archive  # noqa: PLC0415  (see `is_archive`)
 
-    return zipfile.Path(path)
+    return open_archive(path)

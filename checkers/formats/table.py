@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
+from splitbrain.checkers.formats import nesting
 from splitbrain.checkers.formats.maps import read_maps
 from splitbrain.checkers.formats.reading import Reading
 from splitbrain.checkers.formats.records import FIELDS, TYPES, field_of
@@ -86,10 +87,17 @@ def read_table(data: bytes, source: str) -> Reading:
         filled.pop()
         lost = "the last row is cut off (its writer was stopped), or has no newline at its end"
         notes = (f"{source}: {lost}; the {len(filled)} whole rows before it were checked",)
+    for line, row in filled:
+        if any(len(cell) > nesting.DEPTH_MAX and _is_too_deep(cell) for cell in row):
+            raise nesting.too_deep(source, line)
     names = _each_once(names, filled, source)
     records = _records(names, [row for _, row in filled])
     reading = read_maps(records, "csv", source, lambda place: f"row {filled[place][0]}")
     return replace(reading, notes=notes, truncated=True) if notes else reading
+
+
+def _is_too_deep(cell: str) -> bool:
+    return cell.lstrip()[:1] in ("[", "{") and nesting.too_deep_line(cell.encode()) is not None
 
 
 def _each_once(names: Sequence[str], rows: Sequence[tuple[int, Sequence[str]]], source: str) -> list[str]:
@@ -160,5 +168,5 @@ def _value(cell: str) -> Any:
         return text
     try:
         return json.loads(text, parse_float=number, parse_int=number, parse_constant=str)
-    except (ValueError, RecursionError):
+    except ValueError:
         return text

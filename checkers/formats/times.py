@@ -36,6 +36,7 @@ _UNITS = {
 _ANY_UNIT = "|".join(sorted(_UNITS, key=len, reverse=True))
 #: Names of the column of times, and a unit after them: ``time_ms``, ``Time (ms)``, ``timestampMs``.
 _NAMES = ("time", "timestamp", "time_stamp", "@timestamp", "ts", "datetime", "date_time")
+_EXPONENT_MAX = 100
 _UNIT_OF_NAME = rf"(?:[\W_]+(?:in_)?({_ANY_UNIT})\W*|(ns|us|ms|millis|nanos|micros))?"
 _COLUMN = re.compile(rf"({'|'.join(_NAMES)}){_UNIT_OF_NAME}")
 
@@ -159,6 +160,11 @@ def moments(times: Sequence[Any], unit: int = 0) -> Sequence[int | None]:
     if all(type(time) is int for time in times):
         return [time * unit for time in times] if unit else times
     told = [number(time.strip()) if _is_number(time) else time for time in times]
+    for place, time in enumerate(told):
+        if (
+            type(time) is Decimal and time.adjusted() > _EXPONENT_MAX
+        ):  # as an integer it would fill the memory
+            raise NoTimeError(place, f"has the time {_shown(time)}, which is too large")
     if all(type(time) in (int, float, Decimal) for time in told):
         try:
             return _scaled(told, unit)

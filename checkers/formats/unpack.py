@@ -4,7 +4,8 @@ Rules of this module
     1. gzip, zstd, bzip2 and xz are known by their first bytes, whatever the file is called.
     2. A byte-order mark, or the zeros between the letters, tells UTF-16 and UTF-32; everything comes out as UTF-8.
     3. There are limits, and what is past them is refused before it is read: `TEXT_BYTES_MAX` for the whole text, and
-       `LINE_BYTES_MAX` for a line. A text that is one value (an array, a vector) may be one long line.
+       `LINE_BYTES_MAX` for a line. A text that is one value (an array, a vector) may be one long line. Compressed
+       data expand at most `EXPANSION_MAX` times, and a long text is measured in a first pass that keeps none of it.
     4. A store compresses old runs. Who asks for a file by its name then gets what is in `NAME.gz` (`stored`).
 """
 
@@ -26,8 +27,12 @@ if TYPE_CHECKING:
 
 TEXT_BYTES_MAX = 4 << 30
 LINE_BYTES_MAX = 64 << 20
+EXPANSION_MAX = 100  # histories compress about 10 to 30 times
+EXPANSION_FREE_BYTES = 512 << 20  # a text up to this size may be compressed any number of times
 PACKED = ".gz"
-_CHUNK_BYTES = 16 << 20
+_ONE_PASS_BYTES = 128 << 20
+_CHUNK_BYTES = 1 << 20
+_BUFFER_BYTES = 1 << 16
 _HEAD_BYTES = 4096
 
 _MARKS: tuple[tuple[bytes, str], ...] = (
@@ -44,6 +49,71 @@ class Text(NamedTuple):
 
     data: bytes
     cut: bool = False
+
+
+class _Counted(io.RawIOBase):
+    """A stream that counts the bytes read from it, and can keep them for a second pass."""
+
+    def __init__(self, file: IO[bytes], *, keep: bool = False) -> None:
+        self._read = getattr(
+            file, "read1", file.read
+        )  # which gives what there is before the end of a cut file
+        self._keep = keep
+        self.kept = io.BytesIO()
+        self.size = 0
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        chunk = self._read(len(buffer))
+        buffer[: len(chunk)] = chunk
+        self.size += len(chunk)
+        if self._keep:
+            self.kept.write(chunk)
+        return len(chunk)
+
+
+class _Expanded(_Counted):
+    """The text of a compressed stream, within the limits on expansion and on lines."""
+
+    def __init__(self, opener: Callable[[IO[bytes]], Any], file: IO[bytes], source: str) -> None:
+        self._compressed = _Counted(file)
+        super().__init__(opener(io.BufferedReader(self._compressed)))
+        self._source = source
+        self._line_bytes = 0
+
+    def readinto(self, buffer: Any) -> int:
+        count = super().readinto(buffer)
+        check_expansion(self.size, self._compressed.size, self._source)
+        newline = bytes(buffer[:count]).rfind(b"\n")
+        self._line_bytes = self._line_bytes + count if newline < 0 else count - 1 - newline
+        if self._line_bytes > LINE_BYTES_MAX:
+            raise _long_line(self._source)
+        return count
+
+
+def check_expansion(size: int, compressed_size: int, source: str) -> None:
+    """Reject a decompression bomb.
+
+    Raises:
+        HistoryError: so few bytes may not expand to so many.
+    """
+    if size > EXPANSION_FREE_BYTES and size > EXPANSION_MAX * compressed_size:
+        raise HistoryError(
+            f"{source}: unpacks to more than {size_text(EXPANSION_FREE_BYTES)} and to more than {EXPANSION_MAX} times "
+            "its size, which is the limit: if you trust the file, unpack it yourself"
+        )
+
+
+def size_text(size: int) -> str:
+    """Format a limit in the largest unit that divides it.
+
+    >>> size_text(4 << 30), size_text(64 << 20), size_text(1000)
+    ('4 GiB', '64 MiB', '1000 bytes')
+    """
+    units = ((30, "GiB"), (20, "MiB"), (10, "KiB"), (0, "bytes"))
+    return next(f"{size >> shift} {unit}" for shift, unit in units if not size % (1 << shift))
 
 
 def _opener(reader: str, *modules: str) -> Callable[[IO[bytes]], Any]:
@@ -72,7 +142,7 @@ _PACKERS: dict[bytes, tuple[str, Callable[[IO[bytes]], Any]]] = {
     b"\xfd7zXZ\0": ("xz", _opener("LZMAFile", "lzma")),
 }
 #: What their readers raise of damaged files, beside OSError and ValueError.
-_DAMAGED = frozenset({"ZstdError", "LZMAError", "error"})
+_DAMAGED = frozenset({"ZstdError", "LZMAError", "error", "BadZipFile", "EOFError", "NotImplementedError"})
 
 
 def stored(path: Path) -> Path:
@@ -87,7 +157,7 @@ def open_lines(path: Path) -> Iterator[IO[bytes]]:
 
     Raises:
         OSError: it cannot be read, or is damaged.
-        HistoryError: it is compressed with zstd, which this Python cannot read.
+        HistoryError: it is compressed with zstd, which this Python cannot read, or expands beyond a limit.
     """
     with stored(path).open("rb") as file:
         packer = _packer(file.peek(8)[:8])
@@ -95,13 +165,13 @@ def open_lines(path: Path) -> Iterator[IO[bytes]]:
             yield file
             return
         try:
-            lines = packer[1](file)
+            lines = io.BufferedReader(_Expanded(packer[1], file, str(path)), _BUFFER_BYTES)
         except ImportError:
             raise _without_zstd(str(path)) from None
         try:
             yield lines
         except Exception as error:
-            if isinstance(error, EOFError) or type(error).__name__ in _DAMAGED:
+            if type(error).__name__ in _DAMAGED:
                 raise OSError(errno.EIO, f"damaged {packer[0]}: {error}") from None
             raise
 
@@ -114,7 +184,9 @@ def read_text(path: Place, source: str) -> Text:
         HistoryError: it is past a limit, or damaged.
     """
     if not isinstance(path, Path):
-        with path.open("rb") as member:
+        if path.root.getinfo(path.at).file_size > TEXT_BYTES_MAX:
+            raise long_text(source)
+        with unpacking("zip", source), path.open("rb") as member:
             return unpack(member, source)
     with stored(path).open("rb") as file:
         try:
@@ -136,25 +208,69 @@ def read_text(path: Place, source: str) -> Text:
         return unpack(file, source)
 
 
+def read_document(path: Path, source: str, bytes_max: int) -> bytes:
+    """Read a configuration or a plan, compressed or not, as UTF-8.
+
+    Raises:
+        OSError: it cannot be read.
+        HistoryError: it is longer than `bytes_max`, damaged, or in another encoding.
+    """
+    too_long = HistoryError(
+        f"{source}: is longer than {size_text(bytes_max)}, which is the limit: shorten it"
+    )
+    if stored(path).stat().st_size > bytes_max:
+        raise too_long
+    text = io.BytesIO()
+    with open_lines(path) as file:
+        while chunk := file.read(_BUFFER_BYTES):
+            text.write(chunk)
+            if text.tell() > bytes_max:
+                raise too_long
+    data = decode(text.getvalue()).data
+    if not data.isascii():
+        text_of(data, source)
+    return data
+
+
 def unpack(file: IO[bytes], source: str) -> Text:
     """The text that a stream of bytes amounts to; see the rules of the module."""
     raw: Any = file
     buffered = raw if isinstance(file, io.BufferedReader) else io.BufferedReader(raw)
     packer = _packer(buffered.peek(8)[:8])
     if packer is None:
-        return decode(_drain(buffered, source))
+        return _joined(_chunks(buffered, source))
     name, opener = packer
-    chunks: list[bytes] = []
-    with _unpacking(name, source):
+    with unpacking(name, source):
+        compressed = _Counted(buffered, keep=True)
+        text = io.BytesIO()
+        size, cut = 0, False
         try:
-            data = _drain(opener(buffered), source, chunks)
+            for chunk in _chunks(opener(io.BufferedReader(compressed)), source):
+                size += len(chunk)
+                check_expansion(size, compressed.size, source)
+                if size <= _ONE_PASS_BYTES:
+                    text.write(chunk)
         except EOFError:
-            return decode(b"".join(chunks))._replace(cut=True)
-    return decode(data)
+            cut = True
+        if size > _ONE_PASS_BYTES:
+            text.close()
+            compressed.kept.seek(0)
+            return _joined(_chunks(opener(compressed.kept), source))
+    decoded = decode(text.getvalue())
+    return decoded._replace(cut=True) if cut else decoded
+
+
+def _joined(chunks: Iterator[bytes]) -> Text:
+    text = io.BytesIO()
+    try:
+        text.writelines(chunks)
+    except EOFError:
+        return decode(text.getvalue())._replace(cut=True)
+    return decode(text.getvalue())
 
 
 @contextmanager
-def _unpacking(name: str, source: str) -> Iterator[None]:
+def unpacking(name: str, source: str) -> Iterator[None]:
     """Says what is wrong with a file that cannot be unpacked."""
     try:
         yield
@@ -177,7 +293,7 @@ def lines_of(file: IO[bytes], source: str) -> Iterator[bytes]:
     raw: Any = file
     stream = raw if isinstance(file, io.BufferedReader) else io.BufferedReader(raw)
     packer = _packer(stream.peek(8)[:8])
-    with _unpacking(packer[0] if packer else "text", source):
+    with unpacking(packer[0] if packer else "text", source):
         if packer is not None:
             stream = io.BufferedReader(packer[1](stream))
         try:
@@ -219,23 +335,21 @@ def _packer(head: bytes) -> tuple[str, Callable[[IO[bytes]], Any]] | None:
     return next((packer for magic, packer in _PACKERS.items() if head.startswith(magic)), None)
 
 
-def _drain(file: IO[bytes], source: str, chunks: list[bytes] | None = None) -> bytes:
+def _chunks(file: IO[bytes], source: str) -> Iterator[bytes]:
     """All of a stream, or a refusal as soon as it is past a limit."""
-    chunks = [] if chunks is None else chunks
     size = since_newline = 0
+    head = b""
     read = getattr(file, "read1", file.read)  # which gives what there is before the end of a cut file
     while chunk := read(_CHUNK_BYTES):
-        chunks.append(chunk)
+        head = head or chunk[:_HEAD_BYTES]
         size += len(chunk)
         newline = chunk.find(b"\n")
-        if since_newline + (newline if newline >= 0 else len(chunk)) > LINE_BYTES_MAX and _by_lines(
-            chunks[0]
-        ):
+        if since_newline + (newline if newline >= 0 else len(chunk)) > LINE_BYTES_MAX and _by_lines(head):
             raise _long_line(source)
         since_newline = since_newline + len(chunk) if newline < 0 else len(chunk) - 1 - chunk.rfind(b"\n")
         if size > TEXT_BYTES_MAX:
-            raise _long_text(source)
-    return b"".join(chunks)
+            raise long_text(source)
+        yield chunk
 
 
 def check_limits(data: Any, size: int, source: str) -> None:
@@ -245,7 +359,7 @@ def check_limits(data: Any, size: int, source: str) -> None:
         HistoryError: the text, or a line of it, is past the limit.
     """
     if size > TEXT_BYTES_MAX:
-        raise _long_text(source)
+        raise long_text(source)
     if size <= LINE_BYTES_MAX or not _by_lines(data[:_HEAD_BYTES]):
         return
     start = 0
@@ -268,7 +382,8 @@ def _long_line(source: str) -> HistoryError:
     )
 
 
-def _long_text(source: str) -> HistoryError:
+def long_text(source: str) -> HistoryError:
+    """Build the error for a history beyond `TEXT_BYTES_MAX`."""
     return HistoryError(
         f"{source}: is longer than {TEXT_BYTES_MAX >> 30} GiB, unpacked: check it with --online, or in parts, since "
         "each key is an object of its own"

@@ -160,7 +160,7 @@ def _stamp(run_dir: str) -> _Stamp:
 def _known(directory: Path) -> dict[str, tuple[_Stamp, Row]]:
     try:
         index = _read_index((directory / INDEX).read_bytes())
-    except (OSError, ValueError):  # there is none, or it is damaged: all is read again
+    except (OSError, ValueError, RecursionError):  # there is none, or it is damaged: all is read again
         return {}
     return index.rows if index.version == VERSION else {}
 
@@ -195,7 +195,7 @@ def _row(run_dir: Path) -> Row:
             for name, check in results.checks.items()
             if check.valid is not True
         ]
-    except (OSError, ValueError, KeyError) as error:
+    except (OSError, ValueError, KeyError, RecursionError) as error:
         return Row(name=run_dir.name, state="damaged", started=started, size=size, why=str(error)[:WHY_CHARS])
     worst = next((check for check in bad if check.valid == verdict and check.lines), None)
     return Row(

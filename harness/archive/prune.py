@@ -170,7 +170,7 @@ def bytes_of(text: str, what: str) -> int:
     Raises:
         ConfigError: it is none.
     """
-    match = re.fullmatch(r"(\d+(?:\.\d+)?)\s*([kmgt]?)(i?)b?", text.strip().lower())
+    match = re.fullmatch(r"(\d{1,30}(?:\.\d+)?)\s*([kmgt]?)(i?)b?", text.strip().lower())
     factor = _UNITS[match[2]] if match else 0
     if match and match[3]:
         factor = 1024 ** " kmgt".index(match[2] or " ")

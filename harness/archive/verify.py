@@ -61,7 +61,7 @@ def _results(file: Path) -> Generator[str, None, Any]:
         yield f"{file.name} is missing, since the run was killed; `{check}` checks its history"
     except OSError as error:
         yield f"{file.name}: {error.strerror}"
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
+    except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         yield f"{file.name} holds no results of a run ({error})"
     else:
         return results
@@ -85,7 +85,7 @@ def _history(file: Path, results: Any) -> Iterator[str]:
         yield f"{file.name}: {error.strerror or error}"
     except HistoryError as error:
         yield f"{file.name}: {error}"
-    except msgspec.MsgspecError as error:
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         yield f"{file.name}: line {number} is no operation ({error})"
     else:
         noted = results.get("history_sha256") if results is not None else None

@@ -85,7 +85,7 @@ def read_all(folder: Path) -> Iterator[Saved | str]:
                 yield f"{file}: version {failure.version} is not known; use a later splitbrain"
                 continue
             yield Saved(file.parent, failure, plans.read(file.with_name(PLAN)))
-        except msgspec.DecodeError as error:
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             yield f"{file}: {error}; correct the file, or remove its folder"
         except FileNotFoundError:
             yield f"{file} is missing beside {PLAN}; write it as in docs/nightly.md, or remove the folder"

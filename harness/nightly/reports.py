@@ -8,8 +8,8 @@
         runs/            run directories of failures
 
 Rules of this module
-    1. Texts of users and of systems stay text: in Markdown they stand in fenced blocks, in XML without the characters
-       that it does not have.
+    1. Texts of users and of systems stay text: in Markdown they stand in code blocks and spans, in XML without the
+       characters that it does not have. Control characters are escaped in both.
     2. The verdict comes first, then what to do about it.
     3. The page of a job on GitHub refuses more than 1 MiB, and what a database says may be long. So lines are cut, and
        where there is no room for a story the name of its failure stands alone.
@@ -19,7 +19,6 @@ Rules of this module
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -27,6 +26,7 @@ from xml.etree import ElementTree as ET
 
 import msgspec
 
+from splitbrain.checkers.text import one_line, printable, shell_command
 from splitbrain.harness.errors import JSON_VALID, SetupError, Valid
 from splitbrain.harness.nightly.findings import Finding, Night, Tally
 from splitbrain.harness.record.files import PAGE, PLAN, STORY, write_whole
@@ -99,7 +99,7 @@ def markdown(night: Night) -> str:
             continue
         lines += [f"## {title}", ""]
         for finding in found[:LISTED_MAX]:
-            told = [f"- `{_inline(finding.name)}`, found on {finding.since}"]
+            told = [f"- {_code(finding.name)}, found on {_plain(finding.since)}"]
             if finding.valid != "valid" and room > 0:
                 told = _told(finding)
             room -= sum(len(line.encode("utf-8", "replace")) for line in told)
@@ -139,12 +139,12 @@ def plural(number: int, word: str) -> str:
 
 def _told(finding: Finding) -> list[str]:
     """A finding with its story, and what to do next."""
-    found = f"{plural(finding.count, 'run')} of suite `{finding.suite}`, since {finding.since}."
+    found = f"{plural(finding.count, 'run')} of suite {_code(finding.suite)}, since {_plain(finding.since)}."
     if finding.state == "unclear":
-        found = f"Found on {finding.since} in suite `{finding.suite}`. Tonight its run had no verdict:"
-    lines = [f"### `{_inline(finding.name)}`", "", found, ""]
+        found = f"Found on {_plain(finding.since)} in suite {_code(finding.suite)}. Tonight its run had no verdict:"
+    lines = [f"### {_code(finding.name)}", "", found, ""]
     lines += _fenced(_story(finding))
-    lines += [part for command, does in _next(finding) for part in ("", f"`{_inline(command)}` {does}")]
+    lines += [part for command, does in _next(finding) for part in ("", f"{_code(command)} {does}")]
     return [*lines, ""]
 
 
@@ -159,8 +159,10 @@ def _story(finding: Finding) -> list[str]:
 def _next(finding: Finding) -> Iterator[tuple[str, str]]:
     """What to type or open, and what it does."""
     if finding.saved is not None:
-        plan = shlex.quote(_from_here(finding.saved.directory / PLAN))
-        yield f"splitbrain replay {plan}", "runs it again."
+        yield (
+            shell_command("splitbrain", "replay", _from_here(finding.saved.directory / PLAN)),
+            "runs it again.",
+        )
     if finding.run_dir is not None:
         yield _from_here(Path(finding.run_dir) / PAGE), "shows it in a browser."
 
@@ -190,7 +192,7 @@ def _from_here(file: Path) -> str:
 
 def _fenced(texts: Sequence[str]) -> list[str]:
     """A block that no line of it can end."""
-    lines = [_cut(line) for text in texts for line in text.splitlines() or [""]]
+    lines = [printable(_cut(line)) for text in texts for line in text.splitlines() or [""]]
     longest = max((len(ticks) for line in lines for ticks in re.findall("`+", line)), default=0)
     fence = "`" * max(3, longest + 1)
     return [f"{fence}text", *lines, fence]
@@ -204,8 +206,16 @@ def _cut(line: str) -> str:
     )
 
 
-def _inline(text: str) -> str:
-    return text.replace("`", "'").replace("\n", " ")
+def _code(text: str) -> str:
+    """Make a code span that the text cannot end."""
+    ticks = "`" * (1 + max(map(len, re.findall("`+", text)), default=0))
+    space = " " if "`" in text else ""
+    return f"{ticks}{space}{one_line(text)}{space}{ticks}"
+
+
+def _plain(text: str) -> str:
+    """Escape the characters that begin markup inside a line."""
+    return re.sub(r"[\\`*_\[\]<>&~|#]", r"\\\g<0>", one_line(text))
 
 
 def _row(tally: Tally) -> str:
@@ -276,7 +286,7 @@ def _count(element: ET.Element) -> None:
 
 
 def _xml(text: str) -> str:
-    return _NO_XML.sub("\N{REPLACEMENT CHARACTER}", text)
+    return printable(_NO_XML.sub("\N{REPLACEMENT CHARACTER}", text))
 
 
 # -- JSON --------------------------------------------------------------------------------------------------------

@@ -30,11 +30,13 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan.search import stated_in
 from splitbrain.harness.run.execute import checked
+from splitbrain.harness.toml_files import line_of
 
 BUDGET = "10m"
 ARTIFACTS_SIZE = "100MB"  # what a GitLab of one's own takes where nobody has changed it
 TIME_LIMIT_S = 20.0  # of one run, where a suite does not say otherwise
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,59}")
+SUITE_NAME_CHARS_MAX = 60
+_NAME = re.compile(rf"[A-Za-z0-9][A-Za-z0-9._-]{{0,{SUITE_NAME_CHARS_MAX - 1}}}")
 
 
 class Suite(msgspec.Struct, frozen=True):
@@ -88,17 +90,20 @@ def read(file: Path, *, budget: str | None = None) -> Settings:
         ConfigError: it cannot be read, or asks for something that there is not; nothing has started then.
     """
     try:
-        told = msgspec.convert(configs.read_toml(file), _File)
+        told = msgspec.convert(configs.read_toml(file), _File, strict=False)
     except msgspec.ValidationError as error:
         raise ConfigError(
             f"{file}: {error}; a night has budget, runs, failures, artifacts, artifacts_size and [suites.NAME]"
+            f"{line_of(file, configs.setting_in(str(error)))}"
         ) from None
     if not told.suites:
         raise ConfigError(
             f'{file}: there is no suite; add one, as [suites.registers] with workload = "register"'
         )
     if told.runs is not None and told.runs < 1:
-        raise ConfigError(f"{file}: runs is {told.runs}; give a number from 1 on, or leave it out")
+        raise ConfigError(
+            f"{file}: runs is {told.runs}; give a number from 1 on, or leave it out{line_of(file, 'runs')}"
+        )
     where = file.resolve().parent
     artifacts, failures = (where / told.artifacts).resolve(), (where / told.failures).resolve()
     if artifacts in (where, *where.parents) or failures.is_relative_to(artifacts):
@@ -119,10 +124,15 @@ def read(file: Path, *, budget: str | None = None) -> Settings:
 def _suite(file: Path, name: str, given: Mapping[str, Any], artifacts: Path) -> Suite:
     where = f"{file}: suite {name!r}"
     if not _NAME.fullmatch(name):
-        raise ConfigError(f"{where}: a name has letters, digits, dots, dashes and underscores; give another")
+        raise ConfigError(
+            f"{where}: a name has 1 to {SUITE_NAME_CHARS_MAX} ASCII letters, digits, dots, dashes and underscores, and "
+            f"begins with a letter or a digit; give another{line_of(file, None, name)}"
+        )
     share = given.get("share", 1)
     if isinstance(share, bool) or not isinstance(share, int | float) or not 0 < share <= 1e6:
-        raise ConfigError(f"{where}: share is {share!r}; give a number above 0")
+        raise ConfigError(
+            f"{where}: share is {share!r}; give a number above 0, at most 1000000{line_of(file, 'share', name)}"
+        )
     if "store" in given:
         raise ConfigError(f"{where}: the runs of a night go into the folder of artifacts; leave store out")
     options = {"time_limit_s": TIME_LIMIT_S, **given, "store": str(artifacts / "runs")}
@@ -136,4 +146,5 @@ def _suite(file: Path, name: str, given: Mapping[str, Any], artifacts: Path) -> 
             clusters.check(plans.draw(config, 0))
         return Suite(name, float(share), config, stated_in(options))
     except ConfigError as error:
-        raise ConfigError(f"{where}: {error}") from None
+        line = line_of(file, error.setting, name) if error.setting else ""
+        raise ConfigError(f"{where}: {error}{line}") from None

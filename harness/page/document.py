@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import shlex
 import zlib
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,6 +17,7 @@ import msgspec
 
 from splitbrain.checkers import drawing
 from splitbrain.checkers.catalogue import CHECKERS
+from splitbrain.checkers.text import printable, shell_command
 from splitbrain.harness.page import charts, lamport, words
 from splitbrain.harness.page.source import Source, read
 from splitbrain.harness.page.timeline import payload
@@ -79,7 +79,7 @@ LEADERS_SHOWN = 12
 def document(run_dir: Path) -> str:
     """The whole page."""
     run = read(run_dir)
-    return "".join(_parts(run, run.mentioned()))
+    return printable("".join(_parts(run, run.mentioned())))
 
 
 def _parts(run: Source, known: Mapping[int, words.Known]) -> Iterator[str]:
@@ -248,5 +248,5 @@ def _good_checks(run: Source, known: Mapping[int, words.Known]) -> Iterator[str]
 def _commands(run: Source) -> Iterator[str]:
     yield '<section><h2>Go on from here</h2><dl class="commands">'
     for what, command in run.commands():
-        yield f"<dt>{escape(what)}</dt><dd><code>{escape(shlex.join(command))}</code></dd>"
+        yield f"<dt>{escape(what)}</dt><dd><code>{escape(shell_command(*command))}</code></dd>"
     yield "</dl></section>"

@@ -17,12 +17,12 @@ from splitbrain.harness.page import judged, nodes, operations
 from splitbrain.harness.page.nodes import Reign
 from splitbrain.harness.page.operations import ANSWER, ASKED, FROM, NODE, F, Operations, called
 from splitbrain.harness.page.words import CAUSE, Known, mentioned
+from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.record import files
 from splitbrain.harness.verdict.plot import Band, bands_of
 
 LINE_BYTES = 100  # of a history, about
 MESSAGES_LOOKED_AT = 100
-FILE_BYTES_MAX = 256 << 20
 
 
 class _Config(msgspec.Struct):
@@ -235,8 +235,7 @@ def _figures(results: Mapping[str, Any]) -> dict[str, Figure]:
 
 def _decoded(file: Path, kind: Any) -> Any:
     try:
-        with open_lines(file) as lines:
-            return msgspec.json.decode(lines.read(FILE_BYTES_MAX), type=kind)
+        return msgspec.json.decode(read_json(file, "file", PLAN_BYTES_MAX), type=kind, strict=False)
     except OSError as error:
         raise ConfigError(f"{file}: {error.strerror}; give the directory of a run") from None
     except msgspec.MsgspecError as error:

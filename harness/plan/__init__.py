@@ -18,13 +18,11 @@ from typing import cast
 
 import msgspec
 
-from splitbrain.checkers import HistoryError
-from splitbrain.checkers.formats import unpack
 from splitbrain.harness import systems, workloads
 from splitbrain.harness.config import Config, located, validate
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.own_code import MAELSTROM
-from splitbrain.harness.plan import liveness
+from splitbrain.harness.plan import documents, liveness
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
 from splitbrain.harness.seeds import Streams, fresh_seed
 from splitbrain.harness.sim.disk import DiskParams
@@ -33,7 +31,7 @@ from splitbrain.harness.systems.base import Housed
 from splitbrain.harness.workloads.base import OpTuple
 from splitbrain.nemesis.plan.composition import parse
 from splitbrain.nemesis.plan.faults import FaultError
-from splitbrain.nemesis.plan.schedule import FaultEvent, check_plan, decode, hint
+from splitbrain.nemesis.plan.schedule import FaultEvent, check_plan, hint
 from splitbrain.nemesis.plan.schedule import draw as draw_faults
 
 PLAN_VERSION = 1
@@ -128,16 +126,12 @@ def with_faults(plan: Plan, file: Path) -> Plan:
     Raises:
         ConfigError: the file cannot be read, or has no faults for this plan.
     """
+    config = msgspec.structs.replace(plan.config, faults=())
+    plan = msgspec.structs.replace(plan, config=config, faults=documents.read_faults(file))
     try:
-        faults = decode(unpack.decode(file.read_bytes()).data)
-        config = msgspec.structs.replace(plan.config, faults=())
-        plan = msgspec.structs.replace(plan, config=config, faults=faults)
         check_plan(plan.faults, plan.nodes)
-    except OSError as error:
-        raise ConfigError(f"fault plan {file}: {error.strerror}; give a file that can be read") from None
-    except (FaultError, UnicodeDecodeError) as error:
-        said = str(error).removeprefix("the fault plan ")
-        raise ConfigError(f"fault plan {file}: {said}; mend the file, see docs/fault-plans.md") from None
+    except FaultError as error:
+        raise documents.bad_fault_plan(file, str(error).removeprefix("the fault plan ")) from None
     _check_times(plan, f"fault plan {file}")
     return plan
 
@@ -163,15 +157,14 @@ def read(path: str | Path) -> Plan:
     """
     try:
         path = Path(path)
-        data = _text(path)
+        data = documents.read_json(path, "plan", documents.PLAN_BYTES_MAX)
     except OSError as error:
         raise ConfigError(f"plan {path}: {error.strerror}; give the directory of a stored run") from None
-    except HistoryError as error:  # where it is compressed, and damaged
-        raise ConfigError(str(error)) from None
     try:
-        plan = msgspec.json.decode(data, type=Plan)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise ConfigError(f"plan {path}: {error}{hint(str(error))}; mend the file or run again") from None
+        plan = msgspec.json.decode(data, type=Plan, strict=False)  # 200.0 is a whole number
+    except msgspec.DecodeError as error:
+        reason = documents.with_line(str(error), data) + hint(str(error))
+        raise ConfigError(f"plan {path}: {reason}; fix the file or run again") from None
     if plan.version != PLAN_VERSION:
         raise ConfigError(
             f"plan {path}: version {plan.version}; this splitbrain reads version {PLAN_VERSION}"
@@ -179,11 +172,6 @@ def read(path: str | Path) -> Plan:
     validate(plan.config)
     _check(plan, path)
     return plan
-
-
-def _text(path: Path) -> bytes:
-    with unpack.open_lines(path) as file:
-        return unpack.decode(file.read()).data
 
 
 def _check(plan: Plan, path: Path) -> None:
@@ -219,18 +207,23 @@ def _check(plan: Plan, path: Path) -> None:
     _check_times(plan, f"plan {path}")
 
 
+def _seconds(count: int, per_second: int) -> str:
+    """Format a time, which may be too large for a float."""
+    return f"{count / per_second:g}" if count < 10**300 else "more than 1e+294"
+
+
 def _check_times(plan: Plan, where: str) -> None:
     """Refuse what a run would wait for long after its load."""
     limit_s = plan.config.time_limit_s
     last = max(plan.faults, key=lambda event: event.stop_ms, default=None)
-    if last is not None and last.stop_ms / 1000 > limit_s + BEYOND_S_MAX:
+    if last is not None and last.stop_ms > (limit_s + BEYOND_S_MAX) * 1000:
         raise ConfigError(
-            f"{where}: the fault {last.id} lasts until {last.stop_ms / 1000:g} s, but the time limit is {limit_s:g} s; "
-            "heal it by then, or raise the time limit"
+            f"{where}: the fault {last.id} lasts until {_seconds(last.stop_ms, 1000)} s, but the time limit is "
+            f"{limit_s:g} s; heal it by then, or raise the time limit"
         )
     at_us = max((op.at_us for op in plan.ops), default=0)
-    if at_us / 1e6 > limit_s + BEYOND_S_MAX:
+    if at_us > (limit_s + BEYOND_S_MAX) * 1e6:
         raise ConfigError(
-            f"{where}: an operation at {at_us / 1e6:g} s, but the time limit is {limit_s:g} s; mend the operation, or "
-            "raise the time limit"
+            f"{where}: an operation at {_seconds(at_us, 10**6)} s, but the time limit is {limit_s:g} s; "
+            "mend the operation, or raise the time limit"
         )

@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
-import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -33,7 +32,9 @@ def command(name: str, run_dir: str | Path) -> str:
     >>> command("replay", "my store/latest")
     "splitbrain replay 'my store/latest'"
     """
-    return shlex.join(["splitbrain", name, str(run_dir)])
+    from splitbrain.checkers.text import shell_command  # noqa: PLC0415 - listing a store needs no checker
+
+    return shell_command("splitbrain", name, str(run_dir))
 
 
 def write_whole(file: Path, data: bytes) -> None:

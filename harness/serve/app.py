@@ -20,6 +20,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from splitbrain.checkers import HistoryError
 from splitbrain.checkers.formats import unpack
+from splitbrain.checkers.text import printable
 from splitbrain.harness.archive import listing
 from splitbrain.harness.archive.listing import STATES, shown_size
 from splitbrain.harness.errors import SplitbrainError
@@ -130,7 +131,7 @@ class _Pages:
 
     def _show(self, name: str, request: Request, status: int = 200, **values: Any) -> Response:
         here = {"path": request.url.path, "folders": [str(folder) for folder in self.site.folders]}
-        return HTMLResponse(self.templates.get_template(name).render(here=here, **values), status)
+        return HTMLResponse(printable(self.templates.get_template(name).render(here=here, **values)), status)
 
     def refuse(self, request: Request, error: Exception) -> Response:
         """What is not there, or not to be had so."""
@@ -319,7 +320,7 @@ def _results(run: Run) -> dict[str, Any]:
     """All that the run has noted; empty where it has not come to its end, or is damaged."""
     try:
         found = json.loads((run.directory / files.RESULTS).read_bytes())
-    except (OSError, ValueError):
+    except (OSError, ValueError, RecursionError):
         return {}
     return found if isinstance(found, dict) and run.row.state != "damaged" else {}
 
@@ -330,7 +331,7 @@ def _settings(run: Run) -> dict[str, Any]:
         with unpack.open_lines(run.directory / files.PLAN) as plan:
             head = plan.read(CHUNK_BYTES).decode("utf-8", "replace")
         found = json.JSONDecoder().raw_decode(_CONFIG.split(head, maxsplit=1)[1])[0]
-    except (OSError, HistoryError, ValueError, IndexError):
+    except (OSError, HistoryError, ValueError, IndexError, RecursionError):
         return {}
     return found if isinstance(found, dict) else {}
 

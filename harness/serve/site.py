@@ -137,7 +137,11 @@ class Site:
             for file in (folder / reports.VALUES, *sorted((folder / reports.NIGHTS).glob("*.json"))):
                 try:
                     night = _read_night(file.read_bytes())
-                except (OSError, ValueError):  # there is none, or it is damaged: the others are shown
+                except (
+                    OSError,
+                    ValueError,
+                    RecursionError,
+                ):  # there is none, or it is damaged: the others are shown
                     continue
                 found[night.name] = night
         return [found[name] for name in sorted(found)]
@@ -154,7 +158,11 @@ class Site:
             for file in sorted(folder.glob(f"*/{files.FAILURE}")):
                 try:
                     failure = _read_failure(file.read_bytes())
-                except (OSError, ValueError):  # `splitbrain nightly` tells what is wrong with it
+                except (
+                    OSError,
+                    ValueError,
+                    RecursionError,
+                ):  # `splitbrain nightly` tells what is wrong with it
                     continue
                 yield file.parent.name, failure, _text(file.with_name(files.STORY))
 

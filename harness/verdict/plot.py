@@ -14,9 +14,9 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
-from xml.sax.saxutils import escape
 
 from splitbrain.checkers.formats import read_history
+from splitbrain.checkers.text import xml_text
 from splitbrain.checkers.words import counted
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.record import store
@@ -142,7 +142,7 @@ class _Picture:
                 yield f'<rect {at} y="{y:.0f}" height="{tall:.0f}" fill-opacity="0.35"/>'
             yield (
                 f'<rect {at} y="{top + 1:.0f}" height="{ROW - 3:.0f}" stroke="#666666" stroke-width="0.5">'
-                f"<title>{escape(says)}</title></rect>"
+                f"<title>{xml_text(says)}</title></rect>"
             )
 
     def _axes(self) -> Iterator[str]:
@@ -225,7 +225,7 @@ def _line(x1: float, y1: float, x2: float, y2: float) -> str:
 def _text(x: float, y: float, text: str, *, weight: str = "normal", anchor: str = "start") -> str:
     return (
         f'<text x="{x:.0f}" y="{y:.0f}" font-weight="{weight}" text-anchor="{anchor}" fill="#222222">'
-        f"{escape(text)}</text>"
+        f"{xml_text(text)}</text>"
     )
 
 

@@ -149,7 +149,7 @@ def decode(text: str | bytes) -> Plan:
     splitbrain.nemesis.plan.fault_base.FaultError: ... Invalid value 'meteor' - at ...; known faults: partition, ...
     """
     try:
-        events = msgspec.json.decode(text, type=Plan)
+        events = msgspec.json.decode(text, type=Plan, strict=False)  # 200.0 is a whole number
     except msgspec.DecodeError as error:  # a validation error is one as well
         raise FaultError(f"the fault plan cannot be read: {error}{hint(str(error))}") from error
     _check_ids(events)

@@ -38,7 +38,8 @@ def test_the_files_have_the_style_of_the_project(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("name", "says"), [("3", "give letters"), ("class", "give letters"), ("a b", "give letters")]
+    ("name", "says"),
+    [("3", "beginning with a letter"), ("class", "which Python or a package uses"), ("a b", "ASCII letters")],
 )
 def test_a_name_that_is_none(tmp_path, capsys, name, says):
     assert cli.main(["init", name, "--directory", str(tmp_path)]) == 254

@@ -205,7 +205,7 @@ def test_a_cut_last_line_is_a_note():
         (b"[1,2]", "line 2 .*got `array`"),
         (
             b'{"process":0,"type":"invoke","f":"write","value":' + b"[" * 5_000 + b"]" * 5_000 + b"}",
-            "line 2 .*recursion",
+            "line 2 is nested deeper than 200 levels",
         ),
     ],
 )

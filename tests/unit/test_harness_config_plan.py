@@ -141,7 +141,7 @@ def test_plans_survive_storing(tmp_path):
 @pytest.mark.parametrize(
     ("damage", "sentence"),
     [
-        (lambda p: p[: len(p) // 2], "mend the file"),
+        (lambda p: p[: len(p) // 2], r"truncated \(line \d+\); fix the file"),
         (lambda p: json.dumps(json.loads(p) | {"version": 99}), "version 99"),
         (lambda p: json.dumps(json.loads(p) | {"nodes": []}), "at least one"),
         (

@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import argparse
 import keyword
-import shlex
+import re
 import sys
 from importlib import resources
 from pathlib import Path
 from string import Template
 
+from splitbrain.checkers.text import shell_command
 from splitbrain.harness.errors import EXIT_VALID, ConfigError, SetupError
+
+NAME_CHARS_MAX = 60  # it also names a nightly suite
+_NAME = re.compile(rf"[A-Za-z][A-Za-z0-9_-]{{0,{NAME_CHARS_MAX - 1}}}")
+#: NAME.py would be imported in the place of these, or NAME.toml be read by other tools.
+_TAKEN = frozenset({"splitbrain", "msgspec", "networkx", "rich", "pytest", "pluggy", "conftest", "pyproject"})
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -27,9 +33,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def main(args: argparse.Namespace) -> int:
     """Write them; a file that is there is never written over."""
-    name = args.name.lower().replace("-", "_")
-    if not name.isidentifier() or keyword.iskeyword(name):
-        raise ConfigError(f"name is {args.name!r}; give letters, digits and '_', such as mydb")
+    name, klass = _names(args.name)
     files = {
         f"{name}.py": "adapter.txt",
         f"test_{name}.py": "test.txt",
@@ -39,13 +43,30 @@ def main(args: argparse.Namespace) -> int:
     there = [file for file in files if (args.directory / file).exists()]
     if there:
         raise ConfigError(f"{args.directory / there[0]} is there already; remove it, or take another name")
-    klass = "".join(part.capitalize() for part in name.split("_"))
     for file, template in files.items():
         text = resources.files(__name__).joinpath(template).read_text(encoding="utf-8")
         _write(args.directory / file, Template(text).substitute(name=name, klass=klass, file=f"{name}.py"))
     adapter = args.directory / f"{name}.py"
-    sys.stdout.write(f"fill in {adapter}, then: splitbrain verify {shlex.quote(f'{adapter}:{klass}')}\n")
+    sys.stdout.write(
+        f"fill in {adapter}, then: {shell_command('splitbrain', 'verify', f'{adapter}:{klass}')}\n"
+    )
     return EXIT_VALID
+
+
+def _names(given: str) -> tuple[str, str]:
+    """Derive the names of the module and of the class."""
+    if not _NAME.fullmatch(given):
+        raise ConfigError(
+            f"name is {given!r}; give 1 to {NAME_CHARS_MAX} ASCII letters, digits, '_' and '-', beginning with a "
+            "letter, such as mydb"
+        )
+    name = given.lower().replace("-", "_")
+    klass = "".join(part.capitalize() for part in name.split("_"))
+    if keyword.iskeyword(name) or keyword.iskeyword(klass) or name in sys.stdlib_module_names | _TAKEN:
+        raise ConfigError(
+            f"name is {given!r}, which Python or a package uses; give another, such as my_{name}"
+        )
+    return name, klass
 
 
 def _write(path: Path, text: str) -> None:

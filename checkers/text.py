@@ -1,0 +1,62 @@
+"""Escaping of users' text, so that no terminal, shell or document takes it for instructions."""
+
+from __future__ import annotations
+
+import re
+
+# C0 and C1 controls, line separators, bidirectional overrides, and the code points that XML forbids.
+_CONTROLS = "\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff"
+_IN_LINE = re.compile(f"[\t\n{_CONTROLS}]")
+_IN_LINES = re.compile(f"[{_CONTROLS}]")
+_MARKUP = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "'": "&#x27;"})
+
+
+def _escaped(match: re.Match[str]) -> str:
+    """The notation of JSON, so that escaping JSON text does not change its value."""
+    return f"\\u{ord(match[0]):04x}"
+
+
+def printable(text: str) -> str:
+    r"""Escape control characters, except for newlines and tabs.
+
+    >>> print(printable("a\x1b[2J"))
+    a\u001b[2J
+    """
+    return _IN_LINES.sub(_escaped, text)
+
+
+def one_line(text: str) -> str:
+    r"""Escape all control characters.
+
+    >>> print(one_line("a\nb"))
+    a\u000ab
+    """
+    return _IN_LINE.sub(_escaped, text)
+
+
+def xml_text(text: str) -> str:
+    """Escape text for an element or an attribute of SVG or HTML."""
+    return printable(text).translate(_MARKUP)
+
+
+def shell_command(*words: str) -> str:
+    r"""Join words into a command that a user can paste; control characters are written as `$'\ooo'`.
+
+    >>> print(shell_command("ls", "my store", "a\nb"))
+    ls 'my store' $'a\012b'
+    """
+    return " ".join(map(_shell_word, words))
+
+
+def _shell_word(word: str) -> str:
+    import shlex  # noqa: PLC0415 - checking a history does not need it
+
+    if not _IN_LINE.search(word):
+        return shlex.quote(word)
+    return "$'" + _IN_LINE.sub(_octal, word.replace("\\", "\\\\").replace("'", "\\'")) + "'"
+
+
+def _octal(match: re.Match[str]) -> str:
+    """Python reads a byte of a file name that is not UTF-8 as a surrogate from U+DC80 to U+DCFF."""
+    errors = "surrogateescape" if "\udc80" <= match[0] <= "\udcff" else "surrogatepass"
+    return "".join(f"\\{byte:03o}" for byte in match[0].encode(errors=errors))

@@ -1,0 +1,106 @@
+"""Reading TOML files within limits, and finding the line of a setting for error messages."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from pathlib import Path
+from typing import Any
+
+from splitbrain.checkers.formats.nesting import too_deep_line
+from splitbrain.checkers.formats.unpack import read_document
+from splitbrain.checkers.history import HistoryError
+from splitbrain.harness.errors import ConfigError
+
+CONFIG_BYTES_MAX = 1 << 20
+CONFIG_DEPTH_MAX = 100  # below the limit of a plan, which contains the configuration
+
+# The closing quotes are optional, so that no match fails and is tried again further on.
+_STRING_OR_COMMENT = re.compile(
+    r'"""(?:[^"\\]|\\.|"(?!""))*+"{0,5}|"(?:[^"\\\n]|\\.)*+"?|'
+    r"'''(?:[^']|'(?!''))*+'{0,5}|'[^'\n]*+'?|#[^\n]*+",
+    re.DOTALL,
+)
+_KEY_OR_VALUE = re.compile(r"[^=,\n\[\]{}]+")
+
+
+def read_toml(file: Path) -> dict[str, Any]:
+    """What a TOML file says, in whatever encoding it was saved.
+
+    Raises:
+        ConfigError: it cannot be read, is none, or is beyond a limit.
+    """
+    source = f"config file {file}"
+    try:
+        text = read_document(file, source, CONFIG_BYTES_MAX).decode()
+    except OSError as error:
+        raise ConfigError(f"{source}: {error.strerror}; give a file that can be read") from None
+    except HistoryError as error:
+        raise ConfigError(str(error)) from None
+    too_deep = f"is nested deeper than {CONFIG_DEPTH_MAX} levels; flatten it"
+    if (line := _too_deep_line(text)) is not None:
+        raise ConfigError(f"{source}: line {line} {too_deep}")
+    try:
+        values = tomllib.loads(text)
+    except ValueError as error:  # also an integer with more digits than Python reads
+        raise ConfigError(f"{source}: not TOML: {error}; fix the file") from None
+    for name, value in values.items():  # headers, dotted keys and brackets add up
+        if _depth(value) > CONFIG_DEPTH_MAX:
+            raise ConfigError(f"{source}: {name} {too_deep}{line_of(file, name)}")
+    if nul := next((name for name, value in values.items() if _has_nul({name: value})), None):
+        raise ConfigError(
+            f"{source}: {nul} has a NUL character, which no name or path can have{line_of(file, nul)}"
+        )
+    return values
+
+
+def _has_nul(value: Any) -> bool:
+    if isinstance(value, dict):  # options are the data of a workload or a system, and may hold anything
+        return any(_has_nul(member) for name, member in value.items() if not name.endswith("_options"))
+    return any(map(_has_nul, value)) if isinstance(value, list) else isinstance(value, str) and "\0" in value
+
+
+def _too_deep_line(text: str) -> int | None:
+    """Check before parsing: tomllib recurses for brackets, and needs quadratic memory for a dotted key."""
+    bare = _STRING_OR_COMMENT.sub(_newlines, text)
+    dotted = next((key for key in _KEY_OR_VALUE.finditer(bare) if key[0].count(".") > CONFIG_DEPTH_MAX), None)
+    if dotted is not None:
+        return bare.count("\n", 0, dotted.start()) + 1
+    return too_deep_line(bare.encode(), CONFIG_DEPTH_MAX)
+
+
+def _newlines(match: re.Match[str]) -> str:
+    return "\n" * match[0].count("\n")
+
+
+def _depth(value: Any) -> int:
+    depth, level = 0, [value]
+    while level := [one for one in level if isinstance(one, dict | list)]:
+        depth += 1
+        level = [member for one in level for member in (one.values() if isinstance(one, dict) else one)]
+    return depth
+
+
+def line_of(file: Path, setting: str | None, table: str | None = None) -> str:
+    """Name the line of a setting, as ` (line 3)`; empty if the file does not set it on a line of its own.
+
+    Args:
+        file: a file that `read_toml` has read.
+        setting: its name; None for the header of the table.
+        table: the last part of the name of its table; None for the top level.
+    """
+    if not file.is_file():  # a pipe cannot be read again
+        return ""
+    inside = table is None
+    text = read_document(file, str(file), CONFIG_BYTES_MAX).decode()
+    # A string on one line may be a quoted key, so it stays.
+    text = _STRING_OR_COMMENT.sub(lambda match: _newlines(match) or match[0], text)
+    for number, line in enumerate(text.split("\n"), 1):
+        bare = re.sub(r"[\s\"']", "", line.partition("#")[0])
+        if bare.startswith("["):
+            inside = table is not None and bare.endswith(f".{table}]")
+            if inside and setting is None:
+                return f" (line {number})"
+        elif inside and bare.startswith((f"{setting}=", f"{setting}.")):
+            return f" (line {number})"
+    return ""
