@@ -10,6 +10,7 @@ from importlib import resources
 from pathlib import Path
 from string import Template
 
+from splitbrain._origin import requirement
 from splitbrain.checkers.text import shell_command
 from splitbrain.harness.errors import EXIT_VALID, ConfigError, SetupError
 
@@ -43,9 +44,15 @@ def main(args: argparse.Namespace) -> int:
     there = [file for file in files if (args.directory / file).exists()]
     if there:
         raise ConfigError(f"{args.directory / there[0]} is there already; remove it, or take another name")
+    source = requirement("fast")
+    fields = {"name": name, "klass": klass, "file": f"{name}.py", "requirement": shell_command(source)}
     for file, template in files.items():
         text = resources.files(__name__).joinpath(template).read_text(encoding="utf-8")
-        _write(args.directory / file, Template(text).substitute(name=name, klass=klass, file=f"{name}.py"))
+        _write(args.directory / file, Template(text).substitute(fields))
+    if "file://" in source:
+        sys.stdout.write(
+            f"note: the nightly job installs {source!r}; replace that by a URL that it can reach\n"
+        )
     adapter = args.directory / f"{name}.py"
     sys.stdout.write(
         f"fill in {adapter}, then: {shell_command('splitbrain', 'verify', f'{adapter}:{klass}')}\n"
