@@ -13,6 +13,7 @@ import contextlib
 import functools
 import ipaddress
 import os
+import re
 import tomllib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
@@ -163,10 +164,26 @@ def load(argv: Sequence[str], environment: Mapping[str, str] = os.environ) -> Se
     return _build(values)
 
 
+SETTINGS_BYTES_MAX = 64 << 10
+_LONG_DOTTED_KEY = re.compile(rb"""(?:\.[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+){100}""")
+
+
 def _read_toml(path: Path, known: set[str]) -> dict[str, Any]:
     try:
-        values = tomllib.loads(path.read_text())
-    except (OSError, UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
+        with path.open("rb") as file:
+            data = file.read(SETTINGS_BYTES_MAX + 1)
+        if len(data) > SETTINGS_BYTES_MAX:
+            raise SettingsError(
+                f"the file is longer than {SETTINGS_BYTES_MAX} bytes, which is the limit; shorten it"
+            )
+        if _LONG_DOTTED_KEY.search(data):  # tomllib needs quadratic memory for it
+            raise RecursionError  # noqa: TRY301 - the same error as for brackets
+        values = tomllib.loads(data.decode("utf-8-sig"))
+    except RecursionError:
+        raise SettingsError(
+            f"{path} is nested too deeply; a setting is a value or a list of values"
+        ) from None
+    except (OSError, ValueError) as error:
         raise SettingsError(f"cannot read the settings in {path}: {error}") from error
     unknown = sorted(set(values) - known)
     if unknown:

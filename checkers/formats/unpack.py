@@ -197,6 +197,8 @@ def read_text(path: Place, source: str) -> Text:
         if 0 < size <= LINE_BYTES_MAX and path.is_file():
             data = file.read()
             return decode(data) if _packer(data[:8]) is None else unpack(io.BytesIO(data), source)
+        if size > TEXT_BYTES_MAX:  # before it is mapped, which takes address space
+            raise long_text(source)
         if size and path.is_file():
             mmap = importlib.import_module("mmap")
             with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as view:

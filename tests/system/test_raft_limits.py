@@ -65,6 +65,26 @@ def test_a_transaction_at_and_beyond_the_limit_on_reads(server):
     assert server.value("count") == 16
 
 
+def test_replicas_with_different_quotas_follow_the_leader(tmp_path):
+    cluster = Processes(tmp_path, 3, ["--election-timeout-ms-min=1000", "--election-timeout-ms-max=1500"])
+    with ExitStack() as stack:
+        for name, quota in zip(cluster.names, (1_000, 2_000, 3_000), strict=True):
+            cluster.start(name, f"--state-bytes-max={quota}")
+            stack.callback(cluster.kill, name)
+        leader = cluster.leader()
+        statuses = [cluster.call(leader, "PUT", f"/v1/keys/{key}", "a" * 700).status for key in "abcd"]
+        accepted = int(leader[1])
+        assert statuses == [200] * accepted + [413] * (4 - accepted)
+        revision = cluster.call(leader, "DELETE", "/v1/keys/a").body["revision"]
+        digests = []
+        for name in cluster.names:
+            assert cluster.call(name, "GET", f"/v1/watch?key=a&after={revision - 1}&wait_ms=9000").body[
+                "events"
+            ]
+            digests.append(cluster.call(name, "GET", "/digest").body)
+        assert digests == [digests[0]] * 3
+
+
 def test_a_log_of_an_earlier_version_with_costly_entries_starts(server):
     commands = [
         Put("x", ["a" * MIB]),

@@ -262,6 +262,22 @@ def test_the_default_quota_follows_the_memory(flags, quota, monkeypatch):
     assert memory.with_quota_for_this_process(given).options.state_bytes_max == quota
 
 
+def test_the_size_and_depth_of_the_settings_file(tmp_path):
+    def load(text):
+        (tmp_path / "s.toml").write_text(text)
+        return server_settings.load(["--config", str(tmp_path / "s.toml"), "--member", "n1=1,2"], {})
+
+    text = 'name = "n1"\ndata_dir = "d"\n'.ljust(server_settings.SETTINGS_BYTES_MAX)
+    assert load(text).name == "n1"
+    for bad, message in (
+        (text + " ", "longer than 65536 bytes"),
+        ("a = " + "[" * 5_000, "nested too deeply"),
+        ("a" + ".a" * 30_000 + " = 1", "nested too deeply"),
+    ):
+        with pytest.raises(server_settings.SettingsError, match=message):
+            load(bad)
+
+
 def test_the_log_escapes_control_characters():
     record = logging.makeLogRecord({"msg": "event", "levelname": "INFO", "fields": {"peer": "a\x1b[2J\x9b"}})
     assert logs._Text("n1").format(record).endswith(r'event peer="a\u001b[2J\u009b"')
