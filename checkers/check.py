@@ -18,6 +18,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from splitbrain.checkers.address_space import OUT_OF_MEMORY
 from splitbrain.checkers.formats import read_history
 from splitbrain.checkers.formats.records import ALONE
 from splitbrain.checkers.given import Lines, history_of
@@ -157,6 +158,8 @@ def _by_checker(call: CheckerCall, history: History) -> Verdict:
         return run_checker(call, history, confirm="counterexample")
     except (HistoryError, CheckerCallError):
         raise
+    except MemoryError:
+        return Verdict(valid="unknown", checker=call.name, cause=OUT_OF_MEMORY)
     except Exception as error:  # noqa: BLE001 - a checker that crashes is never a pass
         cause = (
             f"the checker {call.name} failed with {type(error).__name__}: {error}; does the history hold the "

@@ -28,6 +28,8 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
+from splitbrain.checkers import address_space
+
 #: Modules outside this folder whose functions are compiled as well; in it, all are.
 _ALSO_COMPILED = ("linear.zones", "linear.intervals", "transactions.passes", "transactions.packed")
 #: What is compiled together, each with the function of `splitbrain.checkers` that uses all of it on next to nothing.
@@ -50,8 +52,8 @@ announce: Callable[[str], None] = lambda _sentence: None  # noqa: E731
 
 @cache
 def installed() -> bool:
-    """Whether numpy and numba can be imported, and may be: ``SPLITBRAIN_NO_NUMBA`` forbids it."""
-    if os.environ.get("SPLITBRAIN_NO_NUMBA"):
+    """Whether numpy and numba can be imported, and may be: ``SPLITBRAIN_NO_NUMBA`` or a low `ulimit -v` forbid it."""
+    if os.environ.get("SPLITBRAIN_NO_NUMBA") or not address_space.has_room(address_space.NUMBA_BYTES):
         return False
     return all(importlib.util.find_spec(name) is not None for name in ("numpy", "numba"))
 
@@ -102,13 +104,18 @@ def prepare(part: str) -> None:
     """Loads a part from the cache, or compiles it, after saying so."""
     if part in _used:
         return
+    if not address_space.has_room(address_space.KERNEL_BYTES):
+        raise MemoryError
     ready = _folder() / f"{part}.ready"
     if not ready.exists():
         announce(f"compiling a faster check ({part}), once on this machine")
     began_s = time.monotonic()
     try:
         _use(part)
-    except ImportError:  # a numba that does not go with the numpy there is: what was kept is not to blame
+    except (
+        ImportError,
+        MemoryError,
+    ):  # as of a numba that does not go with this numpy: the cache is not to blame
         raise
     except Exception:  # noqa: BLE001  (whatever pickle says of a file that a crash or a full disk cut off)
         # Code that is kept and cannot be read would fail for ever; if that was not it, this fails again.

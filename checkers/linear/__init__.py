@@ -24,6 +24,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any
 
+from splitbrain.checkers.address_space import OUT_OF_MEMORY
 from splitbrain.checkers.compiled import jit
 from splitbrain.checkers.history import History, HistoryError, Op, collector_paused, nobody_asked
 from splitbrain.checkers.linear import transactions
@@ -226,6 +227,8 @@ def _crashed(history: History, model: Model, error: Exception) -> Verdict:
         operations=sum(op.type == "invoke" for op in history.lines),
         cause=str(error)
         if isinstance(error, ModelError)
+        else OUT_OF_MEMORY
+        if isinstance(error, MemoryError)
         else f"the check failed with {type(error).__name__}: {error}; a fault of the model or of splitbrain",
         notes=history.notes,
     )
