@@ -15,9 +15,11 @@ from collections.abc import Sequence
 from typing import NoReturn
 
 import splitbrain
+from splitbrain.harness import out_of_memory
 from splitbrain.harness.commands import COMMANDS, NOT_BEGUN, load
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_INTERNAL, EXIT_UNKNOWN, SplitbrainError
 from splitbrain.harness.interrupts import terminated_as_interrupted
+from splitbrain.harness.terminal import EscapingStream, escaped_output
 
 DESCRIPTION = """\
 Find consistency bugs in distributed systems: drive clients against a cluster, break it on purpose, record every
@@ -35,7 +37,7 @@ class _Parser(argparse.ArgumentParser):
     """argparse leaves with 2 on bad usage, which is our `unknown`."""
 
     def error(self, message: str) -> NoReturn:
-        sys.stderr.write(f"{self.prog}: {message}; see {self.prog} --help\n")
+        EscapingStream(sys.stderr).write(f"{self.prog}: {message}; see {self.prog} --help\n")
         sys.exit(EXIT_BAD_INPUT)
 
 
@@ -64,7 +66,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     try:
         with terminated_as_interrupted():
             args = parser(given[:1]).parse_args(given)
-            code: int = args.main(args)
+            with escaped_output():
+                code: int = args.main(args)
     except SplitbrainError as error:
         return _say(str(error), error.exit_code)
     except KeyboardInterrupt:
@@ -74,17 +77,24 @@ def main(argv: Sequence[str] | None = None) -> int:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return EXIT_INTERNAL
     except Exception as error:  # noqa: BLE001 - our own bug: say so, with what is needed to mend it
-        if isinstance(error, splitbrain.HistoryError):  # here, since importing it takes longer than `--help`
-            return _say(str(error), EXIT_BAD_INPUT)
-        traceback.print_exc()
-        return _say(
-            f"internal error: {error!r}; this is a bug of splitbrain, please report it", EXIT_INTERNAL
-        )
+        return _on_unexpected(error, as_json="--json" in given)
     return code
 
 
+def _on_unexpected(error: Exception, *, as_json: bool) -> int:
+    if out_of_memory.is_out_of_memory(error):
+        traceback.clear_frames(error.__traceback__)  # frees what the command held
+        if as_json:
+            sys.stdout.write(out_of_memory.JSON_LINE)
+        return _say(out_of_memory.MESSAGE, EXIT_UNKNOWN)
+    if isinstance(error, splitbrain.HistoryError):  # here, since importing it takes longer than `--help`
+        return _say(str(error), EXIT_BAD_INPUT)
+    EscapingStream(sys.stderr).write(traceback.format_exc())
+    return _say(f"internal error: {error!r}; this is a bug of splitbrain, please report it", EXIT_INTERNAL)
+
+
 def _say(sentence: str, code: int) -> int:
-    sys.stderr.write(f"splitbrain: {sentence}\n")
+    EscapingStream(sys.stderr).write(f"splitbrain: {sentence}\n")
     return code
 
 

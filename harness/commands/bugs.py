@@ -7,11 +7,11 @@ import json
 import sys
 from typing import Any
 
-from rich.console import Console
 from rich.padding import Padding
 from rich.text import Text
 
 from splitbrain.harness import systems
+from splitbrain.harness.console import Console
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

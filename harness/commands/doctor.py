@@ -19,12 +19,12 @@ from pathlib import Path
 from random import Random
 
 import msgspec
-from rich.console import Console
 from rich.table import Table
 
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters import CLUSTERS, abilities, compose, docker, leftovers, local, machine, ssh
 from splitbrain.harness.clusters.real import scratch, shims
+from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_INTERNAL, EXIT_VALID, ConfigError, SetupError
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux import shim

@@ -15,13 +15,14 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-from rich.console import Console
+from rich.markup import escape
 
 from splitbrain.harness import clusters
 from splitbrain.harness import config as configs
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress
+from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_CODES, EXIT_VALID, ConfigError
 from splitbrain.harness.maelstrom.cluster import LOGS
 from splitbrain.harness.maelstrom.journal import Journal
@@ -140,7 +141,8 @@ def main(args: argparse.Namespace) -> int:
         clusters.check(plan)
         with new_run(Path(config.store), plan) as run_dir:
             console.print(
-                f"[bold]seed {seed}[/]: {config.nodes} nodes of {Path(args.bin).name}, workload {args.workload}",
+                f"[bold]seed {seed}[/]: {config.nodes} nodes of {escape(Path(args.bin).name)}, "
+                f"workload {args.workload}",
                 highlight=False, soft_wrap=True,
             )  # fmt: skip
             execution = run_with_progress(plan, run_dir, console)

@@ -8,10 +8,9 @@ import os
 import sys
 from pathlib import Path
 
-from rich.console import Console
-
 from splitbrain.harness.archive import prune
 from splitbrain.harness.archive.listing import shown_size
+from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError, SetupError, SplitbrainError
 from splitbrain.harness.nightly import night, reports, settings
 from splitbrain.harness.nightly.findings import Night

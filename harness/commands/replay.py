@@ -10,13 +10,14 @@ import json
 import sys
 from pathlib import Path
 
-from rich.console import Console
+from rich.markup import escape
 
 from splitbrain.checkers.formats import unpack
 from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress
+from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store, version
@@ -54,7 +55,9 @@ def main(args: argparse.Namespace) -> int:
     beside = run_dir.resolve().parent if is_run else Path(plan.config.store)
     with new_run(Path(args.store) if args.store else beside, plan) as new_dir:
         console = Console(stderr=args.json)
-        console.print(f"[bold]seed {plan.seed}[/]: replaying {run_dir}", highlight=False, soft_wrap=True)
+        console.print(
+            f"[bold]seed {plan.seed}[/]: replaying {escape(str(run_dir))}", highlight=False, soft_wrap=True
+        )
         execution = run_with_progress(plan, new_dir, console)
         print_summary(execution, console)
         identical = (

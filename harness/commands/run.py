@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-from rich.console import Console
 from rich.markup import escape
 
 from splitbrain.checkers.check import setting
@@ -19,6 +18,7 @@ from splitbrain.harness import clusters, systems
 from splitbrain.harness import config as configs
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands.recording import new_run
+from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
 from splitbrain.harness.own_code import short
 from splitbrain.harness.plan import Plan
@@ -200,8 +200,6 @@ def config_of(args: argparse.Namespace) -> configs.Config:
     options: dict[str, Any] = {
         name: getattr(args, name) for name in configs.Config.__struct_fields__ if hasattr(args, name)
     }
-    if options["faults"] is not None:
-        options["faults"] = [name for name in options["faults"] if name != "none"]
     options["workload_options"] = _settings("--option", options["workload_options"], "splitbrain workloads")
     options["system_options"] = _settings("--system-option", options["system_options"], "docs/raft.md")
     return checked(configs.load(args.config, options))
@@ -232,9 +230,9 @@ def _headline(plan: Plan) -> str:
     by_hand = "by hand" if plan.faults else "none"
     depth = " (whole)" if config.depth == "whole" else ""
     return (
-        f"[bold]seed {plan.seed}[/]: {short(config.system)} on {config.cluster}{depth}, "
+        f"[bold]seed {plan.seed}[/]: {escape(short(config.system))} on {config.cluster}{depth}, "
         f"{counted(config.nodes, 'node')}, workload "
-        f"{short(config.workload)}, {counted(config.concurrency, 'client')}, {config.rate_hz:g} ops/s for "
+        f"{escape(short(config.workload))}, {counted(config.concurrency, 'client')}, {config.rate_hz:g} ops/s for "
         f"{config.time_limit_s:g} s, {counted(len(plan.faults), 'fault')} planned ("
         f"{escape(', '.join(config.faults)) or by_hand}){bug}"
     )

@@ -9,13 +9,14 @@ import time
 from pathlib import Path
 from typing import Any
 
-from rich.console import Console
+from rich.markup import escape
 
 from splitbrain.checkers import read_history
 from splitbrain.checkers.words import counted
 from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands.recording import kept, new_run
+from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_CODES, ConfigError, InternalError, SetupError
 from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.plan import Plan
@@ -63,7 +64,7 @@ def main(args: argparse.Namespace) -> int:
     directory = Path(args.store) if args.store else run_dir.resolve().parent
     store.require(directory)
     console = Console(stderr=args.json)
-    console.print(f"[bold]seed {plan.seed}[/]: shrinking {run_dir}", highlight=False)
+    console.print(f"[bold]seed {plan.seed}[/]: shrinking {escape(str(run_dir))}", highlight=False)
     if not repeats:
         args.run_dir = run_dir.resolve()  # `store/latest` is another one soon
         return _by_running_again(plan, args, directory, console)
@@ -110,7 +111,7 @@ def _by_running_again(plan: Plan, args: argparse.Namespace, directory: Path, con
         outcome = "fails" if failed else "does not fail"
         console.print(
             f"  run {run:>3} {size} {tried.config.time_limit_s:>7g} s   {outcome}: {what}",
-            highlight=False, soft_wrap=True,
+            highlight=False, markup=False, soft_wrap=True,
         )  # fmt: skip
 
     search = again.Search(directory, time.monotonic() + args.budget_s, args.tries, report)

@@ -6,7 +6,6 @@ import argparse
 import contextlib
 import json
 import os
-import shlex
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -14,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, NamedTuple, NoReturn, TextIO
 
+from splitbrain.checkers.text import shell_command
 from splitbrain.checkers.words import counted
 from splitbrain.harness import scenario as scenarios
 from splitbrain.harness.errors import EXIT_CODES, JSON_VALID, ConfigError, Valid
@@ -25,8 +25,7 @@ from splitbrain.harness.scenario.struck import missing
 from splitbrain.harness.scenario.watch import Watcher
 from splitbrain.harness.seeds import seed_range
 from splitbrain.harness.verdict.signature import general
-from splitbrain.nemesis.plan.faults import FaultError
-from splitbrain.nemesis.plan.schedule import decode, encode
+from splitbrain.nemesis.plan.schedule import encode
 
 TIME_LIMIT_S_MAX = 1e6
 SEEDS_SHOWN = 10
@@ -371,8 +370,9 @@ def _status(*, is_seen: bool = True) -> Iterator[Any]:
     if not (is_seen and sys.stderr.isatty()):
         yield _Quiet()
         return
-    from rich.console import Console  # noqa: PLC0415 - slow to load
     from rich.status import Status  # noqa: PLC0415 - as above
+
+    from splitbrain.harness.console import Console  # noqa: PLC0415 - slow to load
 
     with Status("", console=Console(stderr=True)) as status:
         yield status
@@ -412,15 +412,9 @@ def _check_repeats(ran: Ran, again: Ran, console: _Console) -> None:
 
 
 def _read_faults(path: Path) -> Events:
-    from splitbrain.checkers.formats import unpack  # noqa: PLC0415 - seldom, and slow to load
+    from splitbrain.harness.plan.documents import read_faults  # noqa: PLC0415 - seldom, and slow to load
 
-    try:
-        return decode(unpack.decode(path.read_bytes()).data)
-    except OSError as error:
-        raise ConfigError(f"fault plan {path}: {error.strerror}; give a file that can be read") from None
-    except (FaultError, UnicodeDecodeError) as error:
-        said = str(error).removeprefix("the fault plan ")
-        raise ConfigError(f"fault plan {path}: {said}; mend the file, see docs/fault-plans.md") from None
+    return read_faults(path)
 
 
 def _store(
@@ -467,13 +461,14 @@ def _say(
         say(line)
     say(f"{ran.valid.upper()}  {headline}")
     if ran.valid != "valid":
-        faults = "".join(f" --fault {shlex.quote(kind)}" for kind in args.fault)
-        arg = f" --arg={shlex.quote(args.arg)}" if args.arg is not None else ""
+        faults = "".join(f" --fault {shell_command(kind)}" for kind in args.fault)
+        arg = f" --arg={shell_command(args.arg)}" if args.arg is not None else ""
         limit = f" --time-limit {args.time_limit:g}" if args.time_limit is not None else ""
         late = f" --late {','.join(map(str, args.late))}" if args.late else ""
         late += f" --search {args.search}" if args.search is not None and not args.late else ""
         late += "".join(f" --watch {name}" for name in args.watch)
-        plan = f" --fault-plan {shlex.quote(str(args.fault_plan))}" if args.fault_plan is not None else ""
+        plan = f" --fault-plan {shell_command(str(args.fault_plan))}" if args.fault_plan is not None else ""
         say(
-            f"again: splitbrain sim run {shlex.quote(args.scenario)} --seed {ran.seed}{faults}{plan}{limit}{late}{arg}"
+            f"again: splitbrain sim run {shell_command(args.scenario)} --seed {ran.seed}"
+            f"{faults}{plan}{limit}{late}{arg}"
         )

@@ -6,7 +6,6 @@ import argparse
 import contextlib
 import json
 import os
-import shlex
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -15,13 +14,14 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
-from rich.console import Console
 from rich.live import Live
 
+from splitbrain.checkers.text import shell_command
 from splitbrain.harness import clusters, systems
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands import run
 from splitbrain.harness.config import seconds
+from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, JSON_VALID, ConfigError, SetupError
 from splitbrain.harness.seeds import seed_range
 from splitbrain.harness.sweep import pool, remote, results
@@ -102,7 +102,7 @@ def main(args: argparse.Namespace) -> int:
             again = ["splitbrain", "sweep", "--resume", str(file.path)]
             if args.resume is not None and args.until is not None:  # which the file does not have
                 again += ["--until", args.until]
-            said = f"interrupted; go on with: {shlex.join(again)}"
+            said = f"interrupted; go on with: {shell_command(*again)}"
             console.print(said, highlight=False, markup=False, soft_wrap=True)
         elapsed_s = time.monotonic() - started_s
         for line in (*board.group_lines(), board.line(elapsed_s), f"results in {file.path}"):

@@ -11,13 +11,14 @@ import sys
 from pathlib import Path
 
 import msgspec
-from rich.console import Console
+from rich.markup import escape
 
 from splitbrain.harness import clusters, systems
 from splitbrain.harness import config as configs
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import compose
 from splitbrain.harness.clusters.real import RealCluster, scratch
+from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError
 from splitbrain.harness.interrupts import interruptible
 from splitbrain.harness.systems.foreign import ForeignSystem
@@ -88,6 +89,6 @@ def main(args: argparse.Namespace) -> int:
 
 
 def _say(finding: Finding, console: Console) -> None:
-    console.print(f"{MARKS[finding.result]}  {finding.what}", highlight=False)
+    console.print(f"{MARKS[finding.result]}  {escape(finding.what)}", highlight=False)
     if finding.why:
         console.print(f"         {finding.why}", highlight=False, markup=False, soft_wrap=True)

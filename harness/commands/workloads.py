@@ -8,7 +8,6 @@ import sys
 from typing import Any
 
 import msgspec
-from rich.console import Console
 from rich.padding import Padding
 from rich.text import Text
 
@@ -17,6 +16,7 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import compose
 from splitbrain.harness.commands.measure import BUGS, is_served, table
 from splitbrain.harness.config import Config, load, located
+from splitbrain.harness.console import Console
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.run.execute import unknown_bug
 from splitbrain.harness.workloads import WORKLOADS

@@ -9,12 +9,13 @@ import time
 from types import TracebackType
 from typing import Self
 
-from rich.console import Console, Group
+from rich.console import Group
 from rich.live import Live
 from rich.progress_bar import ProgressBar
 from rich.table import Table
 from rich.text import Text
 
+from splitbrain.harness.console import Console
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record.recorder import Recorder
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from splitbrain.checkers import HistoryError
 from splitbrain.checkers.formats import stores
 from splitbrain.checkers.history import NoHistoryError
+from splitbrain.checkers.text import one_line
 from splitbrain.checkers.verdict import worst
 from splitbrain.checkers.words import counted
 from splitbrain.harness.commands.check.one import Checked, Task, check
@@ -37,7 +38,7 @@ def check_folder(args: argparse.Namespace, path: Path) -> int:
             (skipped if isinstance(error, NoHistoryError) else faulty).append(told)
             continue
         done.append(checked)
-        stream.write(f"{checked.verdict.valid:8} {checked.wall_s:7.3f} s  {name}\n")
+        stream.write(f"{checked.verdict.valid:8} {checked.wall_s:7.3f} s  {one_line(str(name))}\n")
         if task.expected not in {None, checked.verdict.valid}:
             surprises.append(f"{name}: expected {task.expected}, found {checked.verdict.valid}")
         if checked.verdict.has_disagreement or (task.expected is None and checked.verdict.valid != "valid"):

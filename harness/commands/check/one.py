@@ -26,6 +26,7 @@ from splitbrain.checkers.formats import read_files
 from splitbrain.checkers.formats.records import ALONE
 from splitbrain.checkers.history import CheckerCallError
 from splitbrain.checkers.own_code import is_place
+from splitbrain.checkers.text import one_line
 from splitbrain.checkers.values import show
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_CODES, EXIT_INTERNAL, ConfigError
 
@@ -210,8 +211,8 @@ def tell(checked: Checked, *, to_stderr: bool) -> None:
     told = "\n".join(lines)
     for note in (*checked.history.notes, checked.why):
         if note and note not in told:
-            stream.write(f"note: {note}\n")
-    stream.writelines(f"{line}\n" for line in (*lines, *checked.order))
+            stream.write(f"note: {one_line(note)}\n")
+    stream.writelines(f"{one_line(line)}\n" for line in (*lines, *checked.order))
 
 
 def draw(path: Path, checked: Checked) -> None:

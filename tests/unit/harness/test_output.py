@@ -1,0 +1,90 @@
+"""The command line and nightly reports: control characters are escaped, and running out of memory is unknown."""
+
+import errno
+import io
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+import splitbrain
+from splitbrain.checkers import address_space
+from splitbrain.harness import cli
+from splitbrain.harness.commands.check import one
+from splitbrain.harness.console import Console
+from splitbrain.harness.nightly import reports
+from splitbrain.harness.nightly.findings import Finding
+from splitbrain.harness.terminal import EscapingStream
+
+HOSTILE = "\x1b[2J\x9b\x07\r\u202e[/]`<b>\nvalid: forged"
+
+
+def is_printable(text):
+    return text.replace("\n", "").isprintable()
+
+
+def test_a_history_and_its_name_write_no_control_character_and_no_line_of_their_own(tmp_path, capsys):
+    events = [("invoke", "write", 1), ("ok", "write", 1), ("invoke", "read", None), ("ok", "read", HOSTILE)]
+    lines = [
+        {"process": 0, "type": kind, "f": f, "key": HOSTILE, "value": value} for kind, f, value in events
+    ]
+    file = tmp_path / (HOSTILE.replace("/", "") + ".jsonl")
+    file.write_text("".join(json.dumps(line) + "\n" for line in lines))
+    for path in (file, tmp_path):
+        assert cli.main(["check", str(path), "--model", "register"]) == 1
+        out = capsys.readouterr().out
+        assert r"\u009b" in out
+        assert is_printable(out)
+        assert "\nvalid" not in out
+    assert cli.main(["check", f"{file}.missing"]) == 254
+    with pytest.raises(SystemExit):
+        cli.main(["check", "x", HOSTILE])
+    assert is_printable(capsys.readouterr().err)
+
+
+def test_a_console_keeps_its_colors_and_escapes_the_text():
+    terminal = io.StringIO()
+    Console(file=EscapingStream(terminal), force_terminal=True, color_system="standard").print(
+        "a\x1b[2J\x9b:smile:", style="bold", markup=False, highlight=False
+    )
+    assert terminal.getvalue() == "\x1b[1ma\\u001b[2J\\u009b:smile:\x1b[0m\n"
+
+
+def test_no_module_uses_the_console_of_rich_which_would_print_escaped_colors():
+    harness = Path(splitbrain.__file__).parent / "harness"
+    plain = re.compile(r"from rich\.console import .*\bConsole\b")
+    assert [
+        file.name for file in harness.rglob("*.py") if plain.search(file.read_text(encoding="utf-8"))
+    ] == []
+
+
+def test_a_finding_stays_text_in_markdown():
+    finding = Finding(suite=HOSTILE, name=HOSTILE, signature="", state="new", since="<i>", why=(HOSTILE,))
+    heading, _, sentence, *rest = reports._told(finding)
+    span = r"`` \u001b[2J\u009b\u0007\u000d\u202e[/]`<b>\u000avalid: forged ``"
+    assert (heading, sentence) == (f"### {span}", rf"0 runs of suite {span}, since \<i\>.")
+    assert all(line.isprintable() for line in rest)
+
+
+@pytest.mark.parametrize(
+    "error",
+    [MemoryError(), OSError(errno.ENOMEM, ""), ImportError("x.so: failed to map segment from shared object")],
+)
+def test_running_out_of_memory_is_unknown(error, monkeypatch, capsys):
+    def fail(*_):
+        raise error
+
+    monkeypatch.setattr(one, "check", fail)
+    assert cli.main(["check", "h.jsonl", "--json"]) == 2
+    out, err = capsys.readouterr()
+    assert json.loads(out)["valid"] == "unknown"
+    assert err.startswith("splitbrain: out of memory")
+
+
+def test_the_address_space_is_probed_only_under_a_limit(monkeypatch):
+    resource = pytest.importorskip("resource")
+    monkeypatch.setenv("OPENBLAS_NUM_THREADS", "1")
+    for limit, expected in ((resource.RLIM_INFINITY, [True, True]), (1 << 40, [True, False])):
+        monkeypatch.setattr(resource, "getrlimit", lambda _, limit=limit: (limit, limit))
+        assert [address_space.has_room(size) for size in (1 << 20, 1 << 60)] == expected
