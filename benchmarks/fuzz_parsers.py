@@ -16,7 +16,25 @@ from pathlib import Path
 import atheris
 import msgspec
 
-with atheris.instrument_imports(include=["splitbrain"]):
+# Instrumenting a module takes long, so each target names what it runs.
+MODULES = {
+    "http": ["raft"],
+    "peer": ["raft.peers", "raft.framing"],
+    "log": ["raft.wal", "raft.framing", "raft.core.records"],
+    "snapshot": ["raft.wal", "raft.framing", "raft.kv", "raft.keys", "raft.sessions", "raft.leases"],
+    "edn": ["checkers"],
+}
+if len(sys.argv) < 3 or sys.argv[1] not in MODULES:
+    sys.exit(f"usage: fuzz_parsers.py {'|'.join(MODULES)} CORPUS_DIR [libFuzzer options]")
+
+ROOT = Path(__file__).parents[1]
+FILES = [
+    file.relative_to(ROOT) for package in ("raft", "checkers") for file in (ROOT / package).rglob("*.py")
+]
+NAMES = [".".join(file.with_suffix("").parts).removesuffix(".__init__") for file in FILES]
+OTHERS = [f"splitbrain.{name}" for name in NAMES if not name.startswith(tuple(MODULES[sys.argv[1]]))]
+
+with atheris.instrument_imports(include=["splitbrain"], exclude=OTHERS):
     from splitbrain.checkers import HistoryError
     from splitbrain.checkers.formats import parse_history
     from splitbrain.raft import api, core
@@ -174,8 +192,6 @@ def seeds(target):
 
 def main():
     targets = {target.__name__: target for target in (http, peer, log, snapshot, edn)}
-    if len(sys.argv) < 3 or sys.argv[1] not in targets:
-        sys.exit(f"usage: fuzz_parsers.py {'|'.join(targets)} CORPUS_DIR [libFuzzer options]")
     target, corpus = targets[sys.argv[1]], Path(sys.argv[2])
     corpus.mkdir(parents=True, exist_ok=True)
     for number, seed in enumerate(seeds(target)):

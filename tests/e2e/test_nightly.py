@@ -178,7 +178,7 @@ def test_a_damaged_saved_failure_is_told_and_ends_nothing(night, tmp_path):
         ('[suites.a]\nworkload = "regster"', "suite 'a': unknown workload 'regster'"),
         ("[suites.a]\nshare = -1", "suite 'a': share is -1; give a number above 0"),
         ("[suites.a]\nseed = 1", "suite 'a': a night takes fresh seeds"),
-        ('[suites."a b"]', "suite 'a b': a name has letters"),
+        ('[suites."a b"]', "suite 'a b': a name has 1 to 60 ASCII letters"),
         ("runs = 0\n[suites.a]", "runs is 0; give a number from 1 on"),
         ('artifacts = "."\n[suites.a]', "artifacts is '.', where other things are"),
         ('artifacts = "failures"\n[suites.a]', "artifacts is 'failures', where other things are"),
