@@ -45,6 +45,7 @@ import warnings
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from typing import Any, TypeVar
 
+from splitbrain.harness.platforms import require_unix
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.sim import entropy
 from splitbrain.harness.sim.clock import SimClock
@@ -88,6 +89,7 @@ class World:
     def __init__(
         self, seed: int, params: NetworkParams | None = None, *, inline_executor: bool = True
     ) -> None:
+        require_unix("simulating an asyncio program")
         self.streams = Streams(seed)
         self.inline_executor = inline_executor
         self.threads = Threads(self)
@@ -96,8 +98,7 @@ class World:
         self.sockets: dict[int, Any] = {}  # that programs made themselves and asked for their number
         self.next_pid = itertools.count(entropy.FIRST_PID).__next__
         self.next_number = itertools.count(FIRST_FD).__next__  # of sockets and open files
-        # What the abstract loop asks for beyond these is refused on purpose.
-        self.loop = WorldLoop(self)  # type: ignore[abstract]
+        self.loop = WorldLoop(self)
         self.network = SimNetwork(self.loop, self.streams, params or NetworkParams())
         self.hosts: dict[str, Host] = {}
         self._host_with: dict[str, Host] = {}  # by address
