@@ -25,7 +25,7 @@ _KEY_OR_VALUE = re.compile(r"[^=,\n\[\]{}]+")
 
 
 def read_toml(file: Path) -> dict[str, Any]:
-    """What a TOML file says, in whatever encoding it was saved.
+    """Read a TOML file, in whatever encoding it was saved.
 
     Raises:
         ConfigError: it cannot be read, is none, or is beyond a limit.

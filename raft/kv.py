@@ -508,7 +508,7 @@ class KeyValue:
                 return Done(sorted(self.leases.leases), revision=self.keys.revision)
 
     def _read(self, command: Get | Range, *, charged: bool = True) -> tuple[Json, int]:
-        """What a read gives, and the revision of what it is about if that is one key; nothing beyond a limit."""
+        """Return the value of a read and, for one key, its revision. Beyond a limit the value is None."""
         cost = self._cost
         if cost.exceeded:
             return None, 0
