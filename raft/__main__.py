@@ -17,7 +17,7 @@ import os
 import signal
 import sys
 
-from splitbrain.raft import logs, open_files
+from splitbrain.raft import logs, memory, open_files
 from splitbrain.raft.disk import DirectoryInUse
 from splitbrain.raft.http1 import CONNECTIONS_MAX
 from splitbrain.raft.server import Broken, Server
@@ -33,6 +33,7 @@ def main(argv: list[str] | None = None) -> int:
         return _end(254, error)
     # The disk's thread wakes up to say that it is done, and must not wait 5 ms, Python's default, for its turn.
     sys.setswitchinterval(0.000_5)
+    memory.tune_allocator()
     gc.freeze()  # what is imported stays: the collector need not look at it again
     gc.set_threshold(50_000)  # nothing in the path of a request makes cycles
     logs.set_up(settings.name, settings.log_format, settings.log_level)
@@ -57,7 +58,10 @@ def _end(code: int, error: Exception | None = None) -> int:
 
 
 async def _serve(settings: Settings) -> None:
-    server = Server(settings, connections_max=open_files.for_connections(CONNECTIONS_MAX))
+    server = Server(
+        memory.with_quota_for_this_process(settings),
+        connections_max=open_files.for_connections(CONNECTIONS_MAX),
+    )
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, server.stop)

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shlex
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -37,7 +36,9 @@ def command(name: str, run_dir: str | Path) -> str:
     >>> command("replay", "my store/latest")
     "splitbrain replay 'my store/latest'"
     """
-    return shlex.join(["splitbrain", name, str(run_dir)])
+    from splitbrain.checkers.text import shell_command  # noqa: PLC0415 - listing a store needs no checker
+
+    return shell_command("splitbrain", name, str(run_dir))
 
 
 def write_whole(file: Path, data: bytes) -> None:
