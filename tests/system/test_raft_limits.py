@@ -103,7 +103,7 @@ def test_a_log_of_an_earlier_version_with_costly_entries_starts(server):
     assert (server.value("y"), server.value("x")[1:]) == (1, [1] * 5_000)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_full_store_with_full_caches_serves_and_restarts(server):
     server.restart()
     value = "a" * (http1.BODY_BYTES_MAX - 200)
@@ -120,7 +120,7 @@ def test_a_full_store_with_full_caches_serves_and_restarts(server):
     assert server.ask("DELETE", "/v1/keys?prefix=k").body["deleted"] == 20
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_values_that_are_large_when_parsed(server):
     server.restart()
     nested = json.loads("[" * 90 + "]" * 90)
@@ -137,7 +137,7 @@ def test_values_that_are_large_when_parsed(server):
     assert server.value("count") == 4
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_most_keys_on_leases_and_in_a_range(server):
     server.restart()
     server.ask("POST", "/v1/leases", {"ttl_ms": 600_000, "lease": "l"})
@@ -160,7 +160,7 @@ def test_the_most_keys_on_leases_and_in_a_range(server):
     assert server.ask("DELETE", "/v1/keys?prefix=k").body["deleted"] == limits.KEYS_MAX
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_clients_that_never_read_or_never_finish_sending(server):
     server.restart()
     server.ask("PUT", "/v1/keys/x", "a" * (http1.BODY_BYTES_MAX - 2))
@@ -172,7 +172,7 @@ def test_clients_that_never_read_or_never_finish_sending(server):
         assert server.ask("PUT", "/v1/keys/small", 1).status == 200
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_large_transaction_with_many_watches(server):
     server.restart()
     with ExitStack() as stack:

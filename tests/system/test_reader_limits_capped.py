@@ -54,7 +54,7 @@ def test_a_file_one_byte_beyond_its_limit_is_rejected_unread(tmp_path, command, 
     assert (code, f"longer than {text}" in message) == (254, True), message
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_longest_line(tmp_path):
     file, (first, second) = tmp_path / "h.jsonl", PAIR.splitlines()
     for extra, code in ((0, 0), (1, 254)):
