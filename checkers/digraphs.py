@@ -14,6 +14,7 @@ import networkx as nx
 
 from splitbrain.checkers import drawing
 from splitbrain.checkers.drawing import START, Arrow, Figure
+from splitbrain.checkers.text import printable
 
 Node = TypeVar("Node", bound=Hashable)
 
@@ -84,14 +85,9 @@ def graphml(figure: Figure) -> str:
     graph = counterexample_graph(figure)
     for attributes in (graph.graph, *graph.nodes.values(), *graph.edges.values()):
         attributes.update(
-            {name: _printable(text) for name, text in attributes.items() if isinstance(text, str)}
+            {name: printable(text) for name, text in attributes.items() if isinstance(text, str)}
         )
     return "\n".join(['<?xml version="1.0" encoding="utf-8"?>', *nx.generate_graphml(graph), ""])
-
-
-def _printable(text: str) -> str:
-    """XML cannot hold control characters, not even as entities."""
-    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
 
 
 def _with_real_time_order(figure: Figure) -> Figure:

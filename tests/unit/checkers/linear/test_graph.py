@@ -291,4 +291,4 @@ def test_graphml_holds_the_same_graph_whatever_the_text():
     figure = replace(verdict.figure, title="<&\x1b\ud800größe")
     parsed = nx.parse_graphml(digraphs.graphml(figure), node_type=int)
     assert nx.utils.edges_equal(parsed.edges(data=True), verdict.digraph().edges(data=True))
-    assert parsed.graph["title"] == "<&\\x1b\\ud800größe"
+    assert parsed.graph["title"] == "<&\\u001b\\ud800größe"
