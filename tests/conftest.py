@@ -1,4 +1,4 @@
-"""What all tests share: the tiers, the rule for skips, and the settings of Hypothesis."""
+"""Shared configuration: the tiers, the rule for skips, and the settings of Hypothesis."""
 
 import os
 import re

@@ -20,7 +20,9 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with: { python-version: "3.11" }
-      # The tests of real clusters need root. Ubuntu has no Debian sources, from which the base image is made.
-      - run: sudo apt-get update && sudo apt-get install -y debian-archive-keyring
-      - run: sudo env "PATH=$PATH" MIRROR=https://deb.debian.org/debian .ci/prepare images
-      - run: sudo env "PATH=$PATH" CI=true make test-long
+      - run: |
+          sudo apt-get update
+          sudo apt-get install -y etcd-server haproxy postgresql redis-server
+          make .venv/.dev
+          .venv/bin/splitbrain images build
+      - run: sudo env "PATH=$PATH" CI=true make test-long # the tests of real clusters need root

@@ -178,6 +178,7 @@ sys.exit(main(sys.argv[1:]))
 """
 
 
+@pytest.mark.long
 def test_without_root_and_nsenter_everything_goes_by_docker_exec(engine, tmp_path):
     """One fault after another: each way in takes a second there on a busy machine."""
     options = [*one_after_another(tmp_path), "--json"]
@@ -229,6 +230,7 @@ def test_nothing_is_left_when_it_is_stopped(engine, tmp_path, number):
     assert left_by(engine, process.pid) == []
 
 
+@pytest.mark.long
 def test_clocks_and_disks_are_broken_behind_the_load_balancer(engine, tmp_path, until_all_was_seen):
     options = ["--nodes", "3", "--time-limit", "12", "--rate", "50", "--seed", "4", "--json", "--via", "lb"]
     options += [option for name in ("clock", "disk", "kill") for option in ("--fault", name)]
@@ -257,6 +259,7 @@ def test_clocks_and_disks_are_broken_behind_the_load_balancer(engine, tmp_path, 
     )
 
 
+@pytest.mark.long
 def test_members_disks_and_crash_points_too_and_what_reacts(engine, tmp_path, run_with_faults_from_inside):
     run_with_faults_from_inside(partial(command, tmp_path), "5")
 

@@ -134,6 +134,7 @@ def test_an_image_cannot_be_built(tmp_path):
 
 
 @pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("unshare"), reason="mounting needs root")
+@pytest.mark.long
 def test_the_disk_is_full(tmp_path):
     try:
         local.probe()

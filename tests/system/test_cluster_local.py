@@ -114,6 +114,7 @@ def test_replicas_that_differ_are_found_though_no_client_sees_it(tmp_path):
 
 
 @pytest.mark.skipif(not shutil.which("cc"), reason="no C compiler; on Debian: apt-get install gcc libc6-dev")
+@pytest.mark.long
 def test_clocks_and_disks_are_broken_too(tmp_path, until_all_was_seen):
     def once():
         code, summary, said = run(
@@ -130,6 +131,7 @@ def test_clocks_and_disks_are_broken_too(tmp_path, until_all_was_seen):
     )
 
 
+@pytest.mark.long
 def test_two_hundred_clients_of_one_harness(tmp_path):
     def once():
         code, summary, said = run(
@@ -159,6 +161,7 @@ sys.exit(main(sys.argv[1:]))
 """
 
 
+@pytest.mark.long
 def test_two_runs_at_once_one_of_them_in_a_user_namespace_behind_a_load_balancer(
     tmp_path, until_all_was_seen
 ):
@@ -233,6 +236,7 @@ def test_nothing_is_left_when_it_is_stopped(tmp_path, number):
         assert json.loads((tmp_path / "latest" / "results.json").read_text())["interrupted"]
 
 
+@pytest.mark.long
 def test_the_committed_log_of_real_nodes_bounds_what_is_unknown(tmp_path, until_all_was_seen):
     options = ("--nodes", "3", "--fault", "partition", "--fault", "kill", "--time-limit", "6", "--seed", "3")
 
@@ -262,6 +266,7 @@ def session_of(pid):
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+@pytest.mark.long
 def test_measuring_workloads_tells_how_far_it_is_and_leaves_no_worker(tmp_path, number):
     """Its workers, who have the clusters, went on for ever when it was killed."""
     argv = [

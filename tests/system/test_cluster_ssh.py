@@ -115,6 +115,7 @@ def test_faults_bite_and_the_verdict_is_valid(hosts, tmp_path):
     assert all("listens to clients" in (run_dir / "nodes" / f"{node}.log").read_text() for node in NODES)
 
 
+@pytest.mark.long
 def test_members_disks_and_crash_points_too_and_what_reacts(hosts, tmp_path, run_with_faults_from_inside):
     # A seed that damages one node only: with two damaged of three nobody is left to lead, and crash points not got to.
     done = run_with_faults_from_inside(partial(command, tmp_path, hosts), "6")
@@ -122,6 +123,7 @@ def test_members_disks_and_crash_points_too_and_what_reacts(hosts, tmp_path, run
     assert left_on(hosts) == {}
 
 
+@pytest.mark.long
 def test_hosts_lose_power_with_what_was_not_synced(hosts, tmp_path, until_all_was_seen):
     faults = [{"fault": name, "aim": "one", "nodes": ["n1"]} for name in ("lying-disk", "power-loss")]
     options = [*one_after_another(tmp_path, faults), "--json"]
@@ -191,6 +193,7 @@ def test_what_was_being_started_while_the_run_ended_goes_too(hosts):
     assert left_on(hosts) == {}
 
 
+@pytest.mark.long
 def test_hosts_whose_tmp_takes_no_programs(hosts, tmp_path, monkeypatch):
     """Libraries could not be loaded from there, not even that by which nodes read JSON."""
     with contextlib.closing(containers.engine()) as client:
@@ -274,6 +277,7 @@ def test_commands_are_bounded_and_connections_are_opened_again(hosts):
     assert len(pool.run("n1", "head -c 3000000 /dev/zero")) == 3_000_000
 
 
+@pytest.mark.long
 def test_a_database_of_ones_own_with_the_server_that_was_built_here(hosts, tmp_path, until_all_was_seen):
     """Its program is brought to the hosts, its clients run here, and nothing stays there."""
     server = shutil.which("etcd")

@@ -63,6 +63,7 @@ def built(client, engine, context):
     return said, kept, config["Labels"]["some"], {"ONE=1", "TWO=2"} <= {*config["Env"]}
 
 
+@pytest.mark.long
 def test_the_image_is_the_same(engine, context):
     expected = built(engine, engine, context)
     assert b"10001\n" in expected[0]

@@ -39,6 +39,7 @@ def test_kademlia_does_not_find_what_it_has(tmp_path):
     assert re.search(r"n\d has stored key\d, and n\d does not find it", found)
 
 
+@pytest.mark.long
 def test_raftos_forgets_the_order_of_its_writes(tmp_path):
     install(tmp_path / "site-packages", "--no-deps", "msgpack", "raftos==0.2.6")
     found = run_example(tmp_path, "raftos_stale_read.py", "--fault", "kill")

@@ -151,6 +151,7 @@ def heal():
 
 
 @pytest.mark.parametrize("cluster", ["local", "docker"])
+@pytest.mark.long
 def test_nothing_is_left_and_nothing_else_is_touched(cluster, tmp_path, bystander):
     if cluster == "docker" and not engine_is_there():
         pytest.skip("no Docker engine answers")

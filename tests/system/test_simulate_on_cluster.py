@@ -95,6 +95,7 @@ def test_a_test_drives_a_system_of_its_own_file(tmp_path):
 
 @pytest.mark.system
 @pytest.mark.usefixtures("engine")
+@pytest.mark.long
 def test_the_same_test_drives_it_in_containers(tmp_path):
     settings = {"cluster": "docker", "store": str(tmp_path), "fault_interval_s": 1.0}
     faults = ["kill", "partition"]

@@ -53,6 +53,7 @@ def test_postgresql_with_standbys_is_strictly_serializable(tmp_path, until_all_w
     until_all_was_seen(once, seen, random="the seed, and which node is the primary when a fault begins")
 
 
+@pytest.mark.long
 def test_postgresql_reads_committed_and_no_more(tmp_path, until_all_was_seen):
     def once():
         load = ("--workload", "bank", "--time-limit", "8", "--rate", "100", "--keys", "1", "--fault", "none")
@@ -65,6 +66,7 @@ def test_postgresql_reads_committed_and_no_more(tmp_path, until_all_was_seen):
     )
 
 
+@pytest.mark.long
 def test_redis_forgets_what_it_acknowledged(tmp_path, until_all_was_seen):
     """n1 is cut off until the others have made a primary of their own; some 10 s after it is back, it follows that."""
     cut = {
@@ -85,6 +87,7 @@ def test_redis_forgets_what_it_acknowledged(tmp_path, until_all_was_seen):
     )
 
 
+@pytest.mark.long
 def test_clients_of_cockroachdb_on_postgresql(tmp_path):
     """Its server is not to be had here; it speaks the same protocol."""
     file = tmp_path / "stand_in.py"

@@ -88,6 +88,7 @@ class Diverged(Etcd):
 
 
 @pytest.mark.parametrize("is_well", [True, False])
+@pytest.mark.long
 def test_members_are_compared_by_what_they_hold(tmp_path, is_well):
     (tmp_path / "own.py").write_text(DIVERGED)
     system = "etcd" if is_well else f"{tmp_path / 'own.py'}:Diverged"
@@ -135,6 +136,7 @@ class Stale(Etcd):
 """
 
 
+@pytest.mark.long
 def test_a_sweep_keeps_what_went_wrong_and_shrink_runs_it_again(tmp_path):
     """By file, with reads of the past: on real nodes the smallest plan is one of several runs."""
     (tmp_path / "stale.py").write_text(STALE)

@@ -163,6 +163,7 @@ def test_a_good_adapter_has_none(verified):
         ),
     ],
 )
+@pytest.mark.long
 def test_each_mistake_is_found(verified, name, what, says):
     wrong = verified(name)
     assert what in wrong, wrong

@@ -4,6 +4,8 @@ import os
 import subprocess
 import time
 
+import pytest
+
 from splitbrain.harness.clusters.docker import node
 
 
@@ -18,6 +20,7 @@ def test_a_kill_that_came_before_the_process_is_repeated(monkeypatch):
     assert len(sent) == 3
 
 
+@pytest.mark.system  # needs pkill
 def test_a_kill_that_is_repeated_does_not_keep_the_keeper_from_telling_the_end(tmp_path):
     """It once killed the `mv` by which the keeper told it, again and again."""
     script = node.keeper(["sleep", "60"])

@@ -17,6 +17,7 @@ from splitbrain.harness.maelstrom.messages import MistakeError
 from splitbrain.harness.maelstrom.workloads import WORKLOADS
 from splitbrain.harness.plan.search import varied
 from splitbrain.harness.shrink.edits import with_time_to_agree
+from tests.tiers import cases
 
 NODES = Path(__file__).parents[4] / "examples" / "maelstrom"
 
@@ -41,7 +42,7 @@ def judge(tmp_path, workload, program, *flags, recovery_s=1.0):
 
 
 @pytest.mark.parametrize("twin", ["", "_broken"])
-@pytest.mark.parametrize("workload", WORKLOADS)
+@pytest.mark.parametrize("workload", cases(WORKLOADS, default=["broadcast", "lin-kv"]))
 @pytest.mark.system
 def test_a_node_is_valid_and_its_twin_is_not(tmp_path, workload, twin):
     run = judge(tmp_path, workload, workload.replace("-", "_") + twin + ".py", *FLAGS.get(workload, []))
