@@ -52,6 +52,7 @@ def main(args: argparse.Namespace) -> int:
     plan = plans.read(run_dir / store.PLAN if is_run else run_dir)
     clusters.check(plan)
     recorded = _read(run_dir / store.HISTORY) if is_run else None
+    recorded_by = version.of_run(run_dir) if is_run else None  # now: the new run moves the link `latest`
     beside = run_dir.resolve().parent if is_run else Path(plan.config.store)
     with new_run(Path(args.store) if args.store else beside, plan) as new_dir:
         console = Console(stderr=args.json)
@@ -63,7 +64,6 @@ def main(args: argparse.Namespace) -> int:
         identical = (
             None if recorded is None else _compare(plan, recorded, _read(new_dir / store.HISTORY), console)
         )
-        recorded_by = version.of_run(run_dir) if is_run else None
         is_same_version = recorded_by == version.current()
         if is_run and not is_same_version:
             console.print(_other_version(recorded_by), highlight=False, markup=False, soft_wrap=True)

@@ -435,7 +435,8 @@ def test_a_different_history_is_an_internal_error_only_within_one_version(
     version.unlink()
     if recorded_by is not None:
         version.write_text(json.dumps(stored | recorded_by))
-    replayed, out, err = splitbrain(capsys, "replay", result["run_dir"], "--json")
+    # By the link, which the replay points at its own run.
+    replayed, out, err = splitbrain(capsys, "replay", str(tmp_path / "store/latest"), "--json")
     summary = json.loads(out.splitlines()[-1])
     assert (replayed, summary["identical"], summary["same_version"]) == (code, False, named is None)
     assert ("another version of splitbrain recorded this run" in err) is (named is not None)
