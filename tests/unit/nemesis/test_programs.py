@@ -99,6 +99,7 @@ def test_a_shell_finds_the_same(tmp_path):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root must become somebody else")
+@pytest.mark.system
 def test_who_refuses_to_be_root_is_somebody_else(tmp_path):
     order = Order(
         str(tmp_path), [["sh", "-c", "id -un >who; ls -ld . | cut -d ' ' -f 3 >>who"]], user="nobody"

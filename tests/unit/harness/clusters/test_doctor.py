@@ -95,6 +95,7 @@ def test_without_namespaces_the_reason_is_told(monkeypatch, capsys):
 
 
 @pytest.mark.parametrize("found", [[], ["killed process 7 (python), left by process 6"]])
+@pytest.mark.system
 def test_heal_tells_what_it_removed(monkeypatch, capsys, tmp_path, found):
     monkeypatch.setattr(local, "probe", lambda: ALL)
     monkeypatch.setattr(leftovers.netns, "sweep", lambda: list(found))
@@ -114,6 +115,7 @@ def test_heal_tells_what_it_removed(monkeypatch, capsys, tmp_path, found):
     assert "nothing was left" in say(capsys, "--heal")[1] or found
 
 
+@pytest.mark.system
 def test_what_could_not_be_removed_is_told_and_leaves_with_255(monkeypatch, capsys, tmp_path):
     monkeypatch.setattr(local, "probe", lambda: ALL)
     monkeypatch.setattr(scratch.tempfile, "gettempdir", lambda: str(tmp_path))
@@ -134,6 +136,7 @@ def test_what_could_not_be_removed_is_told_and_leaves_with_255(monkeypatch, caps
     assert json.loads(out)["healed"] == [f"could not remove {left}: Operation not permitted"]
 
 
+@pytest.mark.system
 def test_without_proc_the_living_are_told_from_the_dead(monkeypatch, tmp_path):
     """On macOS every owner counted as gone by its directory, and as alive by its label."""
     labelled = owners.identity(os.getpid())

@@ -30,6 +30,7 @@ def abilities(**refusals):
     return Abilities(dict.fromkeys(PROBES) | refusals)
 
 
+@pytest.mark.system
 def test_a_fault_that_no_means_can_do_is_refused_with_the_reason(monkeypatch):
     monkeypatch.setattr(local, "probe", lambda: abilities(netem="unknown qdisc", nfqueue="no such target"))
     with pytest.raises(ConfigError, match=r"fault 'latency' needs 'delay_ms'.*unknown qdisc.*no such target"):
@@ -50,6 +51,7 @@ def test_without_a_compiler_the_fault_is_refused(monkeypatch, tmp_path):
         clusters.check(planned("clock"))
 
 
+@pytest.mark.system
 def test_where_no_library_can_be_loaded_the_fault_is_refused(monkeypatch):
     """The dynamic loader leaves it out and says so to nobody: the fault would have had no effect."""
     monkeypatch.setattr(local, "probe", abilities)
@@ -59,6 +61,7 @@ def test_where_no_library_can_be_loaded_the_fault_is_refused(monkeypatch):
     clusters.check(planned("kill"))
 
 
+@pytest.mark.system
 def test_without_namespaces_there_is_no_local_cluster(monkeypatch):
     def refuse(*_args, **_options):
         raise NetnsError("no network namespaces here: not permitted; run as root")
