@@ -38,7 +38,7 @@ from __future__ import annotations
 
 import gc
 from collections import Counter
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cached_property
 from typing import Any, Literal
@@ -170,6 +170,7 @@ class History:
         format: ``jsonl``, ``edn``, ``jepsen-log``, or ``memory``.
         notes: sentences about what the reader had to leave out; they belong into the verdict.
         truncated: the file ends in the middle of a line, which was left out: its writer was stopped.
+        locate: names the line of the file that has an index and a type, if it can; see `where`.
     """
 
     def __init__(  # noqa: PLR0913  (all but the first by name, each with a default)
@@ -185,6 +186,7 @@ class History:
         format: str = "memory",  # noqa: A002  (the word of the documentation)
         notes: tuple[str, ...] = (),
         truncated: bool = False,
+        locate: Callable[[int, str], str | None] | None = None,
     ) -> None:
         self.lines = lines
         self.source = source
@@ -196,6 +198,7 @@ class History:
         self.format = format
         self.notes = notes
         self.truncated = truncated
+        self.locate = locate
 
     @classmethod
     def of(cls, lines: Iterable[Op], *, model: str | None = None, initial: Any = None) -> History:
@@ -212,6 +215,15 @@ class History:
         """
         with collector_paused():
             return pair(self)
+
+    def where(self, index: int, type_: str = "invoke") -> str:
+        """Name an operation for an error message, as ``h.edn: line 7, index 5``; this may read the whole text again."""
+        line = self.locate and self.locate(index, type_)
+        return f"{f'{self.source}: ' if self.source else ''}{f'{line}, ' if line else ''}index {index}"
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave out `locate`, which cannot be pickled and may hold the text of the file."""
+        return vars(self) | {"locate": None}
 
     def __len__(self) -> int:
         return len(self.lines)
@@ -347,7 +359,7 @@ def order_numbers(history: History) -> Sequence[int]:
     for op in lines:
         if before is not None and op.time_ns <= before.time_ns:
             if op.time_ns < before.time_ns:
-                raise backwards(history.source, before, op)
+                raise backwards(_where(history, op), before, op)
             tied = True
         before = op
     if not tied:
@@ -389,9 +401,8 @@ def nobody_asked(history: History) -> str | None:
     return "no client did anything in this history: there is nothing to check"
 
 
-def backwards(source: str, before: Op, op: Op) -> HistoryError:
+def backwards(where: str, before: Op, op: Op) -> HistoryError:
     """The error of a line whose time is before that of the line before it."""
-    where = f"{source}: index {op.index}" if source else f"index {op.index}"
     return HistoryError(
         f"{where}: time_ns {op.time_ns} is before {before.time_ns} of the line before it: write a history in the "
         "order of its times, or leave time_ns out so that the order of lines counts"
@@ -399,7 +410,7 @@ def backwards(source: str, before: Op, op: Op) -> HistoryError:
 
 
 def _where(history: History, op: Op) -> str:
-    return f"{history.source}: index {op.index}" if history.source else f"index {op.index}"
+    return history.where(op.index, op.type)
 
 
 def invoked_twice(history: History, first: Op, second: Op) -> HistoryError:

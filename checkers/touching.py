@@ -51,6 +51,7 @@ def apart(history: History) -> History:
             "format",
             "notes",
             "truncated",
+            "locate",
         )
     }
     return History(lines, timed=True, **told)

@@ -106,6 +106,26 @@ def read_forms(text: str) -> Iterator[Any]:
         yield value
 
 
+def form_offsets(text: str, at: int = 0) -> Iterator[int]:
+    """Yield the offset of each value from `at` to the closing bracket or the end, before that value is read.
+
+    >>> list(form_offsets("[a #_b #c {}] d", 1))
+    [1, 10]
+
+    Raises:
+        EdnError: where the text is no EDN, in the course of the iteration.
+    """
+    reader = _Reader(text)
+    reader.at = at
+    while (match := _TOKEN.match(text, reader.at)) and (kind := str(match.lastgroup)) not in {"end", "close"}:
+        if kind in {"tag", "prefix", "discard", "meta"}:
+            reader.at = match.end()
+        else:
+            yield match.start(kind)
+        if kind not in {"tag", "prefix"}:
+            reader.form(0)
+
+
 def read_first(text: str) -> tuple[Any, str]:
     """The first value in the text, and the text after it; None and nothing where there is no value.
 

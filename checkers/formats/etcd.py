@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from splitbrain.checkers.formats.positions import Position
 from splitbrain.checkers.history import HistoryError, OpType
 
 MODEL = "revision-kv"
@@ -46,7 +47,7 @@ def is_request(value: Any) -> bool:
     return isinstance(value, Mapping) and value.get("Type") in _TYPES
 
 
-def span_of(row: Mapping[str, Any], where: str, notes: dict[str, None]) -> Span | None:
+def span_of(row: Mapping[str, Any], where: Position, notes: dict[str, None]) -> Span | None:
     """The operation, None where there is nothing to check in it.
 
     Raises:

@@ -15,6 +15,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from splitbrain.checkers.formats import nesting
@@ -22,12 +23,14 @@ from splitbrain.checkers.formats.edn import (
     EdnDepthError,
     EdnEndsError,
     EdnError,
+    form_offsets,
     read_first,
     read_forms,
     read_members,
 )
 from splitbrain.checkers.formats.flat import read_flat
 from splitbrain.checkers.formats.maps import read_maps
+from splitbrain.checkers.formats.positions import line_of_record
 from splitbrain.checkers.formats.reading import Reading
 from splitbrain.checkers.formats.records import TYPES, column, process_of, word_of
 from splitbrain.checkers.formats.unpack import text_of
@@ -63,7 +66,7 @@ def read_edn(data: bytes, source: str) -> Reading:
     text = text_of(data, source)
     reading = read_flat(text, source)
     if reading is not None:
-        return replace(reading, bare_mismatch=True)
+        return replace(reading, where=partial(_where, text), bare_mismatch=True)
     return _read_any_edn(text, source)
 
 
@@ -80,14 +83,37 @@ def _read_any_edn(text: str, source: str) -> Reading:
                 continue
             if not isinstance(form, dict):
                 raise HistoryError(
-                    f"{source}: operation {len(records)} is {str(form)[:40]!r}: an EDN history is made of maps"
+                    f"{source}: {_where(text, len(records))} is {str(form)[:40]!r}: an EDN history is made of maps"
                 )
             records.append(form)
     except EdnError as error:
         if not isinstance(error, EdnEndsError) or not records:
             raise HistoryError(f"{source}: {error}: correct the EDN there") from None
         notes = (_cut(source, len(records)),)
-    return replace(read_maps(records, "edn", source), bare_mismatch=True, notes=notes, truncated=bool(notes))
+    reading = read_maps(
+        records, "edn", source, partial(_where, text), where_inside=partial(_where_inside, text)
+    )
+    return replace(reading, bare_mismatch=True, notes=notes, truncated=bool(notes))
+
+
+def _where(text: str, place: int) -> str:
+    return line_of_record(text, _record_offsets(text), place)
+
+
+def _where_inside(text: str, place: int) -> str:
+    """Name an operation in the vector of a file that is one map."""
+    fields = form_offsets(text, next(_record_offsets(text)) + 1)
+    offsets = (at for field in fields if text[field] in "[(" for at in form_offsets(text, field + 1))
+    return line_of_record(text, offsets, place)
+
+
+def _record_offsets(text: str) -> Iterator[int]:
+    is_old = is_old_edn(text)
+    for at in form_offsets(text):
+        if text[at] in "[(" and (not is_old or all(text[row] in "[(" for row in form_offsets(text, at + 1))):
+            yield from form_offsets(text, at + 1)
+        else:
+            yield at
 
 
 def read_jepsen_log(data: bytes, source: str) -> Reading:
@@ -98,11 +124,12 @@ def read_jepsen_log(data: bytes, source: str) -> Reading:
     """
     text = text_of(data, source)
     whole = text if text.endswith("\n") else _without_cut_line(text)
-    found = list(_log_lines(whole))
+    found = [(*match.group(2, 3, 4), (match[5] or "").rstrip()) for match in _log_lines(whole)]
+    where = partial(_where_in_log, text)
     unknown = next((place for place, one in enumerate(found) if one[1][1:] not in TYPES), None)
     if unknown is not None:
         raise HistoryError(
-            f"{source}: operation {unknown} has the type {found[unknown][1]!r}: use one of {', '.join(TYPES)}"
+            f"{source}: {where(unknown)} has the type {found[unknown][1]!r}: use one of {', '.join(TYPES)}"
         )
     processes, kinds, fs, rests = ([one[part] for one in found] for part in range(4))
     try:
@@ -119,7 +146,7 @@ def read_jepsen_log(data: bytes, source: str) -> Reading:
             f"{source}: has no line of an operation (PROCESS :type :f value): give a log of Jepsen, or another --format"
         )
     notes = () if whole is text else (_cut(source, len(lines)),)
-    return Reading(lines, "jepsen-log", bare_mismatch=True, notes=notes, truncated=bool(notes))
+    return Reading(lines, "jepsen-log", where=where, bare_mismatch=True, notes=notes, truncated=bool(notes))
 
 
 def _cut(source: str, count: int) -> str:
@@ -156,12 +183,13 @@ def _ends_whole(rest: str, before: str) -> bool:
     return last in known and not any(word != last and word.startswith(last) for word in known)
 
 
-def _log_lines(text: str) -> Iterator[tuple[str, str, str, str]]:
-    """Process, type, f and the rest of each line that is of an operation."""
-    for match in _LOG_LINE.finditer(text):
-        logger, process, kind, f, rest = match.groups()
-        if logger is not None or kind[1:] in TYPES:
-            yield process, kind, f, (rest or "").rstrip()
+def _log_lines(text: str) -> Iterator[re.Match[str]]:
+    """The lines of operations; the groups are the logger, process, type, f and the rest."""
+    return (match for match in _LOG_LINE.finditer(text) if match[1] is not None or match[3][1:] in TYPES)
+
+
+def _where_in_log(text: str, place: int) -> str:
+    return line_of_record(text, (text.rfind("\n", 0, match.start()) + 1 for match in _log_lines(text)), place)
 
 
 def _is_too_deep(rest: str) -> bool:

@@ -11,11 +11,13 @@ Rules of this module
 from __future__ import annotations
 
 import codecs
+import io
 import itertools
 import json
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +26,7 @@ import msgspec
 from splitbrain.checkers.compiled import jit
 from splitbrain.checkers.formats import nesting
 from splitbrain.checkers.formats.maps import read_maps, told_times
+from splitbrain.checkers.formats.positions import Where, json_offsets, line_of_record
 from splitbrain.checkers.formats.reading import Reading, Told
 from splitbrain.checkers.formats.records import FIELDS, READS, field_of, operation, plain, says_nothing
 from splitbrain.checkers.formats.times import columns_in
@@ -120,7 +123,9 @@ def _read_lines(body: bytes, first_line: int, source: str) -> Reading:
         return _read_one_by_one(body, first_line, source)
     scanned = _scanned(body, source)
     if scanned is not None:
-        return Reading(scanned, "jsonl", timed=scanned.timed, regular=True)
+        return Reading(
+            scanned, "jsonl", where=partial(_filled_line, body, first_line), timed=scanned.timed, regular=True
+        )
     with collector_paused():
         try:
             lines: list[Op] = _op_decoder.decode_lines(body)
@@ -128,7 +133,10 @@ def _read_lines(body: bytes, first_line: int, source: str) -> Reading:
             pass
         else:
             if len(lines) == _filled(body) and not _as_elsewhere(lines) and not _has_results(lines, body):
-                return Reading(lines, "jsonl", timed=any(op.time_ns for op in lines), numbered=True)
+                where = _line_numbers(body, first_line, len(lines))
+                return Reading(
+                    lines, "jsonl", where=where, timed=any(op.time_ns for op in lines), numbered=True
+                )
         try:
             loose: list[_Line] = _line_decoder.decode_lines(body)
         except _UNREADABLE:
@@ -139,13 +147,21 @@ def _read_lines(body: bytes, first_line: int, source: str) -> Reading:
     numbered = all(line.index is not None for line in loose)
     columns = [line.time for line in loose], [line.timestamp for line in loose], [line.ts for line in loose]
     times = next((one for one in columns if not all(map(says_nothing, one))), None)
-
-    def where(place: int) -> str:
-        filled = (number for number, raw in enumerate(body.split(b"\n"), first_line) if raw.strip())
-        return f"line {next(itertools.islice(filled, place, None))}"
-
+    where = _line_numbers(body, first_line, len(lines))
     reading = Reading(lines, "jsonl", times=times, where=where, numbered=numbered)
     return told_times(reading, [line.time_ns for line in loose], source)
+
+
+def _line_numbers(body: bytes, first_line: int, count: int) -> Where:
+    """Name the lines of `count` operations; the text is kept for that only if it has blank lines."""
+    if body.count(b"\n") + (not body.endswith(b"\n")) == count:
+        return lambda place: f"line {first_line + place}"
+    return partial(_filled_line, body, first_line)
+
+
+def _filled_line(body: bytes, first_line: int, place: int) -> str:
+    filled = (number for number, raw in enumerate(io.BytesIO(body), first_line) if raw.strip())
+    return f"line {next(itertools.islice(filled, place, None))}"
 
 
 def _usual_names(body: bytes) -> bool:
@@ -212,7 +228,14 @@ def _read_one_by_one(body: bytes, first_line: int, source: str) -> Reading:
             return _bad_line(source, numbers[place], rows[place], found)
         return error
 
-    return read_maps(records, "jsonl", source, lambda place: f"line {numbers[place]}", fault)
+    return read_maps(
+        records,
+        "jsonl",
+        source,
+        lambda place: f"line {numbers[place]}",
+        fault=fault,
+        where_inside=lambda place: f"line {numbers[0]}, operation {place}",
+    )
 
 
 def _object(raw: bytes, line: int, source: str) -> dict[Any, Any]:
@@ -244,22 +267,27 @@ def read_json(data: bytes, source: str) -> Reading:
         found = _any_decoder.decode(data)
     except _UNREADABLE:
         found = None
-    if isinstance(found, list):
-        records, lines = found, []
-    else:
-        values = list(_values(text_of(data, source), source))
-        records, lines = [value for value, _ in values], [line for _, line in values]
-    header = Header("history")
+    records = found if isinstance(found, list) else list(_values(text_of(data, source), source))
+    header, skipped = Header("history"), 0
     if records and isinstance(records[0], dict) and "splitbrain" in records[0]:
-        header, records, lines = header_of(records[0], source), records[1:], lines[1:]
+        header, records, skipped = header_of(records[0], source), records[1:], 1
+
+    def where(place: int) -> str:
+        text = text_of(data, source)
+        return line_of_record(text, json_offsets(text, ("", "[")), place + skipped)
+
+    def where_inside(place: int) -> str:
+        text = text_of(data, source)
+        start = next(itertools.islice(json_offsets(text, ("", "[")), skipped, None))
+        return line_of_record(text, (start + at for at in json_offsets(text[start:], ("{[",))), place)
+
     for place, record in enumerate(records):
         if not isinstance(record, dict):
             raise HistoryError(
-                f"{source}: element {place} is {show(freeze(record), 40)}: a history in JSON is made of objects"
+                f"{source}: {where(place)}: element {place} is {show(freeze(record), 40)}: a history in JSON is made "
+                "of objects"
             )
-    reading = read_maps(
-        records, "json", source, lambda place: f"line {lines[place]}" if lines else f"operation {place}"
-    )
+    reading = read_maps(records, "json", source, where, where_inside=where_inside)
     return replace(reading, told=_told(header)) if header.model or header.checkers else reading
 
 
@@ -267,22 +295,18 @@ def _told(header: Header) -> Told:
     return Told(model=header.model, initial=header.initial, checkers=header.checkers)
 
 
-def _values(text: str, source: str) -> Iterator[tuple[Any, int]]:
-    """The values that stand one after another, and the line on which each begins; those in arrays one by one."""
+def _values(text: str, source: str) -> Iterator[Any]:
+    """The values that stand one after another; those in arrays one by one."""
     decoder = json.JSONDecoder(**_TOLERANT)
-    counted, line = 0, 1
     at = _blank(text, 0)
     while at < len(text):
-        line += text.count("\n", counted, at)
-        counted = at
         try:
             value, end = decoder.raw_decode(text, at)
         except ValueError as error:
-            where = line + text.count("\n", at, getattr(error, "pos", at))
+            line = text.count("\n", 0, getattr(error, "pos", at)) + 1
             reason = getattr(error, "msg", error)
-            raise HistoryError(f"{source}: line {where} is no JSON ({reason}): correct it there") from None
-        for one in value if isinstance(value, list) else [value]:
-            yield one, line
+            raise HistoryError(f"{source}: line {line} is no JSON ({reason}): correct it there") from None
+        yield from value if isinstance(value, list) else [value]
         at = _blank(text, end)
 
 

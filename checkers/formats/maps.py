@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
+from splitbrain.checkers.formats.positions import Position, Where
 from splitbrain.checkers.formats.reading import Reading
 from splitbrain.checkers.formats.records import Record, field_of, operation, plain, says_nothing
 from splitbrain.checkers.formats.spans import is_span, read_spans
@@ -17,7 +18,9 @@ def read_maps(
     records: Sequence[Record],
     form: str,
     source: str,
-    where: Callable[[int], str] = "operation {}".format,
+    where: Where,
+    *,
+    where_inside: Where = "operation {}".format,
     fault: Callable[[int, HistoryError], HistoryError] = lambda _, error: error,
 ) -> Reading:
     """The history that the maps tell.
@@ -27,6 +30,7 @@ def read_maps(
         form: name of the format.
         source: name of the file, for messages.
         where: what to call the record of a place in messages.
+        where_inside: the same for the operations of a file that is one map around them.
         fault: a better error for the record of that place, where the reader knows one.
 
     Raises:
@@ -34,14 +38,14 @@ def read_maps(
     """
     inside = _inside(records)
     if inside is not None:
-        return read_maps(inside, form, source)
+        return read_maps(inside, form, source, where_inside)
     if records and is_span(records[0]):
         return read_spans(records, form, source, where)
     fields = [plain(record) for record in records]
     lines: list[Op] = []
     for place, one in enumerate(fields):
         try:
-            lines.append(operation(one, place, f"{source}: {where(place)}"))
+            lines.append(operation(one, place, Position(source, where, place)))
         except HistoryError as error:
             raise fault(place, error) from None
     numbered = not any(says_nothing(one.get("index")) for one in fields)

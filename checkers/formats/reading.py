@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from splitbrain.checkers.formats.keyed import KEYED, by_key
 from splitbrain.checkers.formats.order import Ordered, in_order
+from splitbrain.checkers.formats.positions import Where, locate
 from splitbrain.checkers.formats.records import complete, named_txn
 from splitbrain.checkers.formats.times import NoTimeError, moments
 from splitbrain.checkers.history import CheckerCall, History, HistoryError, Op
@@ -46,7 +48,7 @@ class Reading:
     format: str
     times: Sequence[Any] | None = None
     unit: int = 0
-    where: Callable[[int], str] = "operation {}".format
+    where: Where = "operation {}".format
     timed: bool = False
     numbered: bool = False
     regular: bool = False
@@ -59,6 +61,7 @@ class Reading:
         """The history: in the order of events, complete, with keys and values apart."""
         found = Ordered(self.lines)
         notes: tuple[str, ...] = ()
+        locator = partial(locate, self.lines, self.where)
         if not self.regular:
             found = in_order(
                 self.lines,
@@ -68,7 +71,7 @@ class Reading:
                 source=source,
                 where=self.where,
             )
-            whole, notes = complete(found.lines, source)
+            whole, notes = complete(History(found.lines, source=source, locate=locator))
             apart = by_key(whole)
             found = found._replace(lines=named_txn(whole) if apart is None else apart)
             notes = notes if apart is None else (*notes, KEYED)
@@ -83,6 +86,7 @@ class Reading:
             format=self.format,
             notes=(*self.notes, *filter(None, (found.note,)), *notes),
             truncated=self.truncated,
+            locate=locator,
         )
 
     def _moments(self, source: str) -> Sequence[int | None]:

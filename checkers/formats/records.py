@@ -16,7 +16,8 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.history import HistoryError, NoHistoryError, Op, OpType, is_transaction
+from splitbrain.checkers.formats.positions import Position
+from splitbrain.checkers.history import History, HistoryError, NoHistoryError, Op, OpType, is_transaction
 from splitbrain.checkers.values import freeze, show
 
 TYPES: dict[str, OpType] = {"invoke": "invoke", "ok": "ok", "fail": "fail", "info": "info"}
@@ -105,13 +106,13 @@ def plain(record: Record) -> dict[str, Any]:
     return fields
 
 
-def operation(fields: dict[str, Any], place: int, where: str) -> Op:
+def operation(fields: dict[str, Any], place: int, where: Position | str) -> Op:
     """The operation that the fields tell; its process may be missing (see `complete`).
 
     Args:
         fields: by their names in `Op`.
         place: its index where it has none.
-        where: for messages, such as ``h.edn: operation 3``.
+        where: for messages, such as ``h.edn: line 3``.
 
     Raises:
         HistoryError: a field that is needed is missing, or is not what it should be.
@@ -147,7 +148,7 @@ def operation(fields: dict[str, Any], place: int, where: str) -> Op:
     )
 
 
-def _answered(fields: dict[str, Any], kind: str | None, where: str) -> Any:
+def _answered(fields: dict[str, Any], kind: str | None, where: Position | str) -> Any:
     """The value of an operation that has a ``result``: that is the answer of a completion whose value has none.
 
     Raises:
@@ -176,7 +177,7 @@ def word_of(value: Any) -> str | None:
     return None if value is None else str(value).strip(" \t").removeprefix(":")
 
 
-def _whole(value: Any, name: str, where: str) -> int | None:
+def _whole(value: Any, name: str, where: Position | str) -> int | None:
     """A whole number, by rule 2; None where there is none."""
     if value is None or type(value) is int:
         return value
@@ -212,12 +213,13 @@ def column(texts: Sequence[str | None], read: Callable[[str], Any]) -> list[Any]
     return [said[text] for text in texts]
 
 
-def complete(lines: Sequence[Op], source: str) -> tuple[Sequence[Op], tuple[str, ...]]:
+def complete(history: History) -> tuple[Sequence[Op], tuple[str, ...]]:
     """The lines with what was left out of them by rule 3, and notes.
 
     Raises:
         HistoryError: more than one reading is possible.
     """
+    lines = history.lines
     nameless = [op for op in lines if op.process == _NOBODY]
     clients = [op for op in lines if op.process == _NOBODY or type(op.process) is int]
     alone = all(op.type != "invoke" for op in clients) and (
@@ -225,13 +227,13 @@ def complete(lines: Sequence[Op], source: str) -> tuple[Sequence[Op], tuple[str,
     )
     if nameless and len(nameless) < len(clients):
         raise HistoryError(
-            f"{source}: index {nameless[0].index} has no process, and others have: say on each line whose operation it "
-            "is"
+            f"{history.where(nameless[0].index, nameless[0].type)} has no process, and others have: say on each line "
+            "whose operation it is"
         )
     if alone:
         only = all(is_transaction(op.value) for op in clients)
         return _invoked(lines), (TRANSACTIONS_ALONE if only else ALONE,)
-    return (_matched(lines, source) if nameless else lines), ()
+    return (_matched(history) if nameless else lines), ()
 
 
 def named_txn(lines: Sequence[Op]) -> Sequence[Op]:
@@ -291,13 +293,13 @@ def _is_pair(value: Any) -> bool:
     return isinstance(value, list | tuple) and len(value) == 2
 
 
-def _matched(lines: Sequence[Op], source: str) -> list[Op]:
+def _matched(history: History) -> list[Op]:
     """Each completion goes to the only open invocation that it can be of: of its f, and if need be of its value."""
     made: list[Op] = []
     open_: dict[int, Op] = {}
     free: list[int] = []
     count = 0
-    for op in lines:
+    for op in history.lines:
         if op.process != _NOBODY:
             made.append(op)
             continue
@@ -314,8 +316,8 @@ def _matched(lines: Sequence[Op], source: str) -> list[Op]:
             if len(fits) != 1:
                 what = "more than one operation is" if fits else "nothing is"
                 raise HistoryError(
-                    f"{source}: no line says whose it is, and {what} open that index {op.index} ({op.f}) can complete: "
-                    "give each line its process"
+                    f"{history.where(op.index, op.type)}: no line says whose it is, and {what} open that index "
+                    f"{op.index} ({op.f}) can complete: give each line its process"
                 )
             process = fits[0]
             del open_[process]

@@ -18,6 +18,7 @@ from typing import Any
 
 from splitbrain.checkers.formats import etcd
 from splitbrain.checkers.formats.etcd import Span
+from splitbrain.checkers.formats.positions import Position, Where
 from splitbrain.checkers.formats.reading import Reading, Told
 from splitbrain.checkers.formats.records import FIELDS, OUTCOMES, TYPES, Record, field_of, process_of
 from splitbrain.checkers.formats.times import NoTimeError, column_of, end_of, moments
@@ -59,9 +60,7 @@ def _first(fields: Mapping[str, Any], names: Sequence[str]) -> Any:
     return next((fields[name] for name in names if fields.get(name) is not None), None)
 
 
-def read_spans(
-    records: Sequence[Record], form: str, source: str, where: Callable[[int], str] = "operation {}".format
-) -> Reading:
+def read_spans(records: Sequence[Record], form: str, source: str, where: Where) -> Reading:
     """The history that whole operations tell; ``where`` is what to call the record of a place in messages.
 
     Raises:
@@ -73,10 +72,13 @@ def read_spans(
     of_etcd = etcd.is_request(rows[0].get("input"))
     spans: list[Span | None] = []
     for place, row in enumerate(rows):
-        at = f"{source}: {where(place)}"
+        at = Position(source, where, place)
         spans.append(etcd.span_of(row, at, notes) if of_etcd else _span(row, at, notes))
     told = Told(model=etcd.MODEL) if of_etcd else Told()
-    return Reading(_lines(rows, spans, calls, returns), form, timed=True, notes=tuple(notes), told=told)
+    lines = _lines(rows, spans, calls, returns)
+    return Reading(
+        lines, form, where=lambda place: where(lines[place].index), timed=True, notes=tuple(notes), told=told
+    )
 
 
 def _times(
@@ -126,7 +128,7 @@ def _columns(names: Iterable[str], *, is_call: bool) -> tuple[list[str], int]:
     return [name for end, name in found if end.unit == unit], unit
 
 
-def _span(row: Mapping[str, Any], where: str, notes: dict[str, None]) -> Span:
+def _span(row: Mapping[str, Any], where: Position, notes: dict[str, None]) -> Span:
     """An operation of Porcupine, or one that is written plainly."""
     given, output = row.get("input"), row.get("output")
     asked = {field_of(name): value for name, value in given.items()} if isinstance(given, Mapping) else row
@@ -158,7 +160,9 @@ def _span(row: Mapping[str, Any], where: str, notes: dict[str, None]) -> Span:
     )
 
 
-def _ending(row: Mapping[str, Any], answered: Mapping[str, Any], where: str) -> tuple[OpType, str | None]:
+def _ending(
+    row: Mapping[str, Any], answered: Mapping[str, Any], where: Position
+) -> tuple[OpType, str | None]:
     """Whether it happened: as a word says, else as an error does, after which nobody knows."""
     state = _state(row, where)
     error = next(
@@ -170,7 +174,7 @@ def _ending(row: Mapping[str, Any], answered: Mapping[str, Any], where: str) -> 
     return ("info" if told is not None else OUTCOMES.get(state, "ok")), told
 
 
-def _state(row: Mapping[str, Any], where: str) -> str:
+def _state(row: Mapping[str, Any], where: Position) -> str:
     """The word that says how the operation ended, one of `OUTCOMES`; empty where there is none.
 
     Raises:

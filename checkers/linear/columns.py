@@ -377,4 +377,5 @@ class KeyParts:
             timed=self._history.timed,
             bare_mismatch=self._history.bare_mismatch,
             format=self._history.format,
+            locate=self._history.locate,
         )

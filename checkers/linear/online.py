@@ -305,7 +305,7 @@ class _Stream:
 
     def _add(self, check: Online, op: Op) -> None:
         if check.timed and self.before is not None and op.time_ns < self.before.time_ns:
-            raise backwards(self.source, self.before, op)
+            raise backwards(History((), source=self.source).where(op.index), self.before, op)
         self.before = op
         check.add(op)
 

@@ -235,8 +235,7 @@ def groups_of(history: History, model: Model) -> dict[Hashable, list[Operation]]
             continue
         problem = misfit(model, operation)
         if problem is not None:
-            where = f"{history.source}: " if history.source else ""
-            raise HistoryError(f"{where}index {operation.invoke_index}: {problem}: choose another model")
+            raise HistoryError(f"{history.where(operation.invoke_index)}: {problem}: choose another model")
         groups.setdefault(operation.key if split else None, []).append(operation)
     return groups
 

@@ -127,11 +127,9 @@ def _key(key: Any) -> int | str | OtherKey:
 
 
 def _no_transaction(call: Call, value: Any, history: History) -> HistoryError:
-    where = f"{history.source}: " if history.source else ""
     return HistoryError(
-        f"{where}index {call.invoke.index}: {call.f} of {show(hashable(value), 60)} is no transaction: give a list of "
-        '["r", key, value], '
-        '["append", key, value] or ["w", key, value]'
+        f"{history.where(call.invoke.index)}: {call.f} of {show(hashable(value), 60)} is no transaction: "
+        'give a list of ["r", key, value], ["append", key, value] or ["w", key, value]'
     )
 
 

@@ -38,10 +38,9 @@ def check_counter(history: History) -> Verdict:
     groups: dict[Any, list[Call]] = {}
     for call in calls_of(history):
         if call.f in ("add", "subtract") and type(call.argument) not in (int, float):
-            where = f"{history.source}: " if history.source else ""
             what = show(hashable(call.argument), 40)
             raise HistoryError(
-                f"{where}index {call.invoke.index}: {call.f} of {what}: give the number in its invocation"
+                f"{history.where(call.invoke.index)}: {call.f} of {what}: give the number in its invocation"
             )
         groups.setdefault(hashable(call.key), []).append(call)
     reads = 0

@@ -149,10 +149,9 @@ def check_eventual_counter(history: History) -> Verdict:
 
 def _number(history: History, call: Call) -> int:
     if type(call.argument) is not int:
-        where = f"{history.source}: " if history.source else ""
         what = show(hashable(call.argument), 40)
         raise HistoryError(
-            f"{where}index {call.invoke.index}: {call.f} of {what}: give the whole number in its invocation"
+            f"{history.where(call.invoke.index)}: {call.f} of {what}: give the whole number in its invocation"
         )
     return call.argument if call.f == "add" else -call.argument
 

@@ -35,7 +35,8 @@ def check_multi_register(history: History, *, confirm: ConfirmationScope = "none
             valid="unknown", checker=NAME, cause="there is no transaction: there is nothing to check"
         )
     apart = {
-        show(key): History(lines, source=history.source, timed=history.timed) for key, lines in groups.items()
+        show(key): History(lines, source=history.source, timed=history.timed, locate=history.locate)
+        for key, lines in groups.items()
     }
     model = replace(_model(history.initial), strict_nil=True)
     verdicts = {key: check_linearizable(group, model, confirm=confirm) for key, group in apart.items()}

@@ -98,9 +98,8 @@ def turns_of(history: History, findings: Findings) -> list[Turn]:
     calls = calls_of(history)
     strange = next((c for c in calls if c.f == "txn" and c.argument and not _steps(c, c.argument)), None)
     if strange is not None:
-        where = f"{history.source}: " if history.source else ""
         raise HistoryError(
-            f"{where}index {strange.invoke.index}: txn of {show(hashable(strange.argument), _SHOWN)} is no list of "
+            f"{history.where(strange.invoke.index)}: txn of {show(hashable(strange.argument), _SHOWN)} is no list of "
             '["send", key, value] and ["poll"]: choose another checker'
         )
     return [_assignment(call) if call.f in _ASSIGN else _turn(call, findings) for call in calls]

@@ -92,7 +92,7 @@ def test_a_name_with_a_unit_in_brackets():
 def test_a_time_that_is_missing(write):
     """Nobody knows where the line belongs; what the other times do not contradict is taken, with a note."""
     rows = [(None, *row) if time == 80 else (time, *row) for time, *row in ROWS]
-    place = {as_csv: "row 5", as_lines: "line 4", as_edn: "operation 3"}[write]
+    place = {as_csv: "row 5", as_lines: "line 4", as_edn: "line 4"}[write]
     with pytest.raises(
         HistoryError, match=f"{place} has no time, and the lines are not in the order .*--order lines"
     ):
@@ -109,7 +109,7 @@ def test_a_time_that_is_missing(write):
 def test_a_time_that_cannot_be_read(write):
     """The message has its line, the value and the remedy; an index or an option makes it needless."""
     rows = [("8o", *row) if time == 80 else (time, *row) for time, *row in ROWS]
-    place = {as_csv: "row 5", as_lines: "line 4", as_edn: "operation 3"}[write]
+    place = {as_csv: "row 5", as_lines: "line 4", as_edn: "line 4"}[write]
     with pytest.raises(
         HistoryError, match=f"{place} has the time '8o', which cannot be read: write .*--order lines"
     ):
