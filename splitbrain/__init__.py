@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.run.start import run
     from splitbrain.harness.scenario import Ran, Sim, Test
     from splitbrain.harness.scenario import run as run_scenario
-    from splitbrain.harness.sim.world_host import Host
+    from splitbrain.harness.sim.world.host import Host
     from splitbrain.harness.systems.contract import Node, Refused, System
     from splitbrain.harness.testing.simulate import simulate
     from splitbrain.harness.verdict.results import CheckResult, FaultResult, Run, read_run
@@ -107,7 +107,7 @@ _PLACES = {
     "FaultResult": "harness.verdict.results",
     "History": "checkers.history",
     "HistoryError": "checkers.history",
-    "Host": "harness.sim.world_host",
+    "Host": "harness.sim.world.host",
     "Inconsistent": "checkers.models.effects",
     "Model": "checkers.models",
     "Node": "harness.systems.contract",

@@ -39,7 +39,7 @@ from splitbrain.harness.maelstrom.services import served, services
 from splitbrain.harness.maelstrom.workloads.base import Workload
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.seeds import Streams
-from splitbrain.harness.sim import loop as sim_loop
+from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.transport import NotSent
 from splitbrain.nemesis.target import ProcessState, Ruleset
 

@@ -16,7 +16,7 @@ import msgspec
 from splitbrain.harness.clusters.base import Hearing
 from splitbrain.harness.maelstrom.messages import Body, Message
 from splitbrain.harness.record.files import MESSAGES
-from splitbrain.harness.sim.loop import SimLoop
+from splitbrain.harness.sim.kernel.loop import SimLoop
 
 LINES_MAX = 1_000_000
 PART_LINES = 4096
@@ -47,7 +47,7 @@ def between_nodes(path: Path) -> Iterator[tuple[int, int, str, str, str, bool]]:
 
 
 class Journal:
-    """Listens to the network (`harness.sim.network.Wire`) and to clients.
+    """Listens to the network (`harness.sim.kernel.network.Wire`) and to clients.
 
     Attributes:
         requests: of clients, once they have begun.

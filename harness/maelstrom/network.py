@@ -1,4 +1,4 @@
-"""The links between nodes and services: `harness.sim.network` with Maelstrom's latencies.
+"""The links between nodes and services: `harness.sim.kernel.network` with Maelstrom's latencies.
 
 Theory of operation
     What becomes of a message is drawn from dice that are set by what it is: its link, what it says (but for the
@@ -21,8 +21,8 @@ import msgspec
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.maelstrom.messages import Message
 from splitbrain.harness.seeds import HasRandom, Streams
-from splitbrain.harness.sim.loop import SimLoop
-from splitbrain.harness.sim.network import NetworkParams, SimNetwork, _Link
+from splitbrain.harness.sim.kernel.loop import SimLoop
+from splitbrain.harness.sim.kernel.network import NetworkParams, SimNetwork, _Link
 
 HOP_MEAN_US = 2000
 GRID_US = 1000

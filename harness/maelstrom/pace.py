@@ -23,7 +23,7 @@ from typing import Any
 from splitbrain.harness.errors import CutShort, Interrupted
 from splitbrain.harness.maelstrom.idle import State
 from splitbrain.harness.maelstrom.node import NodeProcess
-from splitbrain.harness.sim.loop import SimLoop
+from splitbrain.harness.sim.kernel.loop import SimLoop
 
 CREDIT_NS = 1_000_000_000
 BUSY_S_MAX = 20.0

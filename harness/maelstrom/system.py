@@ -21,7 +21,7 @@ from splitbrain.harness.maelstrom.network import HOP_MEAN_US
 from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.seeds import Streams
-from splitbrain.harness.sim.network import NetworkParams
+from splitbrain.harness.sim.kernel.network import NetworkParams
 from splitbrain.harness.systems.base import ClientOptions
 from splitbrain.harness.transport import Transport
 from splitbrain.harness.workloads import settings_of

@@ -25,8 +25,8 @@ from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.plan import documents, liveness
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
 from splitbrain.harness.seeds import Streams, fresh_seed
-from splitbrain.harness.sim.disk import DiskParams
-from splitbrain.harness.sim.network import NetworkParams
+from splitbrain.harness.sim.kernel.network import NetworkParams
+from splitbrain.harness.sim.messages.disk import DiskParams
 from splitbrain.harness.systems.base import Housed
 from splitbrain.harness.workloads.base import OpTuple
 from splitbrain.nemesis.plan.composition import parse

@@ -25,12 +25,12 @@ from splitbrain.harness.scenario.conduct import LIMIT_S, Conductor, Events, chec
 from splitbrain.harness.scenario.given import Scenario, Sim, Test
 from splitbrain.harness.scenario.values import Place
 from splitbrain.harness.scenario.watch import Watcher
-from splitbrain.harness.sim.late import Lateness
-from splitbrain.harness.sim.loop import SimDeadlock
-from splitbrain.harness.sim.memory import repeat
-from splitbrain.harness.sim.modules import anew, is_own
-from splitbrain.harness.sim.refusal import SimRefused
-from splitbrain.harness.sim.usage import Tripwire
+from splitbrain.harness.sim.isolation.memory import repeat
+from splitbrain.harness.sim.isolation.modules import anew, is_own
+from splitbrain.harness.sim.isolation.usage import Tripwire
+from splitbrain.harness.sim.kernel.delay_bounding import Lateness
+from splitbrain.harness.sim.kernel.loop import SimDeadlock
+from splitbrain.harness.sim.kernel.unsupported import SimRefused
 from splitbrain.harness.sim.world import World
 
 LINES_MAX = 30

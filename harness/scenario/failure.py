@@ -13,8 +13,8 @@ from splitbrain.harness.scenario.repeat import difference
 from splitbrain.harness.scenario.smaller import smaller
 from splitbrain.harness.scenario.tell import story, where
 from splitbrain.harness.scenario.watch import Watcher
-from splitbrain.harness.sim.late import Lateness
-from splitbrain.harness.sim.memory import sweep
+from splitbrain.harness.sim.isolation.memory import sweep
+from splitbrain.harness.sim.kernel.delay_bounding import Lateness
 
 SHRINK_S = 10.0
 

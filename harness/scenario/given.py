@@ -21,9 +21,9 @@ from splitbrain.checkers.history import Op, is_transaction
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.scenario.claims import Claims
 from splitbrain.harness.scenario.values import place_of_function
-from splitbrain.harness.sim.modules import anew
+from splitbrain.harness.sim.isolation.modules import anew
 from splitbrain.harness.sim.world import World
-from splitbrain.harness.sim.world_host import Host
+from splitbrain.harness.sim.world.host import Host
 
 Test = Callable[[], Coroutine[Any, Any, Any]]
 Scenario = Callable[["Sim"], Test]

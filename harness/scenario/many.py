@@ -24,12 +24,12 @@ from splitbrain.harness.scenario.failure import Settings
 from splitbrain.harness.scenario.given import Scenario
 from splitbrain.harness.scenario.struck import struck
 from splitbrain.harness.scenario.watch import Watcher
-from splitbrain.harness.sim import entropy
+from splitbrain.harness.sim.patches import install as patches
 
 
 def load_scenario(name: str) -> Scenario:
     """The scenario `MODULE:FACTORY` or `FILE.py:FACTORY`, or that of a test with `@splitbrain.simulate`."""
-    with entropy.importing():
+    with patches.importing():
         factory = load("scenario", name, "FACTORY")
     if not callable(factory):
         raise ConfigError(f"scenario {name}: that is a {type(factory).__name__}; give a function")

@@ -3,7 +3,7 @@
 Theory of operation
     The run without late events comes first, then every run with one, with two and so on. So the first failure that is
     found has the fewest. An event is made late only where that changes the order of what happens to a host.
-    `harness.sim.late` says what late means.
+    `harness.sim.kernel.delay_bounding` says what late means.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from splitbrain.harness.scenario.execute import Ran
-from splitbrain.harness.sim.late import Lateness
+from splitbrain.harness.sim.kernel.delay_bounding import Lateness
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ import msgspec
 from splitbrain.harness.scenario.conduct import Events
 from splitbrain.harness.scenario.execute import Ran
 from splitbrain.harness.shrink.ddmin import ddmin
-from splitbrain.harness.sim.modules import is_own
+from splitbrain.harness.sim.isolation.modules import is_own
 
 RUNS_MAX = 300
 SHORTEST_MS = 10

@@ -19,7 +19,7 @@ from splitbrain.harness.scenario.execute import Ran
 from splitbrain.harness.scenario.values import Place, Wanted, place_of
 from splitbrain.harness.scenario.watch import ASKED, BREAKS, FAULT, MATTERS, VALUE, Event, Watcher
 from splitbrain.harness.shrink.words import HEAD, WENT_WRONG, answer, call, on_a_page, row
-from splitbrain.harness.sim.modules import is_own
+from splitbrain.harness.sim.isolation.modules import is_own
 
 ROWS_MAX = 40
 CONFIGURATIONS_MAX = 3_000  # for one object, to find where it goes wrong

@@ -32,7 +32,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, Self
 
-from splitbrain.harness.sim.modules import is_own
+from splitbrain.harness.sim.isolation.modules import is_own
 
 CHANGES_MAX = 20_000
 FRAMES_MAX = 4

@@ -30,7 +30,7 @@ from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import MemoryRecorder
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.progress import QuietProgress
-from splitbrain.harness.sim.host import Observer, SimHost
+from splitbrain.harness.sim.messages.host import Observer, SimHost
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict import judge
 

@@ -1,9 +1,15 @@
-"""The simulator: a cluster on virtual time in one process, fixed by one seed.
+"""The simulator: a cluster on virtual time in one process, deterministic for a seed.
 
-    loop      the clock and the event queue: an asyncio loop on which nothing ever waits
-    network   links between hosts: delay, loss, duplication, reordering, partitions
-    disk      a log on a disk: what was not synced when the process died may be gone
-    host      one machine: its process, clock, links and disk; killed, started, paused, resumed
+Each subpackage imports only those above it:
 
-Nothing here knows Raft, and nothing reads a real clock or an unnamed random source.
+    kernel      the event loop, clocks, links between hosts, and all use of CPython's internals
+    messages    message-level simulation: hosts that are called back with values, and a log on a disk
+    isolation   modules, global state and environment variables for each simulated process
+    process     threads and subprocesses
+    net         sockets, asyncio transports and name resolution
+    fs          a disk of bytes, paths, open files, file locks and SQLite
+    patches     the replacements of standard library functions that lead to the above
+    world       full-stack simulation: hosts that run unmodified asyncio programs
+
+Nothing here knows Raft, and nothing reads a real clock or an unseeded random number generator.
 """

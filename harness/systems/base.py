@@ -19,8 +19,8 @@ from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
-from splitbrain.harness.sim.files import SimFiles
-from splitbrain.harness.sim.host import Process, SimHost
+from splitbrain.harness.sim.fs.disk import SimFiles
+from splitbrain.harness.sim.messages.host import Process, SimHost
 from splitbrain.harness.transport import Transport
 from splitbrain.nemesis.target import CrashPoint, Members
 
@@ -251,7 +251,7 @@ class Machine(Protocol):
         """Is told what the program does."""
 
     def reached(self, point: CrashPoint) -> None:
-        """The program is at this point, which may be its last (`harness.sim.failures.Crashed`)."""
+        """The program is at this point, which may be its last (`harness.sim.kernel.failures.Crashed`)."""
 
 
 class WholeProgram(Protocol):

@@ -27,8 +27,8 @@ from splitbrain.harness.errors import ConfigError, Interrupted, SplitbrainError
 from splitbrain.harness.scenario.failure import Failure, Settings, explain
 from splitbrain.harness.scenario.struck import missing, struck
 from splitbrain.harness.scenario.watch import Watcher
-from splitbrain.harness.sim.modules import anew, is_own
-from splitbrain.harness.sim.usage import Tripwire
+from splitbrain.harness.sim.isolation.modules import anew, is_own
+from splitbrain.harness.sim.isolation.usage import Tripwire
 
 if TYPE_CHECKING:
     from splitbrain.harness.config import Config

@@ -15,10 +15,10 @@ from typing import Any, TypeVar
 from splitbrain.harness.clusters.sim.base import SimulatedCluster
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.seeds import Streams
-from splitbrain.harness.sim import loop as sim_loop
-from splitbrain.harness.sim.disk import SimDisk
-from splitbrain.harness.sim.host import SimHost
-from splitbrain.harness.sim.network import SimNetwork
+from splitbrain.harness.sim.kernel import loop as sim_loop
+from splitbrain.harness.sim.kernel.network import SimNetwork
+from splitbrain.harness.sim.messages.disk import SimDisk
+from splitbrain.harness.sim.messages.host import SimHost
 from splitbrain.harness.systems.base import System
 from splitbrain.harness.transport import Lost, NotSent
 from splitbrain.nemesis.target import ClockRule, CrashPoint, Damage, DiskRule, Ruleset

@@ -18,9 +18,9 @@ from splitbrain.harness.clusters.node_events import NodeEvents
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import CutShort
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.sim.host import Observer
-from splitbrain.harness.sim.loop import SimLoop
-from splitbrain.harness.sim.network import SimNetwork
+from splitbrain.harness.sim.kernel.loop import SimLoop
+from splitbrain.harness.sim.kernel.network import SimNetwork
+from splitbrain.harness.sim.messages.host import Observer
 from splitbrain.harness.systems.base import CommittedRequests, System
 from splitbrain.nemesis.target import Link, LinkProbe, Listener, Members, ProcessState
 
@@ -61,7 +61,7 @@ class _Process(Protocol):
 
 
 class _Machine(Protocol):
-    """A simulated machine: `harness.sim.host.SimHost`, or `harness.clusters.sim.whole.WholeMachine`."""
+    """A simulated machine: `harness.sim.messages.host.SimHost`, or `harness.clusters.sim.whole.WholeMachine`."""
 
     observer: Observer | None
 

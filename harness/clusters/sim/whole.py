@@ -24,9 +24,9 @@ from splitbrain.harness.clusters.real.http import Connection, HttpTransport
 from splitbrain.harness.clusters.sim.base import SimulatedCluster
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.sim.host import Observer
+from splitbrain.harness.sim.messages.host import Observer
 from splitbrain.harness.sim.world import TEST, World
-from splitbrain.harness.sim.world_host import Host
+from splitbrain.harness.sim.world.host import Host
 from splitbrain.harness.systems.base import System, WholeProgram
 from splitbrain.nemesis.target import ClockRule, CrashPoint, Damage, DiskRule, Listener, Ruleset
 

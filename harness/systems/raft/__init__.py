@@ -21,7 +21,7 @@ from typing import Any, Literal
 import msgspec
 
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.sim.host import Process, SimHost
+from splitbrain.harness.sim.messages.host import Process, SimHost
 from splitbrain.harness.systems.base import ClientOptions, Machine, Outcome, Service
 from splitbrain.harness.systems.raft import simulated
 from splitbrain.harness.systems.raft.contracts import CONTRACTS, TELLING_KEYS, contract_of

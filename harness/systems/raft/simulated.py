@@ -11,9 +11,9 @@ import functools
 from collections.abc import Sequence
 from typing import Any
 
-from splitbrain.harness.sim.disk import intact_prefix
-from splitbrain.harness.sim.failures import eio
-from splitbrain.harness.sim.host import SimHost
+from splitbrain.harness.sim.kernel.failures import eio
+from splitbrain.harness.sim.messages.disk import intact_prefix
+from splitbrain.harness.sim.messages.host import SimHost
 from splitbrain.harness.systems.raft.watch import InvariantWatch, watched
 from splitbrain.nemesis.target import Members
 from splitbrain.raft.bugs import assemble

@@ -14,7 +14,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
-from splitbrain.harness.sim.failures import eio
+from splitbrain.harness.sim.kernel.failures import eio
 from splitbrain.harness.systems.base import Machine
 from splitbrain.harness.systems.raft.service import RaftService
 from splitbrain.harness.systems.raft.simulated import SIM_OPTIONS, OperatedNode

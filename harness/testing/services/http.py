@@ -14,7 +14,7 @@ from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.sim.world_host import Host
+from splitbrain.harness.sim.world.host import Host
 
 PORT = 80
 BODY_MAX = 64 * 1024 * 1024

@@ -12,7 +12,7 @@ import random
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from splitbrain.harness.sim.world_host import Host
+from splitbrain.harness.sim.world.host import Host
 
 PORT = 4222
 PAYLOAD_MAX = 1024 * 1024

@@ -14,7 +14,7 @@ from typing import Any
 
 from splitbrain._origin import install_command
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.sim.world_host import Host
+from splitbrain.harness.sim.world.host import Host
 
 PORT = 6379
 PARTS_MAX = 1024 * 1024

@@ -10,7 +10,7 @@ from splitbrain.harness.config import load
 from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.shrink.attempt import MemoryRecorder, attempt
-from splitbrain.harness.sim.failures import NothingToDamage
+from splitbrain.harness.sim.kernel.failures import NothingToDamage
 from splitbrain.harness.verdict.effect import Overlaps, Span, spans_of, to_json, without_effect
 from splitbrain.nemesis.live.membership import MembershipDriver
 from splitbrain.nemesis.live.proof import Evidence, judge_link, merge

@@ -30,7 +30,7 @@ def test_no_real_clock_and_no_unnamed_dice_where_a_seed_rules(package):
     )
     module_dice = re.compile(r"[^.\w]random\.(random|choice|shuffle|randint|seed)\(")
     on_the_real_machine = {
-        "entropy.py",  # replaces them
+        "install.py",  # replaces them
         "sqlite.py",  # called by simulated programs, whose clock that is
         "nfqueue.py",
         "netns.py",

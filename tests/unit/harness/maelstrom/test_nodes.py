@@ -24,8 +24,8 @@ from splitbrain.harness.maelstrom.services import LinKv, LinTso, LwwKv, SeqKv, s
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.shrink import story
 from splitbrain.harness.shrink.attempt import Violation
-from splitbrain.harness.sim.loop import SimLoop
-from splitbrain.harness.sim.network import NetworkParams
+from splitbrain.harness.sim.kernel.loop import SimLoop
+from splitbrain.harness.sim.kernel.network import NetworkParams
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="looks into processes")
 

@@ -9,7 +9,7 @@ import struct
 
 import pytest
 
-from splitbrain.harness.sim.ports import address6, plain
+from splitbrain.harness.sim.net.ports import address6, plain
 from splitbrain.harness.sim.world import World
 
 

@@ -10,7 +10,7 @@ import warnings
 
 import pytest
 
-from splitbrain.harness.sim.refusal import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import SimRefused
 from splitbrain.harness.sim.world import World
 
 PIPE = asyncio.subprocess.PIPE

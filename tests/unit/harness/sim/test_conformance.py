@@ -27,11 +27,13 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness import scenario as scenarios
-from splitbrain.harness.sim import children, entropy, sockets, streams, threads
-from splitbrain.harness.sim.loop import SimLoop, run
-from splitbrain.harness.sim.refusal import SimRefused
+from splitbrain.harness.sim.kernel.loop import SimLoop, run
+from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.net import sockets, transports
+from splitbrain.harness.sim.patches import install as patches
+from splitbrain.harness.sim.process import subprocesses, threads
 from splitbrain.harness.sim.world import World
-from splitbrain.harness.sim.world_loop import WorldLoop
+from splitbrain.harness.sim.world.loop import WorldLoop
 from splitbrain.nemesis.target import ClockRule
 
 
@@ -43,14 +45,14 @@ def since(*version):
 
 CLASSES = {  # ours: the original, and its methods that have no meaning in the simulator
     WorldLoop: (asyncio.AbstractEventLoop, ()),
-    streams.Server: (asyncio.Server, ()),
-    streams.Endpoint: (selector_events._SelectorSocketTransport, ()),
-    streams.DatagramEndpoint: (
+    transports.Server: (asyncio.Server, ()),
+    transports.Endpoint: (selector_events._SelectorSocketTransport, ()),
+    transports.DatagramEndpoint: (
         selector_events._SelectorDatagramTransport, ("write", "writelines", "write_eof", "can_write_eof"),
     ),
     sockets.SimSocket: (socket.socket, ("sendmsg_afalg",)),
     threads.SimLock: (_thread.LockType, ()),
-    children.Child: (subprocess.Popen, ()),
+    subprocesses.Child: (subprocess.Popen, ()),
 }  # fmt: skip
 
 
@@ -147,7 +149,7 @@ def test_every_function_of_a_patched_module_is_replaced_or_known(name):
 
 def test_a_replaced_class_is_still_a_class():
     with World(seed=1).virtual():
-        replaced = [(name, getattr(owner, name), original) for owner, name, original in entropy.patched()]
+        replaced = [(name, getattr(owner, name), original) for owner, name, original in patches.patched()]
     assert len(replaced) > 100
     assert [
         name for name, new, original in replaced if isinstance(original, type) != isinstance(new, type)
@@ -385,7 +387,7 @@ def test_reloading_the_environment_shows_nothing_of_other_hosts(monkeypatch):
     assert on_hosts(program, "ab") == ["set", ""]
 
 
-@pytest.mark.parametrize(("module", "name"), entropy.UNSIMULATED)
+@pytest.mark.parametrize(("module", "name"), patches.UNSIMULATED)
 def test_what_would_act_on_the_real_machine_is_rejected(module, name):
     owner = pytest.importorskip(module)
     if not hasattr(owner, name):

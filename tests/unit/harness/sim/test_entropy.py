@@ -18,7 +18,7 @@ from datetime import UTC, date, datetime
 
 import pytest
 
-from splitbrain.harness.sim.entropy import EPOCH_S, SimRefused
+from splitbrain.harness.sim.patches.install import EPOCH_S, SimRefused
 from splitbrain.harness.sim.world import World
 
 MODULE = """
@@ -220,7 +220,7 @@ def test_a_program_that_waits_for_its_clock_without_letting_time_pass_is_refused
 
 
 def test_more_than_a_paused_process_can_keep_is_told_and_not_dropped(monkeypatch):
-    monkeypatch.setattr("splitbrain.harness.sim.world_host.INBOX_MAX", 10)
+    monkeypatch.setattr("splitbrain.harness.sim.world.host.INBOX_MAX", 10)
     world = World(1)
 
     async def server():

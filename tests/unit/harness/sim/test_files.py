@@ -5,8 +5,8 @@ import collections
 import pytest
 
 from splitbrain.harness.seeds import Streams
-from splitbrain.harness.sim.failures import DiskError, NothingToDamage
-from splitbrain.harness.sim.files import SECTOR_BYTES, SimFiles
+from splitbrain.harness.sim.fs.disk import SECTOR_BYTES, SimFiles
+from splitbrain.harness.sim.kernel.failures import DiskError, NothingToDamage
 from splitbrain.nemesis.target import HEALTHY_DISK, Damage, DiskRule
 from splitbrain.raft.core import Entry, EntryKind, SaveEntries, SaveHardState
 from splitbrain.raft.wal import CorruptLog, Wal

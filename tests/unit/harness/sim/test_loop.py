@@ -9,7 +9,7 @@ import weakref
 import pytest
 
 from splitbrain.harness.errors import InternalError, Interrupted
-from splitbrain.harness.sim.loop import SimDeadlock, SimLoop, run
+from splitbrain.harness.sim.kernel.loop import SimDeadlock, SimLoop, run
 
 
 def test_time_jumps_and_nothing_waits():

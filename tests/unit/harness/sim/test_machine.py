@@ -8,11 +8,11 @@ import time
 import pytest
 
 from splitbrain.harness.seeds import Streams
-from splitbrain.harness.sim.disk import Damaged, DiskParams, SimDisk, intact_prefix
-from splitbrain.harness.sim.failures import NothingToDamage
-from splitbrain.harness.sim.host import SimHost
-from splitbrain.harness.sim.loop import SimLoop
-from splitbrain.harness.sim.network import LinkParams, NetworkParams, SimNetwork
+from splitbrain.harness.sim.kernel.failures import NothingToDamage
+from splitbrain.harness.sim.kernel.loop import SimLoop
+from splitbrain.harness.sim.kernel.network import LinkParams, NetworkParams, SimNetwork
+from splitbrain.harness.sim.messages.disk import Damaged, DiskParams, SimDisk, intact_prefix
+from splitbrain.harness.sim.messages.host import SimHost
 from splitbrain.harness.sim.world import World
 from splitbrain.nemesis.target import HEALTHY, HEALTHY_DISK, ClockRule, Damage, DiskRule, LinkRule, Ruleset
 

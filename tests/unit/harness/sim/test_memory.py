@@ -16,7 +16,7 @@ import pytest
 import splitbrain
 from splitbrain.harness import own_code
 from splitbrain.harness import scenario as scenarios
-from splitbrain.harness.sim import memory
+from splitbrain.harness.sim.isolation import memory
 
 PACKAGE = """
 import collections, functools, itertools, random, threading, weakref

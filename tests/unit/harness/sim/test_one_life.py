@@ -11,7 +11,7 @@ import pytest
 
 from splitbrain.harness.scenario.execute import run
 from splitbrain.harness.scenario.watch import Watcher
-from splitbrain.harness.sim.refusal import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import SimRefused
 from splitbrain.harness.sim.world import World
 
 

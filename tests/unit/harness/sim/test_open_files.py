@@ -13,7 +13,7 @@ import tempfile
 
 import pytest
 
-from splitbrain.harness.sim.refusal import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import SimRefused
 from splitbrain.harness.sim.world import World
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.harness.seeds import Streams
-from splitbrain.harness.sim.disk import DiskParams, SimDisk
-from splitbrain.harness.sim.host import HostTimer, SimHost
-from splitbrain.harness.sim.loop import SimLoop
-from splitbrain.harness.sim.network import NetworkParams, SimNetwork
+from splitbrain.harness.sim.kernel.loop import SimLoop
+from splitbrain.harness.sim.kernel.network import NetworkParams, SimNetwork
+from splitbrain.harness.sim.messages.disk import DiskParams, SimDisk
+from splitbrain.harness.sim.messages.host import HostTimer, SimHost
 from splitbrain.nemesis.target import HEALTHY, DiskRule, LinkRule, Ruleset
 
 PERFECT = NetworkParams(loss=0.0, duplicate=0.0)

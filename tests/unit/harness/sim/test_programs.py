@@ -7,10 +7,10 @@ import sys
 
 import pytest
 
-from splitbrain.harness.sim.entropy import SimRefused
-from splitbrain.harness.sim.loop import SimDeadlock, SimLoop, run
+from splitbrain.harness.sim.kernel.loop import SimDeadlock, SimLoop, run
+from splitbrain.harness.sim.patches.install import SimRefused
 from splitbrain.harness.sim.world import World
-from splitbrain.harness.sim.world_loop import WorldLoop
+from splitbrain.harness.sim.world.loop import WorldLoop
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,7 @@ def test_a_test_that_calls_exit_ends_with_that():
 
 
 def test_a_program_that_goes_round_without_letting_time_pass_is_a_deadlock(monkeypatch):
-    monkeypatch.setattr("splitbrain.harness.sim.loop.SPINS_MAX", 100)
+    monkeypatch.setattr("splitbrain.harness.sim.kernel.loop.SPINS_MAX", 100)
 
     async def rounds(count):
         for _ in range(count):

@@ -74,7 +74,7 @@ def test_nothing_is_started_again_where_there_are_no_faults():
 
 
 def test_what_the_simulator_cannot_keep_is_no_verdict_on_the_program(monkeypatch):
-    monkeypatch.setattr("splitbrain.harness.sim.world_host.INBOX_MAX", 10)
+    monkeypatch.setattr("splitbrain.harness.sim.world.host.INBOX_MAX", 10)
 
     def scenario(sim):
         async def program(_host):

@@ -17,7 +17,7 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.interrupts import held, interruptible, postponed
 from splitbrain.harness.plan.swarm import swarmed
 from splitbrain.harness.shrink.attempt import DIED
-from splitbrain.harness.sim.loop import SimLoop
+from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sweep import pool, results
 from splitbrain.harness.sweep.board import Board
 from splitbrain.harness.sweep.one import Result, Task, failed, run_one

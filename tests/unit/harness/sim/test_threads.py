@@ -12,7 +12,7 @@ import time
 import pytest
 
 from splitbrain.harness import scenario as scenarios
-from splitbrain.harness.sim.refusal import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import SimRefused
 from splitbrain.harness.sim.world import World
 
 

@@ -13,7 +13,7 @@ from splitbrain.harness.scenario import run
 from splitbrain.harness.scenario.failure import Settings, explain
 from splitbrain.harness.scenario.values import Recorder, Wanted
 from splitbrain.harness.scenario.watch import Watcher
-from splitbrain.harness.sim.loop import SimDeadlock
+from splitbrain.harness.sim.kernel.loop import SimDeadlock
 
 
 class Purse:

@@ -14,8 +14,8 @@ import uuid
 
 import pytest
 
-from splitbrain.harness.sim.entropy import EPOCH_S, SimRefused
-from splitbrain.harness.sim.loop import SimDeadlock
+from splitbrain.harness.sim.kernel.loop import SimDeadlock
+from splitbrain.harness.sim.patches.install import EPOCH_S, SimRefused
 from splitbrain.harness.sim.world import World
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 

@@ -1,0 +1,1 @@
+"""Modules, global state and environment variables for each simulated process."""

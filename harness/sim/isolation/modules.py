@@ -1,0 +1,261 @@
+"""The modules of a program, anew for each life of each host: what they keep belongs to one process.
+
+Theory of operation
+    The program is what lies outside the standard library and the installed packages, and the packages that the test
+    names (`Sim.isolate`). A life begins with none of its modules loaded; the module of its function is run again, and
+    imports the others again. The function is made anew over the new module's variables; variables of functions around
+    it (the scenario's own) stay shared, and so a test can look into its programs.
+
+    `sys.modules` holds the modules of whoever runs: the loop switches them with the process. So a late import, `pickle`
+    and everything else that looks there finds the classes of its own process.
+
+    Other packages are loaded once; `memory` gives each process what they keep. So is one with compiled modules, many of
+    which cannot be loaded twice, and what has no file.
+"""
+
+from __future__ import annotations
+
+import ast
+import functools
+import importlib
+import importlib.util
+import itertools
+import re
+import sys
+import sysconfig
+import types
+from collections.abc import Callable, Collection
+from importlib.machinery import ModuleSpec, SourceFileLoader
+from pathlib import Path
+from typing import Any
+
+Modules = dict[str, types.ModuleType]
+OWN = "splitbrain"
+_INSTALLED = re.compile(r"[/\\](?:site|dist)-packages[/\\]")
+_others: set[str] = set()  # modules that are no program's, by their whole names
+_codes: dict[
+    str, tuple[int, types.CodeType]
+] = {}  # of files that are run again and again, and of when they are
+_known: dict[str, tuple[str | None, bool]] = {}  # by name, with the file that it was when we looked
+#: As `vars`, but runs no code of the module's class, which may load a lazy module or report an access.
+variables_of_module: Callable[[Any], dict[str, Any]] = vars(types.ModuleType)["__dict__"].__get__
+
+
+class Bookmark:
+    """A position in `sys.modules`. New modules go to its end, so they are found without a look at the others."""
+
+    def __init__(self, skip: int = 0) -> None:
+        """Mark the position before the last `skip` modules."""
+        self.count = len(sys.modules) - skip
+        self._name = next(itertools.islice(reversed(sys.modules), skip, None), None)
+
+    def after(self) -> list[str] | None:
+        """Return the names after the position, or None if a module before it was removed."""
+        names = [*itertools.islice(reversed(sys.modules), max(0, len(sys.modules) - self.count) + 1)]
+        return names[-2::-1] if len(sys.modules) >= self.count and names[-1] == self._name else None
+
+
+class Switch:
+    """Whose modules `sys.modules` holds.
+
+    Attributes:
+        holds: the program's modules that are there now.
+        outside: those that were loaded before the world, and are there again after it.
+        isolated: installed packages that count as the program's.
+    """
+
+    _mark: Bookmark | None = None  # no module before it is a program's
+
+    def __init__(self) -> None:
+        self.isolated: set[str] = set()
+        self.outside: Modules = self._found()
+        self.holds = self.outside
+        self._count = len(sys.modules)
+
+    def isolate(self, packages: Collection[str]) -> None:
+        """Count these as the program's from now on."""
+        self.isolated.update(packages)
+        self.outside |= self._found()
+        self._count = -1
+
+    def to(self, modules: Modules) -> None:
+        """Let `sys.modules` hold these of the program, and no others."""
+        if modules is self.holds:
+            return
+        if len(sys.modules) != self._count:  # somebody has imported something
+            self.holds.clear()
+            self.holds.update(self._found())
+        for name in self.holds:
+            sys.modules.pop(name, None)
+        sys.modules.update(modules)
+        self.holds, self._count = modules, len(sys.modules)
+
+    def back(self) -> None:
+        """As it was before the world."""
+        self.to(self.outside)
+
+    def _found(self) -> Modules:
+        names = Switch._mark.after() if Switch._mark is not None else None
+        names = [*sys.modules] if names is None else names
+        _others.update(
+            name for name in names if name not in _others and not _is_program(name.partition(".")[0])
+        )
+        names = [*itertools.dropwhile(_others.__contains__, names)]
+        Switch._mark = Bookmark(skip=len(names))
+        found = {name: sys.modules[name] for name in names if name not in _others and name in sys.modules}
+        if self.isolated:
+            found |= {
+                name: module
+                for name, module in list(sys.modules.items())
+                if name.partition(".")[0] in self.isolated
+            }
+        return found
+
+
+def _is_program(top: str) -> bool:
+    """Whether a top-level module is a user's own, in Python alone."""
+    module = sys.modules.get(top)
+    known = _known.get(top)
+    if known is not None and (module is None or known[0] == file_of(module)):
+        return known[1]
+    if module is None or top in sys.stdlib_module_names or top in ("__main__", "__mp_main__"):
+        return False
+    _known[top] = file_of(module), _is_own(top, module)
+    return _known[top][1]
+
+
+def _is_own(top: str, module: types.ModuleType) -> bool:
+    if is_installed_file(file_of(module)):
+        return False
+    if getattr(module, "__spec__", None) is None or module.__name__.partition(".")[0] == OWN:
+        return False
+    parts = [one for name, one in list(sys.modules.items()) if name == top or name.startswith(f"{top}.")]
+    files = [file for one in parts if (file := file_of(one))]
+    return bool(files) and all(file.endswith(".py") and not is_installed_file(file) for file in files)
+
+
+def anew(function: Callable[..., Any], known: dict[int, Any] | None = None) -> Callable[..., Any]:
+    """The function over the variables of its module as the life that runs now has it; loads that module if need be.
+
+    What is no function of a program's module is returned as it is.
+    """
+    known = {} if known is None else known
+    if id(function) in known:
+        return known[id(function)]  # type: ignore[no-any-return]
+    if isinstance(function, functools.partial):
+        return functools.partial(anew(function.func, known), *function.args, **function.keywords)
+    if not isinstance(function, types.FunctionType):
+        return function
+    module = _loaded(function.__globals__)
+    if module is None:
+        return function
+    # A variable that holds a function is the program's; any other is one that the test may look at, and stays shared.
+    cells = function.__closure__ or ()
+    owned = tuple(types.CellType() if _holds_function(cell) else cell for cell in cells)
+    made = types.FunctionType(
+        function.__code__, vars(module), function.__name__, function.__defaults__, owned or None
+    )
+    made.__kwdefaults__, made.__qualname__ = function.__kwdefaults__, function.__qualname__
+    made.__dict__.update(function.__dict__)
+    known[id(function)] = made
+    for cell, own in zip(cells, owned, strict=True):
+        if own is not cell:
+            own.cell_contents = anew(cell.cell_contents, known)
+    return made
+
+
+def _holds_function(cell: types.CellType) -> bool:
+    try:
+        return isinstance(cell.cell_contents, types.FunctionType)
+    except ValueError:  # not set yet
+        return False
+
+
+def _loaded(variables: dict[str, Any]) -> types.ModuleType | None:
+    """The module with that name and file, run again unless the life that runs now has it."""
+    name, spec = variables.get("__name__"), variables.get("__spec__")
+    if (
+        not isinstance(name, str)
+        or spec is None
+        or spec.loader is None
+        or not _is_program(name.partition(".")[0])
+    ):
+        return None
+    package, _, child = name.rpartition(".")
+    parent = _package(package) if package and name not in sys.modules else None
+    found = sys.modules.get(name)
+    if found is not None:
+        return found
+    module = importlib.util.module_from_spec(spec)
+    sys.modules[name] = module
+    try:
+        _execute(module, spec)
+    except BaseException:
+        sys.modules.pop(name, None)
+        raise
+    if parent is not None:
+        setattr(parent, child, module)
+    return module
+
+
+def _package(name: str) -> types.ModuleType | None:
+    """Import a package; None if there is none, as for a name that pytest has made from the path of a test."""
+    try:
+        return importlib.import_module(name)
+    except ModuleNotFoundError as error:
+        if f"{name}.".startswith(f"{error.name}."):
+            return None
+        raise
+
+
+def _execute(module: types.ModuleType, spec: ModuleSpec) -> None:
+    assert spec.loader is not None, "asked before"
+    path = spec.origin
+    if path is None or not (isinstance(spec.loader, SourceFileLoader) or _assert_rewriter(spec.loader)):
+        spec.loader.exec_module(module)
+        return
+    changed_ns = Path(path).stat().st_mtime_ns
+    at_ns, code = _codes.get(path, (0, None))
+    if code is None or at_ns != changed_ns:
+        code = _compile(spec.loader, spec.name, path)
+        _codes[path] = changed_ns, code
+    exec(code, vars(module))  # noqa: S102 - what the loader does
+
+
+def _assert_rewriter(loader: Any) -> Callable[..., None] | None:
+    """Return pytest's function that rewrites assertions, if the loader is pytest's."""
+    home = type(loader).__module__
+    is_pytest = home == "_pytest.assertion.rewrite" and hasattr(loader, "config")
+    return getattr(sys.modules[home], "rewrite_asserts", None) if is_pytest else None
+
+
+def _compile(loader: Any, name: str, path: str) -> types.CodeType:
+    """Compile a module as its loader does. Where pytest cannot write bytecode, it would do so again for each life."""
+    rewrite = _assert_rewriter(loader)
+    if rewrite is None:
+        code: types.CodeType = loader.get_code(name)
+        return code
+    source = loader.get_data(path)
+    tree = ast.parse(source, path)
+    rewrite(tree, source, path, loader.config)
+    return compile(tree, path, "exec", dont_inherit=True)
+
+
+def file_of(module: Any) -> str | None:
+    """Return the path of a module's file, if it has one."""
+    is_module = issubclass(type(module), types.ModuleType)
+    file = variables_of_module(module).get("__file__") if is_module else getattr(module, "__file__", None)
+    return file if isinstance(file, str) else None
+
+
+def is_installed_file(path: str | None) -> bool:
+    """Whether a module's file is of an installed package."""
+    return path is not None and _INSTALLED.search(path) is not None
+
+
+def is_own(path: str) -> bool:
+    """Whether a file is the user's: neither installed, nor Python's own, nor of this package."""
+    return not path.startswith(("<", *_FOREIGN)) and not is_installed_file(path)
+
+
+_FOREIGN = (str(Path(__file__).parents[2]), sysconfig.get_path("stdlib"))

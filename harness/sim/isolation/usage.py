@@ -1,0 +1,366 @@
+"""Find the installed packages that a simulation uses, so that `memory` spends no time on the others.
+
+Theory of operation
+    Simulated code reaches the state of a package in one of two ways.
+
+    Through a module object: an import, `sys.modules`, or an attribute of a module that was imported earlier. For the
+    length of a run, `Tripwire` changes the class of every unused module to one that reports the first attribute access.
+    The report comes before the access, so the package is still unchanged.
+
+    Through a function, class or object that was taken from the package earlier, as by `from package import name`.
+    `packages_behind` follows such references from the scenario, and from each package that is in use.
+"""
+
+# ruff: noqa: SLF001 - class methods use the private attributes of their own instances
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import functools
+import gc
+import itertools
+import operator
+import sys
+import types
+from collections.abc import Callable, Collection, Iterable, Iterator
+from typing import Any
+
+from splitbrain.harness.sim.isolation.global_state import (
+    CODE,
+    PLACES_MAX,
+    PLAIN,
+    is_constant,
+    is_cython_function,
+    is_other,
+)
+from splitbrain.harness.sim.isolation.modules import Bookmark, file_of, is_installed_file, variables_of_module
+
+_SIMULATOR = "splitbrain.harness.sim."
+_set_class = vars(object)["__class__"].__set__
+#: Attributes that the import system, `inspect` and `warnings` read from modules that they do not use.
+_METADATA = frozenset((
+    "__class__", "__file__", "__loader__", "__name__", "__package__", "__path__", "__spec__", "__warningregistry__",
+))  # fmt: skip
+_PROBE = {0: object()}  # an object with one reference
+_OWNER_DEPTH = 3  # references from a variable of a module: a class, its dictionary, an attribute
+
+
+class Loaded:
+    """The modules in `sys.modules`, apart from the standard library and test tools, by top-level package.
+
+    Attributes:
+        modules: of each package, by name.
+        end: the end of `sys.modules` when the index was built.
+        installed: the packages that have a module in `site-packages`.
+        unguarded: those whose top-level module is an object on which no tripwire can be set.
+    """
+
+    _latest: Loaded | None = None
+
+    def __init__(self) -> None:
+        self._all, self.end = [*sys.modules.values()], Bookmark()
+        self.modules: dict[str, dict[str, Any]] = {}
+        self.installed: set[str] = set()
+        modules: dict[str, Any] = sys.modules.copy()
+        for name, module in modules.items():
+            if module is None or is_other(name):
+                continue
+            is_module = issubclass(type(module), types.ModuleType)
+            if is_module and _is_alias(name, module):
+                continue
+            package = name.partition(".")[0]
+            self.modules.setdefault(package, {})[name] = module
+            if package not in self.installed and is_installed_file(file_of(module)):
+                self.installed.add(package)
+        self.unguarded = {
+            package
+            for package in self.installed
+            if package in self.modules[package] and not _can_be_guarded(self.modules[package][package])
+        }
+
+    @classmethod
+    def now(cls) -> Loaded:
+        """Return the current index, which is rebuilt only if `sys.modules` has changed."""
+        latest = cls._latest
+        if latest is None or not latest._is_current():
+            latest = cls._latest = cls()
+        return latest
+
+    def _is_current(self) -> bool:
+        return len(self._all) == len(sys.modules) and self._all == [*sys.modules.values()]
+
+    def complete(self, package: str) -> None:
+        """Run the lazy modules of a package now: what they define later would count as a change by one host."""
+        for module in self.modules.get(package, {}).values():
+            if type(module) is not types.ModuleType:
+                getattr(module, "__file__", None)
+
+    @functools.cached_property
+    def owners(self) -> dict[int, str]:
+        """The package of each container that is a variable of a module, or an attribute of such a variable, by `id`.
+
+        A plain list or dictionary does not show which package it came from.
+        """
+        owners: dict[int, str] = {}
+        for package in sorted(self.installed):
+            level = [
+                value
+                for module in self.modules[package].values()
+                if issubclass(type(module), types.ModuleType)
+                for name, value in variables_of_module(module).items()
+                if type(value) not in _WITHOUT_STATE and name[:2] != "__"
+            ]
+            for _ in range(_OWNER_DEPTH):
+                unseen = {id(one): one for one in level if type(one) not in _WITHOUT_STATE}
+                level = [one for key, one in unseen.items() if key not in owners]
+                owners |= dict.fromkeys(map(id, level), package)
+                level = gc.get_referents(*level)
+        return owners
+
+
+_WITHOUT_STATE = PLAIN | (frozenset(CODE) - {type})
+
+
+def _is_alias(name: str, module: types.ModuleType) -> bool:
+    """Whether the module also has another name, as `requests.packages.urllib3` does."""
+    own = variables_of_module(module).get("__name__", name)
+    return own != name and isinstance(own, str) and sys.modules.get(own) is module
+
+
+def _can_be_guarded(module: Any) -> bool:
+    return issubclass(type(module), types.ModuleType) and _guarded(type(module)) is not None
+
+
+class Tripwire:
+    """Reports attribute accesses to the modules of unused packages."""
+
+    _armed: Tripwire | None = None
+    _is_sweeping = False
+
+    def __init__(self, loaded: Loaded, used: Collection[str]) -> None:
+        Tripwire.disarm()
+        self.loaded, self.used = loaded, frozenset(used)
+        self._on_access: Callable[[str], None] | None = None
+        self._has_released = False
+        self._package_of: dict[int, str] = {}
+        self._plain: list[types.ModuleType] = []
+        self._special: list[
+            types.ModuleType
+        ] = []  # of a subclass, which may replace itself as lazy modules do
+        for package, modules in loaded.modules.items():
+            if package not in used:
+                for module in modules.values():
+                    self._package_of[id(module)] = package
+                    if type(module) is types.ModuleType:
+                        self._plain.append(module)
+                    elif _can_be_guarded(module):
+                        self._special.append(module)
+
+    def arm(self, on_access: Callable[[str], None]) -> None:
+        """Call `on_access` with the name of the package before each access, until it is released."""
+        self._on_access = on_access
+        if Tripwire._armed is self and not self._has_released:
+            return
+        Tripwire.disarm()
+        Tripwire._armed, self._has_released = self, False
+        _set_classes(self._plain, _guarded(types.ModuleType))
+        for module in self._special:
+            _set_class(module, _guarded(type(module)) or type(module))
+
+    def is_current(self, loaded: Loaded, used: Collection[str], *, is_known: bool) -> bool:
+        """Whether it can be armed again; `is_known` says that only the simulator has run since the last time."""
+        is_alike = self.loaded is loaded and self.used == used
+        return is_alike and (
+            is_known or set(map(type, self._plain)) <= {types.ModuleType, _guarded(types.ModuleType)}
+        )
+
+    def release(self, package: str) -> None:
+        """Give the modules of a package their own classes back."""
+        _restore(self.loaded.modules.get(package, {}).values())
+        self._has_released = True
+
+    def close(self) -> None:
+        """Stop reporting, and disarm it unless another run of a sweep may follow."""
+        self._on_access = None
+        if not Tripwire._is_sweeping:
+            Tripwire.disarm()
+
+    @classmethod
+    def disarm(cls) -> None:
+        """Give all modules their own classes back."""
+        wire, cls._armed = cls._armed, None
+        if wire is None:
+            return
+        if wire._has_released:  # a package in use may have changed the class of a module
+            _restore(wire._plain)
+        else:
+            _set_classes(wire._plain, types.ModuleType)
+        _restore(wire._special)
+
+    @classmethod
+    @contextlib.contextmanager
+    def sweeping(cls) -> Iterator[None]:
+        """Stay armed between the runs in this block: arming takes time for each module."""
+        cls._is_sweeping = True
+        try:
+            yield
+        finally:
+            cls._is_sweeping = False
+            cls.disarm()
+
+    @classmethod
+    def report(cls, module: types.ModuleType) -> None:
+        """Report an access to the module, unless the simulator itself makes it."""
+        wire = cls._armed
+        if wire is None or wire._on_access is None or id(module) not in wire._package_of:
+            return
+        caller = sys._getframe(1).f_back
+        if caller is None or not str(caller.f_globals.get("__name__")).startswith(_SIMULATOR):
+            wire._on_access(wire._package_of[id(module)])
+
+
+def _set_classes(modules: list[types.ModuleType], cls: type | None) -> None:
+    collections.deque(map(_set_class, modules, itertools.repeat(cls)), maxlen=0)
+
+
+def _restore(modules: Iterable[Any]) -> None:
+    for module in modules:
+        if type(module) in _original_of:
+            _set_class(module, _original_of[type(module)])
+
+
+_original_of: dict[type, type] = {}
+
+
+def _guarded(base: type) -> type | None:
+    """Return a subclass of a module class that reports accesses, or None if there can be none."""
+    return base if base in _original_of else _subclass(base)
+
+
+@functools.cache
+def _subclass(base: Any) -> type | None:
+    def get(module: Any, name: str) -> Any:
+        if name not in _METADATA:
+            Tripwire.report(module)
+        return base if name == "__class__" else base.__getattribute__(module, name)
+
+    def put(module: Any, name: str, value: Any) -> None:
+        Tripwire.report(module)
+        base.__setattr__(module, name, value)
+
+    def delete(module: Any, name: str) -> None:
+        Tripwire.report(module)
+        base.__delattr__(module, name)
+
+    if base is not types.ModuleType and not base.__flags__ & _HEAP_TYPE:
+        return None
+    methods = {"__getattribute__": get, "__setattr__": put, "__delattr__": delete, "__slots__": ()}
+    try:
+        guarded = type(base)(base.__name__, (base,), methods)
+    except TypeError:
+        return None
+    _original_of[guarded] = base
+    return guarded  # type: ignore[no-any-return]
+
+
+_HEAP_TYPE = 1 << 9
+
+
+def packages_behind(roots: Iterable[Any], loaded: Loaded, seen: dict[int, Any]) -> set[str]:
+    """Return the installed packages whose functions, classes or objects are reachable from the roots.
+
+    The search goes through the user's own objects, and stops at anything that belongs to a package or to a test tool.
+
+    Args:
+        roots: where to start.
+        loaded: the packages to look for.
+        seen: objects to skip, by `id`; those that are visited are added.
+    """
+    packages: set[str] = set()
+    stack = list(roots)
+    while stack:
+        one = stack.pop()
+        if type(one) in PLAIN or id(one) in seen:
+            continue
+        if len(seen) >= PLACES_MAX:
+            return set(loaded.installed)
+        seen[id(one)] = one
+        homes = _homes(one)
+        packages |= loaded.installed.intersection(homes)
+        stack += _references(one, homes[0], loaded)
+        # Beside its holder, `seen` and `one` refer to it. If nothing else does, no package has it.
+        is_shared = sys.getrefcount(seen[id(one)]) > sys.getrefcount(_PROBE[0]) + 2
+        if is_shared and _is_anonymous(one, homes[0]) and id(one) in loaded.owners:
+            packages.add(loaded.owners[id(one)])
+    return packages
+
+
+def _homes(one: Any) -> list[str]:
+    """Return the top-level package that defines the object, followed by others that it needs."""
+    kind = type(one)
+    names: list[Any]
+    if kind is types.FunctionType:
+        names = [one.__globals__.get("__name__"), one.__module__]
+    elif issubclass(kind, type):
+        names = [cls.__module__ for cls in (*one.__mro__, kind)]
+    elif kind is types.BuiltinFunctionType or is_cython_function(kind):
+        names = [getattr(one, "__module__", None)]
+    else:
+        names = [kind.__module__]
+    return [str(name).partition(".")[0] for name in names]
+
+
+def _is_anonymous(one: Any, home: str) -> bool:
+    """Whether it is a mutable object of a standard class, which any package may have made."""
+    is_structure = issubclass(type(one), (*CODE, *_STRUCTURE))
+    return home in sys.stdlib_module_names and not is_structure and not is_constant(one)
+
+
+_STRUCTURE = (tuple, frozenset, types.CellType, types.MethodType, functools.partial)
+
+
+def _references(one: Any, home: str, loaded: Loaded) -> Iterable[Any]:
+    """Return the objects that code can reach from this one without a tripwire noticing."""
+    kind = type(one)
+    is_users = home not in loaded.installed and not is_other(home)
+    if kind is types.FunctionType:
+        return _used_by(one, is_users=is_users)
+    if issubclass(kind, type):
+        return [*one.__mro__, kind, *_public(vars(one), keep=CODE)] if is_users else ()
+    if issubclass(kind, types.ModuleType):
+        name = str(variables_of_module(one).get("__name__"))
+        is_users = name.partition(".")[0] not in loaded.installed and not is_other(name)
+        return _public(variables_of_module(one)) if is_users else ()
+    if kind is functools.partial:
+        return [one.func, *one.args, *one.keywords.values()]
+    is_tool = is_other(home) and home not in sys.stdlib_module_names and home != "splitbrain"
+    if is_tool or home == "logging" or kind is types.FrameType or (kind is dict and "__spec__" in one):
+        return ()
+    return gc.get_referents(one)
+
+
+def _public(variables: Any, keep: tuple[type, ...] = ()) -> list[Any]:
+    """Return the values, without the data that Python stores under names such as `__annotations__`."""
+    return [
+        value for name, value in variables.items() if str(name)[:2] != "__" or issubclass(type(value), keep)
+    ]
+
+
+def _used_by(function: types.FunctionType, *, is_users: bool) -> Iterator[Any]:
+    yield from function.__closure__ or ()
+    yield from function.__defaults__ or ()
+    yield from (function.__kwdefaults__ or {}).values()
+    yield from vars(function).values()
+    if is_users:
+        names = _names(function.__code__)
+        if names.isdisjoint(("globals", "eval", "exec")):
+            yield from map(function.__globals__.get, names)
+        else:
+            yield from _public(function.__globals__)
+
+
+def _names(code: types.CodeType) -> set[str]:
+    """Return the global names and attributes that the code and the functions in it mention."""
+    inner = (_names(constant) for constant in code.co_consts if isinstance(constant, types.CodeType))
+    return functools.reduce(operator.or_, inner, set(code.co_names))

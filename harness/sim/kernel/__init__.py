@@ -1,0 +1,1 @@
+"""The base of both simulators: the event loop on virtual time, clocks and links."""

@@ -1,0 +1,1 @@
+"""Sockets, asyncio transports and name resolution on the simulated network."""

@@ -1,0 +1,469 @@
+"""The part of a `World`'s loop that has to do with the network: names, servers, connections and datagrams.
+
+Theory of operation
+    A host has an IPv4 address, an IPv6 address, 127.0.0.0/8 and ::1 (`harness.sim.net.ports`). Its name resolves to the
+    IPv4 address, and to the other one for who asks for IPv6.
+
+    A connection is made by a handshake: one way and back, each as long as the link takes. Who listens is looked up
+    when the first half has arrived.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import functools
+import os
+import socket
+from typing import TYPE_CHECKING, Any
+
+from splitbrain.harness.sim.kernel.loop import US_PER_S, SimLoop
+from splitbrain.harness.sim.kernel.network import RETRANSMIT_US
+from splitbrain.harness.sim.net.ports import (
+    ANY,
+    ANY6,
+    LOOPBACK,
+    LOOPBACK6,
+    MAPPED,
+    address6,
+    family_of,
+    is_address,
+    is_loopback,
+    plain,
+    seen,
+)
+from splitbrain.harness.sim.net.sockets import SimSocket, file_part, grouped_errors
+from splitbrain.harness.sim.net.transports import (
+    CONNECT_TIMEOUT_US,
+    LOCAL_US,
+    RETRY_US_MIN,
+    DatagramEndpoint,
+    Endpoint,
+    Server,
+    blocked,
+    connected,
+)
+
+if TYPE_CHECKING:
+    from splitbrain.harness.sim.world import World
+    from splitbrain.harness.sim.world.host import Host, SimProcess
+
+
+class NetLoop(SimLoop):
+    """See the module."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__()
+        self._world = world
+        self._unreachable: set[tuple[str, str, Any]] = set()  # of which the story knows
+        self._debugged: set[SimProcess] = set()
+
+    def get_debug(self) -> bool:
+        """Whether the program that runs now has asked for asyncio's debug mode."""
+        return self._world.current() in self._debugged if self._debugged else False
+
+    def set_debug(self, enabled: bool) -> None:  # noqa: FBT001 - asyncio's signature
+        """Of the program that runs now. Tasks and callbacks then know where they were made; none is slow here."""
+        (self._debugged.add if enabled else self._debugged.discard)(self._world.current())
+
+    # -- names ------------------------------------------------------------------------------------------------
+
+    async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
+        """The address of a host of this world."""
+        return self.look_up(host, port, **options)
+
+    def look_up(
+        self, host: Any, port: Any = None, family: int = 0, type: int = 0, proto: int = 0, flags: int = 0,  # noqa: A002
+    ) -> list[Any]:  # fmt: skip
+        """As `socket.getaddrinfo`, for the hosts of this world."""
+        try:
+            number = int(port or 0)
+        except ValueError:
+            number = socket.getservbyname(port.decode() if isinstance(port, bytes) else port)
+        address = self._address(host, family, flags)
+        found = socket.AF_INET6 if ":" in address else socket.AF_INET
+        kinds = ((socket.SOCK_STREAM, 6), (socket.SOCK_DGRAM, 17), (socket.SOCK_RAW, 0))
+        return [
+            (found, kind, number_of, "", seen(address, number, found))
+            for kind, number_of in kinds
+            if type in (0, kind) and proto in (0, number_of)
+        ]
+
+    def _address(self, host: Any, family: int = 0, flags: int = 0) -> str:
+        """The one that the name means for a program on the host that runs now."""
+        text = host.decode() if isinstance(host, bytes) else host
+        wants_6 = family == socket.AF_INET6
+        if text in (None, ""):
+            any_or_own = (ANY, ANY6) if flags & socket.AI_PASSIVE else (LOOPBACK, LOOPBACK6)
+            return any_or_own[wants_6]
+        if text == "localhost":
+            return LOOPBACK6 if wants_6 else LOOPBACK
+        if is_address(text.partition("%")[0]):
+            if family in (0, family_of(text)):
+                return text if text.startswith(MAPPED) else plain(text)
+            if wants_6 and flags & socket.AI_V4MAPPED:
+                return MAPPED + text
+            raise socket.gaierror(socket.EAI_ADDRFAMILY, f"Address family for hostname not supported: {text}")
+        if flags and flags & socket.AI_NUMERICHOST:
+            raise socket.gaierror(socket.EAI_NONAME, f"Name or service not known: {text!r} is no address")
+        address = self._resolve(text).address
+        return address6(address) if wants_6 else address
+
+    async def getnameinfo(self, sockaddr: Any, flags: int = 0) -> Any:
+        """As `socket.getnameinfo`."""
+        return self.name_of(sockaddr, flags)
+
+    def name_of(self, sockaddr: Any, flags: int = 0) -> tuple[str, str]:
+        """The name of the host with an address, or the address where it has none; and the port."""
+        address = plain(str(sockaddr[0]))
+        found = self._world.host_at(address, self._world.current().host)
+        if flags & socket.NI_NUMERICHOST or found is None:
+            return address, str(sockaddr[1])
+        return "localhost" if is_loopback(address) else found.name, str(sockaddr[1])
+
+    def _resolve(self, name: Any) -> Host:
+        text = name.decode() if isinstance(name, bytes) else name
+        found = self._world.host_at(text, self._world.current().host)
+        if found is None:
+            known = ", ".join(self._world.hosts)
+            raise socket.gaierror(
+                socket.EAI_NONAME,
+                f"Name or service not known: {text!r}; the hosts of this world are {known}",
+            )
+        return found
+
+    def own_address(self, name: Any, port: Any, family: int = 0) -> str:
+        """The address that a program listens on.
+
+        Raises:
+            OSError: it belongs to another host.
+        """
+        here = self._world.current().host
+        text = name.decode() if isinstance(name, bytes) else name
+        if self._world.host_at(text, here) is here:
+            return plain(self._address(text, family, socket.AI_PASSIVE | socket.AI_V4MAPPED))
+        if is_address(text):
+            where = (
+                f"error while attempting to bind on address {(text, port)}: cannot assign requested address"
+            )
+            raise OSError(errno.EADDRNOTAVAIL, f"{where}; {here.name} has the address {here.address}")
+        self._resolve(text)
+        raise OSError(errno.EADDRNOTAVAIL, f"{text} is another host than {here.name}; listen on 0.0.0.0")
+
+    # -- servers ----------------------------------------------------------------------------------------------
+
+    async def create_server(  # type: ignore[override]
+        self, protocol_factory: Any, host: Any = None, port: int | None = None, *, ssl: Any = None,
+        sock: Any = None, start_serving: bool = True, reuse_port: bool | None = None, **_options: Any,
+    ) -> Server:  # fmt: skip
+        """Listen on a port of the host that runs now."""
+        here = self._world.current().host
+        if sock is not None:
+            sock.unlisten()
+            address, number = sock.address()
+            is_shared, only_ipv6 = sock.is_shared, sock.only_ipv6
+            addresses = [(address, number or here.free_port())]
+        else:
+            names: list[Any] = [host] if host is None or isinstance(host, str | bytes) else list(host)
+            names = [ANY, ANY6] if names in ([None], [""]) else names
+            number = port or here.free_port()
+            addresses = [(self.own_address(name, number), number) for name in dict.fromkeys(names)]
+            is_shared, only_ipv6 = bool(reuse_port), (ANY, number) in addresses
+        return await self._serve(
+            protocol_factory, addresses, ssl, start_serving=start_serving, is_shared=is_shared, only_ipv6=only_ipv6
+        )  # fmt: skip
+
+    async def _serve(
+        self, protocol_factory: Any, addresses: Any, ssl: Any, *, start_serving: bool, is_shared: bool = False,
+        only_ipv6: bool = False,
+    ) -> Server:  # fmt: skip
+        factory = protocol_factory
+        if ssl is not None:
+            factory = functools.partial(self._encrypted, protocol_factory, ssl, None, server_side=True)
+        server = Server(self._world, addresses, factory, is_shared=is_shared, only_ipv6=only_ipv6)
+        server.check()
+        if start_serving:
+            await server.start_serving()
+        return server
+
+    async def create_unix_server(  # type: ignore[override]
+        self, protocol_factory: Any, path: Any = None, *, ssl: Any = None, sock: Any = None,
+        start_serving: bool = True, **_options: Any,
+    ) -> Server:  # fmt: skip
+        """Listen on a path, which only programs of the same host find."""
+        if sock is not None:
+            sock.unlisten()
+            path = sock.bound
+        addresses = [("", os.fspath(path))]
+        return await self._serve(protocol_factory, addresses, ssl, start_serving=start_serving)
+
+    async def create_connection(  # noqa: PLR0913 - asyncio's signature
+        self, protocol_factory: Any, host: Any = None, port: Any = None, *, ssl: Any = None, sock: Any = None,
+        server_hostname: str | None = None, local_addr: Any = None, family: int = 0, all_errors: bool = False,
+        **_options: Any,
+    ) -> tuple[Any, Any]:  # fmt: skip
+        """Connect to a port of a host."""
+        if server_hostname is not None and not ssl:
+            raise ValueError("server_hostname is only meaningful with ssl")
+        if sock is not None:
+            endpoint = sock.endpoint
+        elif host is None and port is None:
+            raise ValueError("host and port was not specified and no sock specified")
+        else:
+            addresses = [self._address(host, family)]
+            if not family and not is_address(addresses[0] if host is None else _text(host)):
+                addresses.append(self._address(host, socket.AF_INET6))  # a name has both
+            there = self._resolve(host)
+            with grouped_errors(is_grouped=all_errors):
+                endpoint = await self._connect(there, int(port), addresses, local_addr)
+        return await self._speak(endpoint, protocol_factory, ssl, server_hostname or host)
+
+    async def connect_accepted_socket(
+        self, protocol_factory: Any, sock: Any, *, ssl: Any = None, **_options: Any
+    ) -> tuple[Any, Any]:
+        """Speak through a connection that a program accepted itself."""
+        return await self._speak(sock.endpoint, protocol_factory, ssl, None, server_side=True)
+
+    async def _speak(
+        self,
+        endpoint: Endpoint,
+        protocol_factory: Any,
+        ssl: Any,
+        server_hostname: str | None,
+        *,
+        server_side: bool = False,
+    ) -> tuple[Any, Any]:
+        if not ssl:
+            protocol = protocol_factory()
+            endpoint.attach(protocol)
+            return endpoint, protocol
+        waiter = self.create_future()
+        encrypted = self._encrypted(
+            protocol_factory, ssl, waiter, server_side=server_side, server_hostname=server_hostname
+        )
+        endpoint.attach(encrypted)
+        await waiter
+        return encrypted._app_transport, encrypted._app_protocol  # noqa: SLF001 - as asyncio's own loops
+
+    def _encrypted(
+        self, protocol_factory: Any, context: Any, waiter: Any, *, server_side: bool = False,
+        server_hostname: str | None = None,
+    ) -> Any:  # fmt: skip
+        """The program's protocol behind asyncio's own TLS, which needs no socket."""
+        import ssl  # noqa: PLC0415 - few programs need it, and it is slow to load
+        from asyncio import sslproto  # noqa: PLC0415 - as above
+
+        context = ssl.create_default_context() if context is True else context
+        return sslproto.SSLProtocol(
+            self,
+            protocol_factory(),
+            context,
+            waiter,
+            server_side=server_side,
+            server_hostname=server_hostname,
+        )
+
+    async def start_tls(
+        self, transport: Any, protocol: Any, sslcontext: Any, *, server_side: bool = False,
+        server_hostname: str | None = None, **_options: Any,
+    ) -> Any:  # fmt: skip
+        """Go on encrypted."""
+        from asyncio import sslproto  # noqa: PLC0415 - as above
+
+        waiter = self.create_future()
+        encrypted: Any = sslproto.SSLProtocol(
+            self, protocol, sslcontext, waiter, server_side=server_side, server_hostname=server_hostname,
+            call_connection_made=False,
+        )  # fmt: skip
+        transport.set_protocol(encrypted)
+        encrypted.connection_made(transport)
+        try:
+            await waiter
+        except BaseException:
+            transport.close()
+            raise
+        return encrypted._app_transport  # noqa: SLF001 - as asyncio's own loops
+
+    async def create_unix_connection(
+        self, protocol_factory: Any, path: Any = None, *, ssl: Any = None, sock: Any = None,
+        server_hostname: str | None = None, **_options: Any,
+    ) -> tuple[Any, Any]:  # fmt: skip
+        """Connect to a path."""
+        here = self._world.current().host
+        endpoint = (
+            sock.endpoint if sock is not None else await self._connect(here, os.fspath(path), [""], None)
+        )
+        return await self._speak(endpoint, protocol_factory, ssl, server_hostname)
+
+    def socketpair(self) -> tuple[SimSocket, SimSocket]:
+        """Two sockets that are connected with each other."""
+        name = self._world.current().host.name
+        left, right = connected(self._world, (name, "", ""), (name, "", ""))
+        return SimSocket(socket.AF_UNIX, endpoint=left), SimSocket(socket.AF_UNIX, endpoint=right)
+
+    async def sock_connect(self, sock: Any, address: Any) -> None:
+        """Connect a socket that a program made itself."""
+        if sock.family == socket.AF_UNIX:
+            sock.endpoint = await self._connect(self._world.current().host, address, [""], None)
+        elif sock.type == socket.SOCK_DGRAM:
+            sock.connect_datagrams(address)
+        else:
+            there, meant = self._resolve(address[0]), self._address(address[0], sock.family)
+            sock.endpoint = await self._connect(there, int(address[1]), [meant], sock.bound, sock.family)
+
+    async def sock_accept(self, sock: Any) -> Any:
+        """The next connection of a socket that listens."""
+        return await sock.until(sock.accept)
+
+    async def sock_recv(self, sock: Any, nbytes: int) -> Any:
+        """Bytes, or none at the end."""
+        return await sock.until(functools.partial(sock.recv, nbytes))
+
+    async def sock_recv_into(self, sock: Any, buf: Any) -> Any:
+        """Bytes into a buffer."""
+        return await sock.until(functools.partial(sock.recv_into, buf))
+
+    async def sock_recvfrom(self, sock: Any, bufsize: int) -> Any:
+        """A datagram and where it comes from."""
+        return await sock.until(functools.partial(sock.recvfrom, bufsize))
+
+    async def sock_recvfrom_into(self, sock: Any, buf: Any, nbytes: int = 0) -> Any:
+        """Read a datagram into a buffer; return its length and where it comes from."""
+        return await sock.until(functools.partial(sock.recvfrom_into, buf, nbytes))
+
+    async def sock_sendfile(
+        self, sock: Any, file: Any, offset: int = 0, count: int | None = None, *, fallback: bool | None = True
+    ) -> int:
+        """Send the contents of a file."""
+        del fallback
+        data = file_part(file, offset, count)
+        await self.sock_sendall(sock, data)
+        return len(data)
+
+    async def sock_sendall(self, sock: Any, data: Any) -> None:
+        """Write all."""
+        left = memoryview(data).cast("B")
+        while left:
+            left = left[await sock.until(functools.partial(sock.send, left)) :]
+
+    async def sock_sendto(self, sock: Any, data: Any, address: Any) -> Any:
+        """Send a datagram."""
+        return await sock.until(functools.partial(sock.sendto, data, address))
+
+    async def sendfile(
+        self, transport: Any, file: Any, offset: int = 0, count: int | None = None, *, fallback: bool = True
+    ) -> int:
+        """Send what a file holds."""
+        del fallback
+        data = file_part(file, offset, count)
+        transport.write(data)
+        return len(data)
+
+    async def _connect(
+        self, there: Host, port: Any, addresses: list[str], local_addr: Any, family: int = 0
+    ) -> Endpoint:
+        """A handshake with whoever listens on the first of these addresses."""
+        world, here = self._world, self._world.current().host
+        await self._pass(here, there)
+        # While it is paused its kernel would accept, and the program takes it when it runs on.
+        while there.paused and port in there.ports:  # noqa: ASYNC110 - a pause has no event
+            await asyncio.sleep(RETRY_US_MIN / US_PER_S)
+        number = (local_addr[1] if local_addr else 0) or here.free_port()
+        for meant in addresses:
+            address = plain(meant)
+            own = source_of(here, address)
+            bound = there.ports.find(port, address, (own, number))
+            if bound is not None:
+                break
+        else:
+            await self._pass(there, here)
+            raise ConnectionRefusedError(errno.ECONNREFUSED, self._why_refused(here, there, port))
+        local, remote, theirs_local, theirs_remote = "", port, port, ""
+        if not isinstance(port, str):
+            mine, theirs = family or family_of(meant), family_of(bound.address)
+            local, remote = seen(own, number, mine), seen(address, port, mine)
+            theirs_local, theirs_remote = seen(address, port, theirs), seen(own, number, theirs)
+        end, their_end = connected(
+            world, (here.name, local, remote), (there.name, theirs_local, theirs_remote)
+        )
+        their_end.belongs_to(bound.owner.process)
+        self.call_soon(bound.owner.take, their_end, context=bound.owner.context.copy())
+        await self._pass(there, here)
+        return end
+
+    def _why_refused(self, here: Host, there: Host, port: Any) -> str:
+        """The message of an error, which the story has too, once."""
+        why = f"nobody listens on port {port} of {there.name}"
+        if port in there.ports:
+            where = there.ports.where(port)
+            why = f"{there.name} listens on {where} only, which this connection does not reach; listen on 0.0.0.0"
+            if (here.name, there.name, port) not in self._unreachable:
+                self._unreachable.add((here.name, there.name, port))
+                self._world.saw(here.name, f"cannot connect: {why}")
+        return why
+
+    async def _pass(self, src: Host, dst: Host) -> None:
+        """One packet of a handshake, which is sent again while the link loses it or is blocked."""
+        network, started_us, again_us = self._world.network, self.now_us, RETRANSMIT_US
+        flight_us, is_lost = LOCAL_US, False
+        if src is not dst:
+            flight_us, is_lost = network.launch(src.name, dst.name)
+        await asyncio.sleep(flight_us / US_PER_S)
+        while is_lost:
+            await self._wait_again(src, dst, started_us, again_us)
+            is_lost = network.loses(src.name, dst.name)
+            again_us *= 2
+        if network.by_hand.held:
+            released = asyncio.Event()
+            if network.by_hand.waits(src.name, dst.name, released.set):
+                await released.wait()
+        if blocked(self._world, src.name, dst.name):
+            self._world.saw("network", f"holds up a new connection between {src.name} and {dst.name}")
+        while blocked(self._world, src.name, dst.name):
+            await self._wait_again(src, dst, started_us, RETRY_US_MIN)
+
+    async def _wait_again(self, src: Host, dst: Host, started_us: int, wait_us: int) -> None:
+        if self.now_us - started_us > CONNECT_TIMEOUT_US:
+            raise TimeoutError(errno.ETIMEDOUT, f"connecting {src.name} and {dst.name} timed out")
+        await asyncio.sleep(wait_us / US_PER_S)
+
+    async def create_datagram_endpoint(
+        self, protocol_factory: Any, local_addr: Any = None, remote_addr: Any = None, *, family: int = 0,
+        reuse_port: bool | None = None, allow_broadcast: bool | None = None, sock: Any = None, **_options: Any,
+    ) -> tuple[DatagramEndpoint, Any]:  # fmt: skip
+        """A socket for datagrams on the host that runs now."""
+        if sock is None:
+            known = next(
+                (_text(address[0]) for address in (local_addr, remote_addr) if address and address[0]), ANY
+            )
+            sock = SimSocket(family or family_of(known), socket.SOCK_DGRAM)
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, int(bool(reuse_port)))
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, int(bool(allow_broadcast)))
+            if local_addr:
+                sock.bind(local_addr)
+        protocol = protocol_factory()
+        return self.open_datagrams(protocol, sock, remote_addr), protocol
+
+    def open_datagrams(self, protocol: Any, sock: SimSocket, remote_addr: Any) -> DatagramEndpoint:
+        """As above, at once."""
+        here = self._world.current().host
+        remote = None
+        if remote_addr:
+            remote = (plain(self._address(remote_addr[0], sock.family, socket.AI_V4MAPPED)), remote_addr[1])
+        if sock.bound is None:
+            any_address = ANY6 if sock.family == socket.AF_INET6 else ANY
+            sock.bind((source_of(here, remote[0]) if remote is not None else any_address, 0))
+        endpoint = DatagramEndpoint(self._world, sock, remote, protocol)
+        protocol.connection_made(endpoint)
+        return endpoint
+
+
+def _text(name: Any) -> str:
+    return name.decode() if isinstance(name, bytes) else str(name)
+
+
+def source_of(here: Host, address: str) -> str:
+    """From which of its addresses a host sends to that one."""
+    if is_loopback(address):
+        return LOOPBACK6 if ":" in address else LOOPBACK
+    return address6(here.address) if ":" in address else here.address

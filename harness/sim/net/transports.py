@@ -1,0 +1,757 @@
+"""Simulated connections: what `loop.create_server`, `create_connection` and datagrams are made of.
+
+Theory of operation
+    A connection is two endpoints, each an asyncio transport, and two pipes, one for each direction. A pipe keeps what
+    was written in order: a segment arrives after the link's delay, never before the one ahead of it. While the link
+    is blocked nothing is lost: the segment at the head is sent again and again, with growing pauses, until it passes
+    or `TIMEOUT_US` is over (or what the program has set as ``TCP_USER_TIMEOUT``), and then the sender's connection
+    breaks. So bytes arrive in order and whole, or the connection is reset; they are never silently missing in the
+    middle. A segment that a link loses is sent again as well, each time with the loss that the link has by then.
+
+    A partition leaves both ends believing in the connection (half-open). When a process dies its kernel resets its
+    connections; where the reset cannot pass, the other end learns of it when it next sends something that does.
+
+Rules of this module
+    1. A protocol is called in the context of its own process (`loop.call_soon(..., context=...)`), so that a dead
+       process is never called and a paused one later.
+    2. Both ends know each other only through pipes; a pipe asks the network about its link each time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import asyncio.selector_events
+import contextvars
+import errno
+import functools
+import socket
+import sys
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from splitbrain.harness.sim.kernel.failures import Crashed
+from splitbrain.harness.sim.kernel.loop import SimTimer
+from splitbrain.harness.sim.kernel.network import RETRANSMIT_US
+from splitbrain.harness.sim.net.ports import (
+    ANY,
+    ANY6,
+    LOOPBACK,
+    LOOPBACK6,
+    address6,
+    family_of,
+    is_address,
+    is_broadcast,
+    is_group,
+    is_loopback,
+    plain,
+    seen,
+)
+from splitbrain.harness.sim.net.sockets import ByHand, SimSocket
+
+if TYPE_CHECKING:
+    from splitbrain.harness.sim.world import World
+    from splitbrain.harness.sim.world.host import SimProcess
+
+TIMEOUT_US = 60_000_000  # of data that is not acknowledged; Linux gives up after minutes
+CONNECT_TIMEOUT_US = 20_000_000
+RETRY_US_MIN, RETRY_US_MAX = 200_000, 3_000_000
+RETRANSMIT_US_MAX = 120_000_000  # Linux's
+HIGH_WATER = 64 * 1024
+CHUNK_BYTES = 256 * 1024  # the most that asyncio reads at once
+KERNEL_BYTES = (
+    1024 * 1024
+)  # what the kernels at both ends take, so that a program need not care for it any more
+_SELECTOR_TRANSPORT: Any = vars(asyncio.selector_events)["_SelectorSocketTransport"]
+HELD_DATAGRAMS_MAX = 256  # while reading is paused; a kernel drops the rest, too
+DATAGRAM_BYTES_MAX = 65_507
+LOCAL_US = 20
+SHOWN_BYTES = 60  # of what is held up, to an observer
+
+Address = tuple[str, int]
+EOF = None  # what a pipe carries besides bytes; and `_BROKEN`, with which the connection ends
+_BROKEN = b""
+
+
+class _Segment(msgspec.Struct, gc=False):
+    """What is under way: when it arrives, and when it was sent; lost ones are sent again after `again_us`, if any."""
+
+    at_us: int
+    item: bytes | None
+    sent_us: int
+    again_us: int = 0
+
+
+class Pipe:
+    """One direction of a connection."""
+
+    def __init__(self, world: World, sender: Endpoint, receiver: Endpoint) -> None:
+        self._world = world
+        self._sender = sender
+        self._receiver = receiver
+        self._src, self.dst = sender.host, receiver.host
+        self._queue: deque[_Segment] = deque()
+        self._stalled_us: int | None = None
+        self._retry_us = RETRY_US_MIN
+        self._timer: SimTimer | None = None
+
+    def push(self, item: bytes | None) -> None:
+        """Send bytes, or the end of the stream."""
+        size_bytes = len(item) if item is not None else 0
+        loop, network = self._world.loop, self._world.network
+        flight_us, again_us = LOCAL_US, 0
+        if self._src != self.dst:
+            if network.may_reset and network.resets(self._src, self.dst):
+                item = _BROKEN  # what was written is gone, and only the receiver is told
+            flight_us, is_lost = network.launch(self._src, self.dst, size_bytes)
+            if is_lost:
+                flight_us += RETRANSMIT_US
+                again_us = 2 * RETRANSMIT_US
+        self._queue.append(_Segment(loop.now_us + flight_us, item, loop.now_us, again_us))
+        if self._timer is None:
+            self._timer = timer = SimTimer(self._due, ())
+            loop.post(flight_us, timer.fire)
+
+    def cut(self, size_bytes: int) -> None:
+        """Keep so many bytes of what has not arrived."""
+        kept: deque[_Segment] = deque()
+        for segment in self._queue:
+            size_bytes -= len(segment.item or b"")
+            if size_bytes < 0:
+                break
+            kept.append(segment)
+        self._queue = kept
+
+    def pull(self) -> None:
+        """Hand on at once all that is under way within a host."""
+        while self._src == self.dst and self._queue:
+            item = self._queue.popleft().item
+            self._sender.delivered(len(item or b""))
+            self._receiver.receive(item)
+
+    def drop(self) -> None:
+        """Forget what has not arrived."""
+        self._queue.clear()
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def kick(self) -> None:
+        """The receiver reads again."""
+        if self._queue and self._timer is None:
+            self._wait_until(self._world.loop.now_us)
+
+    def _wait_until(self, at_us: int) -> None:
+        loop = self._world.loop
+        self._timer = loop.schedule(at_us - loop.now_us, self._due)
+
+    def _due(self) -> None:
+        self._timer = None
+        by_hand = self._world.network.by_hand
+        if by_hand.held and by_hand.waits(self._src, self.dst, self.kick):
+            return
+        now_us = self._world.loop.now_us
+        handed_on = 0
+        while self._queue and self._queue[0].at_us <= now_us:
+            if not self._passes(now_us):
+                break
+            if not self._receiver.readable:
+                return  # `kick` goes on
+            item = self._queue.popleft().item
+            if item is _BROKEN:
+                self.drop()
+                self._receiver.reset(ConnectionResetError(104, "Connection reset by peer"))
+                return
+            size_bytes = len(item) if item is not None else 0
+            self._sender.delivered(size_bytes)
+            self._receiver.receive(item)
+            handed_on += size_bytes
+            if handed_on >= CHUNK_BYTES:  # the receiver may want to pause
+                break
+        if self._queue and self._timer is None:
+            self._wait_until(self._queue[0].at_us)
+
+    def _passes(self, now_us: int) -> bool:
+        """Whether the first segment gets through now; else it is sent again later, or the connection breaks."""
+        first = self._queue[0]
+        if blocked(self._world, self._src, self.dst):
+            self._stall(now_us)
+            return False
+        self._stalled_us, self._retry_us = None, RETRY_US_MIN
+        if first.again_us and self._world.network.loses(self._src, self.dst):
+            at_us, end_us = first.at_us + first.again_us, first.sent_us + self._sender.patience_us
+            if at_us >= end_us:
+                self._give_up_at(max(now_us, end_us))
+            first.at_us, first.again_us = at_us, min(2 * first.again_us, RETRANSMIT_US_MAX)
+            return False
+        first.again_us = 0  # it is there, though its program may be yet to read it
+        return True
+
+    def _stall(self, now_us: int) -> None:
+        if self._stalled_us is None:
+            self._stalled_us = now_us
+            held = self._queue[0].item
+            what = "the end of a connection" if held is EOF else repr(bytes(held[:SHOWN_BYTES]))
+            self._world.saw("network", f"holds up {self._src} -> {self.dst}: {what}")
+        end_us = self._stalled_us + self._sender.patience_us
+        if now_us + self._retry_us >= end_us:
+            self._give_up_at(max(now_us, end_us))
+            return
+        self._wait_until(now_us + self._retry_us)
+        self._retry_us = min(self._retry_us * 2, RETRY_US_MAX)
+
+    def _give_up_at(self, at_us: int) -> None:
+        loop = self._world.loop
+        self._timer = loop.schedule(at_us - loop.now_us, self._give_up)
+
+    def _give_up(self) -> None:
+        self.drop()
+        self._sender.reset(TimeoutError(errno.ETIMEDOUT, "Connection timed out"))
+
+
+def blocked(world: World, src: str, dst: str) -> bool:
+    """Whether nothing passes now; a host always reaches itself."""
+    return src != dst and world.network.blocked(src, dst)
+
+
+def transit_us(world: World, src: str, dst: str, size_bytes: int = 0) -> int:
+    """How long a segment takes."""
+    return LOCAL_US if src == dst else world.network.transit_us(src, dst, size_bytes)
+
+
+class Endpoint(asyncio.Transport):
+    """One end of a connection, as its process sees it."""
+
+    def __init__(self, world: World, host: str, local: Any, remote: Any) -> None:
+        family = socket.AF_UNIX if isinstance(local, str) else family_of(local[0])
+        sock = SimSocket(family, endpoint=self)
+        super().__init__({"sockname": local, "peername": remote, "socket": sock})
+        self._sock = sock
+        self.host = host
+        self.out: Pipe  # set by `connect`
+        self.peer: Endpoint
+        self._world = world
+        self._protocol: asyncio.BaseProtocol | None = None
+        self._context: contextvars.Context | None = None
+        self._process = world.current()
+        self._reading = True
+        self._open = True
+        self._broken: Exception | None = None  # what broke it
+        self._eof_sent = False
+        self._buffered = 0
+        self._writing_paused = False
+        self._high, self._low = HIGH_WATER, HIGH_WATER // 4
+        self._flushing = False  # closed by its program, with more to send than a kernel takes
+        self.peer_ended = False
+        self.server: Server | None = None  # that accepted it
+        self.only_writes = False  # a pipe, whose protocol knows of no end
+        self.pipe: Any = None  # the file that Python would close if nobody had it
+
+    # -- between the two ends ---------------------------------------------------------------------------------
+
+    @property
+    def patience_us(self) -> int:
+        """How long its kernel waits for an acknowledgement."""
+        return self._sock.patience_us or TIMEOUT_US
+
+    def belongs_to(self, process: SimProcess) -> None:
+        """Its kernel has accepted the connection. If the process ends before it gets to it, the other end is told."""
+        self._process = process
+        process.endpoints[self] = None
+
+    def attach(self, protocol: asyncio.BaseProtocol) -> None:
+        """The process that runs now speaks through this protocol from now on."""
+        self._process.endpoints.pop(self, None)
+        self._process = self._world.current()
+        self._context = contextvars.copy_context()
+        self._protocol = protocol
+        if not self._open:  # it was broken while its process was on the way to it
+            protocol.connection_made(self)
+            self._call(protocol.connection_lost, self._broken)
+            return
+        self._process.endpoints[self] = None
+        protocol.connection_made(self)
+        self.peer.out.kick()
+
+    @property
+    def readable(self) -> bool:
+        """Whether something can be delivered now; what is closed takes everything, and answers with a reset."""
+        return not self._open or (self._protocol is not None and self._reading)
+
+    @property
+    def is_free(self) -> bool:
+        """Whether nobody reads it yet."""
+        return self._protocol is None
+
+    def receive(self, item: bytes | None) -> None:
+        """Something has arrived."""
+        if not self._open or not self._process.alive:
+            if item is not EOF and not self._flushing:
+                self._send_reset()
+        elif isinstance(self._protocol, ByHand):  # this is the kernel's buffer, which needs no process
+            self.peer_ended = self.peer_ended or item is EOF
+            self._eof_received() if item is EOF else self._data_received(item)
+        elif item is EOF:
+            self.peer_ended = True
+            self._call(self._eof_received)
+        else:
+            wire = self._world.network.wire
+            if wire is not None and self.host != self.peer.host:
+                wire.arrived(self.peer.host, self.host, item)
+            self._world.loop.call_soon(self._data_received, item, context=self._context)
+
+    def delivered(self, count: int) -> None:
+        """So many bytes have left the buffer."""
+        self._buffered -= count
+        if self._flushing and self._buffered <= KERNEL_BYTES:
+            self._lose(None)
+        if self._writing_paused and self._buffered <= self._low:
+            self._writing_paused = False
+            if self._open and self._protocol is not None:
+                self._call(self._protocol.resume_writing)
+
+    def reset(self, error: Exception | None) -> None:
+        """The connection is broken."""
+        if self._open or self._flushing:
+            self._world.saw(self.host, f"loses its connection with {self.peer.host}: {error}")
+            self._broken = error
+            self.out.drop()
+            self._lose(error)
+
+    def _lose(self, error: BaseException | None) -> None:
+        """The program is told that the connection is over."""
+        self._open = self._flushing = False
+        self._process.endpoints.pop(self, None)
+        if self.server is not None:
+            self.server.forget(self)
+        if self._protocol is not None:
+            self._call(self._protocol.connection_lost, error)
+
+    def die(self) -> None:
+        """The process is gone: its kernel resets the connection."""
+        if self._open or self._flushing:
+            self._open = self._flushing = False
+            self.out.drop()
+            self._send_reset()
+
+    def _send_reset(self) -> None:
+        world, src, dst = self._world, self.host, self.peer.host
+        if blocked(world, src, dst):
+            return  # the other end learns of it when it sends something
+        error = ConnectionResetError(104, "Connection reset by peer")
+        world.loop.post(transit_us(world, src, dst), self._deliver_reset, error)
+
+    def _deliver_reset(self, error: Exception) -> None:
+        if not blocked(self._world, self.host, self.peer.host):
+            ended = self.peer.peer_ended  # who has read the end meets it when writing
+            self.peer.reset(BrokenPipeError(32, "Broken pipe") if ended else error)
+
+    def _call(self, callback: Callable[..., object], *args: Any) -> None:
+        self._world.loop.call_soon(callback, *args, context=self._context)
+
+    def _data_received(self, data: bytes) -> None:
+        protocol, what = self._protocol, "data_received"
+        try:
+            # By what it can do, as asyncio: who derives from `BaseProtocol` alone is called too.
+            if isinstance(protocol, asyncio.BufferedProtocol):
+                what = "buffer_updated"
+                _fill(protocol, data)
+            else:
+                protocol.data_received(data)  # type: ignore[union-attr]
+        except BaseException as error:  # noqa: BLE001 - as asyncio
+            self._failed(what, error)
+
+    def _eof_received(self) -> None:
+        try:
+            if self.only_writes or not self._protocol.eof_received():  # type: ignore[union-attr]
+                self.close()
+        except BaseException as error:  # noqa: BLE001 - as asyncio
+            self._failed("eof_received", error)
+
+    def _failed(self, what: str, error: BaseException) -> None:
+        """What a protocol raises is told to the loop's exception handler, and ends the connection."""
+        if isinstance(error, SystemExit | KeyboardInterrupt | Crashed):
+            raise error
+        self._world.loop.call_exception_handler(
+            {
+                "message": f"Fatal error: protocol.{what}() call failed.",
+                "exception": error,
+                "transport": self,
+                "protocol": self._protocol,
+            }
+        )
+        self._force_close(error)
+
+    # -- asyncio's interface ----------------------------------------------------------------------------------
+
+    def write(self, data: Any) -> None:
+        """Send bytes; on a broken connection they go nowhere, as with asyncio."""
+        if not isinstance(data, (bytes, bytearray, memoryview)):
+            _SELECTOR_TRANSPORT.write(self, data)  # raises TypeError, in the words of this Python
+        if self._open and self._eof_sent:
+            raise RuntimeError("Cannot call write() after write_eof()")
+        if not self._open or not data or not self._process.alive:
+            return
+        sent = bytes(data)
+        self._buffered += len(sent)
+        if len(sent) <= CHUNK_BYTES:
+            self._push(sent)
+        else:
+            for begin in range(0, len(sent), CHUNK_BYTES):
+                self._push(sent[begin : begin + CHUNK_BYTES])
+        if self._buffered > self._high and not self._writing_paused and self._protocol is not None:
+            self._writing_paused = True
+            self._protocol.pause_writing()
+
+    def _push(self, item: bytes | None) -> None:
+        self._process.host.after_disk(self._process, self.out.push, item)
+
+    def write_eof(self) -> None:
+        """Close this direction."""
+        if self._open and not self._eof_sent:
+            self._eof_sent = True
+            self._push(EOF)
+
+    def can_write_eof(self) -> bool:
+        """Directions close one by one."""
+        return True
+
+    def close(self) -> None:
+        """Send what is written, then the end."""
+        if not self._open or not self._process.alive:
+            return
+        self.write_eof()
+        if self._buffered > KERNEL_BYTES:
+            self._open, self._flushing = False, True
+        else:
+            self._lose(None)
+        self.peer.out.kick()
+
+    def abort(self) -> None:
+        """Close at once: what the kernel has is sent, the rest is lost."""
+        self._force_close(None)
+
+    def _force_close(self, error: BaseException | None) -> None:
+        if (self._open or self._flushing) and self._process.alive:
+            self.out.cut(KERNEL_BYTES)
+            self._eof_sent = False
+            self._open = True
+            self.write_eof()
+            self._lose(error)
+            self.peer.out.kick()
+
+    def is_closing(self) -> bool:
+        """Whether it is closed or broken."""
+        return not self._open
+
+    def pause_reading(self) -> None:
+        """Let the other end wait."""
+        self._reading = False
+
+    def resume_reading(self) -> None:
+        """Go on."""
+        self._reading = True
+        self.peer.out.kick()
+
+    def is_reading(self) -> bool:
+        """Whether bytes are taken."""
+        return self._reading and self._open
+
+    def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
+        """Speak through another protocol from now on."""
+        self._protocol = protocol
+
+    def get_protocol(self) -> asyncio.BaseProtocol:
+        """The protocol."""
+        assert self._protocol is not None, "an endpoint is handed out with its protocol"
+        return self._protocol
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        """More than `high` unsent bytes pause the program, at most `low` let it go on."""
+        self._low, self._high = write_limits(high, low)
+
+    def get_write_buffer_size(self) -> int:
+        """Bytes that have not arrived."""
+        return self._buffered
+
+    def get_write_buffer_limits(self) -> tuple[int, int]:
+        """Low and high."""
+        return (self._low, self._high)
+
+
+def _fill(protocol: asyncio.BufferedProtocol, data: bytes) -> None:
+    while data:
+        buffer = memoryview(protocol.get_buffer(len(data)))
+        count = min(len(buffer), len(data))
+        buffer[:count] = data[:count]
+        protocol.buffer_updated(count)
+        data = data[count:]
+
+
+def connected(world: World, a: tuple[str, Any, Any], b: tuple[str, Any, Any]) -> tuple[Endpoint, Endpoint]:
+    """Both ends of a new connection; for each its host, its own address and the other's as it sees them."""
+    left, right = Endpoint(world, *a), Endpoint(world, *b)
+    left.peer, right.peer = right, left
+    left.out, right.out = Pipe(world, left, right), Pipe(world, right, left)
+    return left, right
+
+
+class Server(asyncio.AbstractServer):
+    """A listening port of one process, or a path that stands for one."""
+
+    def __init__(
+        self, world: World, addresses: Sequence[tuple[str, Any]], accept: Callable[[], asyncio.BaseProtocol], *,
+        is_shared: bool = False, only_ipv6: bool = False,
+    ) -> None:  # fmt: skip
+        self.world = world
+        self.addresses = tuple(addresses)
+        self.accept = accept
+        self.process = world.current()
+        self.context = contextvars.copy_context()
+        self._how = {"is_shared": is_shared, "only_ipv6": only_ipv6}
+        self._closed = False
+        self._forever: asyncio.Future[None] | None = None
+        self._over = world.loop.create_future()  # closed, and with it what it accepted
+        self._accepted: dict[Endpoint, None] = {}
+
+    @property
+    def sockets(self) -> tuple[Any, ...]:
+        """Sockets that know their addresses."""
+        return () if self._closed else tuple(SimSocket.at(*address) for address in self.addresses)
+
+    def check(self) -> None:
+        """Whether it could listen."""
+        for address, port in self.addresses:
+            self.process.host.ports.check(port, address, **self._how)
+
+    def take(self, endpoint: Endpoint) -> None:
+        """A client has connected; runs in the context of the server's process."""
+        endpoint.server = self
+        self._accepted[endpoint] = None
+        endpoint.attach(self.accept())
+
+    def forget(self, endpoint: Endpoint) -> None:
+        """A connection that it accepted is over."""
+        self._accepted.pop(endpoint, None)
+        self._look()
+
+    def close(self) -> None:
+        """Listen no more; connections stay."""
+        if self._closed:
+            return
+        self._closed = True
+        self.process.host.ports.remove(self)
+        if self._forever is not None:
+            self._forever.cancel()
+        self._look()
+
+    if sys.version_info >= (3, 13):
+
+        def close_clients(self) -> None:
+            """Close the connections that it has accepted."""
+            for endpoint in list(self._accepted):
+                endpoint.close()
+
+        def abort_clients(self) -> None:
+            """Close them without sending what is buffered."""
+            for endpoint in list(self._accepted):
+                endpoint.abort()
+
+    def _look(self) -> None:
+        # Before Python 3.12 nobody waited for the connections.
+        if self._closed and not self._over.done() and (sys.version_info < (3, 12) or not self._accepted):
+            self._over.set_result(None)
+
+    async def wait_closed(self) -> None:
+        """Wait for `close`, and since Python 3.12 for the connections."""
+        await asyncio.shield(self._over)
+
+    async def start_serving(self) -> None:
+        """Listen, if it does not yet."""
+        if not self._closed and not self.is_serving():
+            for address, port in self.addresses:
+                self.process.host.ports.add(port, address, self, **self._how)
+
+    async def serve_forever(self) -> None:
+        """Wait until cancelled or closed, which cancels it.
+
+        Raises:
+            RuntimeError: it is closed, or somebody waits already.
+        """
+        if self._forever is not None:
+            raise RuntimeError(f"server {self!r} is already being awaited on serve_forever()")
+        if self._closed:
+            raise RuntimeError(f"server {self!r} is closed")
+        await self.start_serving()
+        self._forever = self.world.loop.create_future()
+        try:
+            await self._forever
+        finally:
+            self._forever = None
+            self.close()
+
+    def get_loop(self) -> asyncio.AbstractEventLoop:
+        """The simulator's loop."""
+        return self.world.loop
+
+    def is_serving(self) -> bool:
+        """Whether clients can connect."""
+        return self.process.host.ports.has(self)
+
+    def __repr__(self) -> str:
+        return f"<Server sockets={self.sockets!r}>"
+
+
+class DatagramEndpoint(asyncio.DatagramTransport):
+    """A socket for datagrams: each arrives once, twice or never."""
+
+    def __init__(
+        self, world: World, sock: SimSocket, remote: Address | None, protocol: asyncio.DatagramProtocol
+    ) -> None:
+        self._peer = seen(*remote, sock.family) if remote is not None else None
+        super().__init__({"sockname": sock.bound, "peername": self._peer, "socket": sock})
+        sock.endpoint = self
+        self._world = world
+        self._sock = sock
+        self._local = sock.address()
+        self._remote = remote
+        self._protocol = protocol
+        self.process = world.current()
+        self._context = contextvars.copy_context()
+        self._open = True
+        self._held: list[tuple[Address, bytes, str]] | None = None  # what arrives while reading is paused
+        self._limits = write_limits(None, None)
+        address, port = self._local
+        self.process.host.datagram_ports.add(
+            port, address, self, is_shared=sock.is_shared, only_ipv6=sock.only_ipv6
+        )
+
+    def sendto(self, data: bytes | bytearray | memoryview[Any], addr: Any = None) -> None:
+        """Send a datagram."""
+        if not isinstance(data, (bytes, bytearray, memoryview)):
+            raise TypeError(f"data argument must be a bytes-like object, not {type(data).__name__!r}")
+        if self._remote is not None and addr not in (None, self._peer, self._remote):
+            raise ValueError(f"Invalid address: must be None or {self._peer}")
+        if not self._open or not self.process.alive:
+            return
+        try:
+            self.send(bytes(data), addr)
+        except OSError as error:
+            self._protocol.error_received(error)
+
+    def send(self, data: bytes, to: Any = None) -> None:
+        """Send a datagram, to where the socket is connected if to anywhere.
+
+        Raises:
+            OSError: it cannot be sent.
+        """
+        to = self._remote or to
+        if to is None:
+            raise OSError(errno.EDESTADDRREQ, "Destination address required")
+        if len(data) > DATAGRAM_BYTES_MAX:
+            raise OSError(errno.EMSGSIZE, "Message too long")
+        here, address = self.process.host, plain("255.255.255.255" if to[0] == "<broadcast>" else to[0])
+        if is_broadcast(address) and not self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST):
+            raise PermissionError(errno.EACCES, "Permission denied: broadcasts need allow_broadcast=True")
+        if is_group(address) or is_broadcast(address):
+            there = [
+                host for host in self._world.hosts.values() if host is not here or self._sock.hears_itself
+            ]
+        else:
+            found = self._world.host_at(address, here)
+            if found is None and not is_address(address):
+                raise socket.gaierror(socket.EAI_NONAME, f"Name or service not known: {address!r}")
+            there = [found] if found is not None else []
+            if found is not None and not is_address(address):
+                address = LOOPBACK if found is here else found.address
+        own = self._local[0]
+        if is_loopback(own) and there != [here]:
+            raise OSError(errno.EINVAL, f"Invalid argument: {own} reaches its own host only")
+        if own in (ANY, ANY6):
+            is_own = is_loopback(address)
+            own = (LOOPBACK6 if ":" in address else LOOPBACK) if is_own else here.address
+            own = address6(own) if ":" in address and not is_own else own
+        message = ((own, self._local[1]), (address, to[1]), data)
+        for host in there:
+            here.after_disk(self.process, self._world.network.send, here.name, host.name, message)
+
+    def receive(self, source: Address, data: bytes, address: str) -> None:
+        """A datagram has arrived at this address."""
+        if self._held is not None:
+            if len(self._held) < HELD_DATAGRAMS_MAX:
+                self._held.append((source, data, address))
+        elif self._open and self.process.alive and self._remote in (None, source):
+            received: Any = self._protocol.datagram_received
+            if isinstance(self._protocol, ByHand):
+                received = functools.partial(self._protocol.message_received, address)
+            told = seen(*source, self._sock.family)
+            self._world.loop.call_soon(received, data, told, context=self._context)
+
+    def hear(self, address: str, source: Address, data: bytes) -> None:
+        """A datagram for many has arrived; those for a group are for its members."""
+        if is_broadcast(address) or address in self._sock.groups:
+            self.receive(source, data, address)
+
+    def refused(self) -> None:
+        """Nobody listens where a datagram went; who sends to one address only is told."""
+        if self._open and self.process.alive and self._remote is not None:
+            error = ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
+            self._world.loop.call_soon(self._protocol.error_received, error, context=self._context)
+
+    def close(self) -> None:
+        """Close the socket."""
+        if self._open:
+            self._open = False
+            self.process.host.datagram_ports.remove(self)
+            self._world.loop.call_soon(self._protocol.connection_lost, None, context=self._context)
+
+    abort = close
+
+    def is_closing(self) -> bool:
+        """Whether it is closed."""
+        return not self._open
+
+    def pause_reading(self) -> None:
+        """Keep arriving datagrams until `resume_reading`."""
+        self._held = self._held or []
+
+    def resume_reading(self) -> None:
+        """Deliver the datagrams that were kept, and later ones."""
+        held, self._held = self._held or [], None
+        for datagram in held:
+            self.receive(*datagram)
+
+    def is_reading(self) -> bool:
+        """Whether datagrams are delivered."""
+        return self._open and self._held is None
+
+    def set_protocol(self, protocol: Any) -> None:
+        """Deliver to another protocol from now on."""
+        self._protocol = protocol
+
+    def get_protocol(self) -> asyncio.BaseProtocol:
+        """Return the current protocol."""
+        return self._protocol
+
+    def get_write_buffer_size(self) -> int:
+        """Return 0: a datagram is sent at once."""
+        return 0
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        """Store the limits, which are never reached."""
+        self._limits = write_limits(high, low)
+
+    def get_write_buffer_limits(self) -> tuple[int, int]:
+        """Return the low and the high limit."""
+        return self._limits
+
+
+def write_limits(high: int | None, low: int | None) -> tuple[int, int]:
+    """Return the low and the high limit of a write buffer, with asyncio's defaults."""
+    high = high if high is not None else (4 * low if low is not None else HIGH_WATER)
+    low = low if low is not None else high // 4
+    if not high >= low >= 0:
+        raise ValueError(f"high ({high!r}) must be >= low ({low!r}) must be >= 0")
+    return low, high

@@ -1,0 +1,1 @@
+"""Replacements of standard library functions, active while a simulation runs."""

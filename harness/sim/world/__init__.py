@@ -1,0 +1,408 @@
+r"""A world of simulated hosts for anybody's asyncio programs: names, addresses, connections, clocks, power cuts.
+
+Theory of operation
+    Each host runs one program, an async function. Its tasks and callbacks carry their process in a context variable,
+    which asyncio hands on from task to task; the loop looks at it before each callback: those of a dead process are
+    dropped, those of a paused one wait. So killing a process needs no help from the program, no `finally` block of
+    it runs, and what it had not stored in `Host.storage` is gone, as after a power cut.
+
+    Faults are the nemesis' (`nemesis.target.Target`): `World` is a cluster as the nemesis sees it.
+
+Rules of this module
+    1. One seed fixes the world: links, nodes and the test draw from named streams; equal times run in the order in
+       which they were scheduled.
+    2. What is not simulated (programs that are not Python, real sockets) is refused by name.
+    3. A program that ends or raises is a process that has exited: it is recorded, and not an error of the world.
+
+>>> async def server():
+...     async def on_client(reader, writer):
+...         writer.write(b"hello " + await reader.readline())
+...         writer.close()
+...     await (await asyncio.start_server(on_client, port=80)).serve_forever()
+>>> async def test():
+...     reader, writer = await asyncio.open_connection("n1", 80)
+...     writer.write(b"world!\n")
+...     answer = await reader.read()
+...     writer.close()
+...     return answer
+>>> world = World(seed=1)
+>>> _ = world.host("n1", server)
+>>> world.run(test)
+b'hello world!\n'
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import io
+import itertools
+import logging
+import random
+import sys
+import warnings
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from typing import Any, TypeVar
+
+from splitbrain.harness.platforms import require_unix
+from splitbrain.harness.seeds import Streams
+from splitbrain.harness.sim.fs.open_files import Files
+from splitbrain.harness.sim.isolation.environment import Surroundings, kept
+from splitbrain.harness.sim.isolation.memory import Memory
+from splitbrain.harness.sim.isolation.modules import Switch
+from splitbrain.harness.sim.kernel.clock import SimClock
+from splitbrain.harness.sim.kernel.failures import Crashed
+from splitbrain.harness.sim.kernel.gc_control import collect_leftovers, kept_back
+from splitbrain.harness.sim.kernel.network import NetworkParams, SimNetwork
+from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.net.ports import ANY6, address6, is_loopback, plain
+from splitbrain.harness.sim.net.sockets import FIRST_FD
+from splitbrain.harness.sim.net.transports import Endpoint
+from splitbrain.harness.sim.patches import install as patches
+from splitbrain.harness.sim.process.threads import Threads, simulated
+from splitbrain.harness.sim.world.host import Host, Program, SimProcess, current_process
+from splitbrain.harness.sim.world.loop import WorldLoop
+from splitbrain.nemesis.target import ClockRule, CrashPoint, Damage, DiskRule, Ruleset
+
+T = TypeVar("T")
+
+UNCAUGHT_MAX = 1000
+LOOKS_MAX = 2_000_000  # at the clocks in one instant, of all programs
+TEST = "test"
+OWN_NAMES = ("", "0.0.0.0", "::", "localhost", "::1")  # noqa: S104 - names, not a bind
+
+
+class World:
+    """See the module. Satisfies `nemesis.target.Target`.
+
+    Attributes:
+        uncaught: what asyncio would have logged of tasks and callbacks, for each as (host, message).
+        inline_executor: functions for executors run at once, in the loop; otherwise in simulated threads.
+        switch: gives each process modules of its own; None where they share those that are loaded.
+        memory: gives each process what installed packages keep; None as above.
+        refusals: what was refused, for each as (host, message), whether or not the program caught it.
+        checks: are called after each callback of a program.
+        observer: is told who, and what happens there; it changes nothing.
+    """
+
+    def __init__(
+        self, seed: int, params: NetworkParams | None = None, *, inline_executor: bool = True
+    ) -> None:
+        require_unix("simulating an asyncio program")
+        self.streams = Streams(seed)
+        self.inline_executor = inline_executor
+        self.threads = Threads(self)
+        self.switch: Switch | None = None
+        self.memory: Memory | None = None
+        self.sockets: dict[int, Any] = {}  # that programs made themselves and asked for their number
+        self.next_pid = itertools.count(patches.FIRST_PID).__next__
+        self.next_number = itertools.count(FIRST_FD).__next__  # of sockets and open files
+        self.loop = WorldLoop(self)
+        self.network = SimNetwork(self.loop, self.streams, params or NetworkParams())
+        self.hosts: dict[str, Host] = {}
+        self._host_with: dict[str, Host] = {}  # by address
+        self.uncaught: list[tuple[str, str]] = []
+        self.refusals: dict[tuple[str, str], None] = {}
+        self.clocks_agree = True  # no monotonic clock has ever been wrong
+        self.observer: Callable[[str, str], None] | None = None
+        self.checks: tuple[Callable[[], None], ...] = ()
+        self._runs = False
+        self._surroundings: Surroundings | None = None  # those that Python has now
+        self._test = self._add(TEST, None)
+        self._outside = SimProcess(self._test)
+
+    def host(self, name: str, program: Program) -> Host:
+        """Add a host that runs the program; it starts with the world, or at once where that runs."""
+        if name in self.hosts:
+            raise ValueError(f"there are two hosts named {name!r}; give each its own name")
+        host = self._add(name, program)
+        if self._runs:
+            host.start()
+        return host
+
+    def _add(self, name: str, program: Program | None) -> Host:
+        number = len(self.hosts)
+        host = Host(self, name, f"10.0.{number // 250}.{number % 250 + 1}", program)
+        self.hosts[name] = self._host_with[host.address] = self._host_with[address6(host.address)] = host
+        return host
+
+    def run(self, test: Callable[[], Coroutine[Any, Any, T]], *, limit_s: float = 3600.0) -> T:
+        """Start all hosts, run the test on the host ``test``, end the world; its result or its exception.
+
+        Raises:
+            SimDeadlock: the test waits for something that can never happen, or is not over after `limit_s`.
+            SimRefused: a program asked for something real.
+        """
+        process = self._test.process = SimProcess(self._test)
+        process.modules, process.surroundings = self._outside.modules, self._outside.surroundings
+        with kept_back(), kept() if self.memory is None else contextlib.nullcontext(), self.virtual():
+            try:
+                for host in self.hosts.values():
+                    host.start()
+                self._runs = True
+                self.loop.limit(limit_s)
+                return self._test.context(process).run(self.loop.run_until_complete, test())
+            finally:
+                self._runs, self.observer = False, None
+                for host in self.hosts.values():
+                    host.kill()
+                with _unheard():
+                    self.loop.close()
+                    self.threads.close()
+                    collect_leftovers()
+                self.switch_to(self._outside)
+
+    def virtual(self) -> contextlib.AbstractContextManager[None]:
+        """Time and chance of this world, for what is done before it runs."""
+        return patches.virtual(_Source(self), self.memory.unchanged if self.memory is not None else None)
+
+    def current(self) -> SimProcess:
+        """The process that runs now."""
+        return current_process.get(self._outside)
+
+    def host_at(self, name: str | None, near: Host) -> Host | None:
+        """The host of that name or address, as seen from another."""
+        if name is None or name in OWN_NAMES or name.startswith("127."):
+            return near
+        found = self.hosts.get(name) or self._host_with.get(name)
+        if found is None and ":" in name:
+            address = plain(name)
+            return near if is_loopback(address) or address == ANY6 else self._host_with.get(address)
+        return found
+
+    # -- the nemesis' side ------------------------------------------------------------------------------------
+
+    @property
+    def nodes(self) -> Sequence[str]:
+        """Names of all hosts but the test's."""
+        return [name for name in self.hosts if name != TEST]
+
+    async def leader(self) -> str | None:
+        """Nobody knows: the drawn nodes stand."""
+        return None
+
+    async def set_network(self, rules: Ruleset) -> None:
+        """Replace all rules."""
+        self.network.set_rules(rules)
+
+    async def kill(self, node: str) -> None:
+        """See `Host.kill`."""
+        self.hosts[node].kill()
+
+    async def start(self, node: str) -> None:
+        """See `Host.start`."""
+        self.hosts[node].start()
+
+    async def pause(self, node: str) -> None:
+        """See `Host.pause`."""
+        self.hosts[node].pause()
+
+    async def resume(self, node: str) -> None:
+        """See `Host.resume`."""
+        self.hosts[node].resume()
+
+    async def set_clock(self, node: str, rule: ClockRule) -> None:
+        """Make the clocks of a host exactly this."""
+        self.hosts[node].clock.set_rule(rule)
+        self.clocks_agree = self.clocks_agree and self.hosts[node].clock.rate == 1.0
+
+    async def set_disk(self, node: str, rule: DiskRule) -> None:
+        """Make the disk of a host exactly this."""
+        self.hosts[node].files.set_rule(rule)
+
+    async def damage_disk(self, node: str, damage: Damage) -> str:
+        """Damage the disk of a host on which nothing runs."""
+        return self.hosts[node].files.damage(damage)
+
+    async def set_slowness(self, node: str, factor: float) -> None:
+        """See `Host.set_slowness`."""
+        self.hosts[node].set_slowness(factor)
+
+    async def set_crash_point(self, node: str, point: CrashPoint | None) -> None:
+        """See `Host.crash_point`."""
+        self.hosts[node].crash_point = point
+
+    def reset_connections(self, a: str, b: str) -> None:
+        """Break all connections between two hosts; both ends see it at once."""
+        for endpoint in self._between(a, b):
+            endpoint.reset(ConnectionResetError(104, "Connection reset by peer"))
+
+    def half_open(self, a: str, b: str) -> None:
+        """Break the ends at `b` of all connections with `a`, which notices when it next sends."""
+        for endpoint in self._between(a, b):
+            if endpoint.host == b:
+                endpoint.reset(ConnectionResetError(104, "Connection reset by peer"))
+
+    def _between(self, a: str, b: str) -> list[Endpoint]:
+        found: list[Endpoint] = []
+        for here, there in ((a, b), (b, a)):
+            process = self.hosts[here].process
+            found += (
+                [end for end in process.endpoints if end.peer.host == there] if process is not None else []
+            )
+        return found
+
+    # -- the loop's side --------------------------------------------------------------------------------------
+
+    def admit(self, handle: asyncio.Handle) -> bool:
+        """Whether a callback may run now; one of a paused or busy process is kept for later."""
+        process = handle._context.get(current_process)  # type: ignore[attr-defined]  # noqa: SLF001 - handles have no other way
+        if process is None:
+            return True
+        if not process.alive or (process.host.held and not process.host.admit(process, handle)):
+            return False
+        if self.switch is not None and self.switch.holds is not process.modules:
+            self.switch_to(process)
+        return True
+
+    def switch_to(self, process: SimProcess) -> None:
+        """The process runs now."""
+        if self.switch is None or self.switch.holds is process.modules:
+            return
+        self.switch.to(process.modules)
+        if self._surroundings is not None:
+            self._surroundings.leave()
+        if process.surroundings is None:
+            process.surroundings = Surroundings(self._outside.surroundings)
+        self._surroundings = process.surroundings
+        self._surroundings.enter()
+
+    def enter(self, process: SimProcess) -> None:
+        """What runs in this context is the process's."""
+        current_process.set(process)
+
+    @contextlib.contextmanager
+    def own_modules(self, scenario: Any = None) -> Iterator[None]:
+        """From here to the end each process has modules and memory of its own, the test too.
+
+        Args:
+            scenario: a function from which all programs of the run can be reached.
+        """
+        self.switch = Switch()
+        self.switch.to(self._outside.modules)
+        self.memory = Memory(
+            self.switch.isolated,
+            self.switch.outside,
+            self._outside.modules,
+            scenario,
+            lambda: simulated() is self.threads,
+            patches.patched,
+        )
+        self._outside.surroundings = self._surroundings = Surroundings.outside(self.memory)
+        try:
+            yield
+        finally:
+            self.switch_to(self._outside)
+            self.memory.close()
+            self.switch.back()
+
+    def exit(self, handle: asyncio.Handle, error: SystemExit) -> None:
+        """A callback has called `sys.exit`: its process ends; where that is the test's, it is what the test raised."""
+        process = handle._context.get(current_process)  # type: ignore[attr-defined]  # noqa: SLF001 - see above
+        if process is None or process.host is self._test:
+            raise error
+        process.host.exit(process, error.code)
+
+    def log(self, message: str, host: str | None = None) -> None:
+        """What asyncio would log, on the host that runs now unless another is named."""
+        name = host or self.current().host.name
+        if len(self.uncaught) < UNCAUGHT_MAX:
+            self.uncaught.append((name, message))
+        self.saw(name, message)
+
+    def saw(self, who: str, what: str) -> None:
+        """Tell the observer, if there is one."""
+        if self.observer is not None:
+            self.observer(who, what)
+
+
+@contextlib.contextmanager
+def _unheard() -> Iterator[None]:
+    """Show nothing that programs print and log: they are dead, but Python runs `finally` blocks when it frees them."""
+    level, hook = logging.root.manager.disable, sys.unraisablehook
+    logging.disable(logging.CRITICAL)
+    sys.unraisablehook = lambda _: None
+    try:
+        with (
+            contextlib.redirect_stdout(io.StringIO()),
+            contextlib.redirect_stderr(io.StringIO()),
+            warnings.catch_warnings(),
+        ):
+            warnings.simplefilter("ignore")
+            yield
+    finally:
+        sys.unraisablehook = hook
+        logging.disable(level)
+
+
+class _Source:
+    """Time and chance of the node that runs now."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self.threads = world.threads
+        self.loop = world.loop
+        self.sockets = world.sockets
+        self.look_up = world.loop.look_up
+        self.socketpair = world.loop.socketpair
+        self._looked_at_us = 0
+        self._looks = 0
+
+    def monotonic_us(self) -> int:
+        return self._looked().mono_us()
+
+    def wall_us(self) -> int:
+        return self._looked().wall_us()
+
+    def _looked(self) -> SimClock:
+        """The clock that is looked at; who waits for it to move on without an `await` would wait for ever."""
+        now_us = self._world.loop.now_us
+        if now_us != self._looked_at_us:
+            self._looked_at_us, self._looks = now_us, 0
+        self._looks += 1
+        if self._looks > LOOKS_MAX:
+            raise SimRefused(
+                f"{self._world.current().host.name} looked at its clock {LOOKS_MAX} times in one instant, and no time "
+                "passes in the simulator while a program computes; use await asyncio.sleep to wait"
+            )
+        return self._world.current().host.clock
+
+    def rng(self) -> random.Random:
+        return self._world.current().host.rng
+
+    def host_name(self) -> str:
+        return self._world.current().host.name
+
+    def handlers(self) -> dict[int, Any]:
+        return self._world.current().handlers
+
+    def files(self) -> Files | None:
+        return self._world.current().files if simulated() is not None else None
+
+    def process(self) -> SimProcess:
+        return self._world.current()
+
+    def standard(self, number: Any) -> Any:
+        process = self._world.current()
+        return process.standard.get(number, number) if process.standard else number
+
+    def pid(self) -> int | None:
+        process = self._world.current()
+        return None if process.files is None else process.pid
+
+    def signal(self, number: int, pid: int | None = None) -> None:
+        here = self._world.current()
+        process = here if pid is None else here.host.process_of(pid)
+        if process is None:
+            raise ProcessLookupError(errno.ESRCH, "No such process")
+        if number and process is here and here.files is not None and here.host.is_fatal(here, number):
+            here.host.take_signal(here, number)
+            raise Crashed("it has ended itself")
+        if number:
+            here.host.signal(number, process)
+
+    def refused(self, error: SimRefused) -> None:
+        refusals = self._world.refusals
+        if len(refusals) < UNCAUGHT_MAX:
+            refusals[self.host_name(), str(error)] = None

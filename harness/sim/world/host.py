@@ -1,0 +1,396 @@
+"""One machine of a `World`: a program that is killed, paused, slowed and crashed, on files that outlive it.
+
+Theory of operation
+    Every callback of a process passes `admit` while its host is `held`: paused, slow, or busy with a disk that its
+    program waits for without an executor. What cannot run yet is kept in order and run in order. A slow process takes
+    `EVENT_US` times (factor - 1) for each callback.
+
+    A process that reaches its crash point ends there, with all its connections, and its disk is as the disk was when
+    what it had asked for was done: a sync that it never learned of has happened.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import errno
+import functools
+import itertools
+import signal
+import sys
+from collections import deque
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any
+
+from splitbrain.harness.errors import InternalError
+from splitbrain.harness.sim.fs.disk import SimFiles
+from splitbrain.harness.sim.fs.open_files import Files
+from splitbrain.harness.sim.fs.tree import Tree
+from splitbrain.harness.sim.isolation.modules import Modules
+from splitbrain.harness.sim.kernel.clock import SimClock
+from splitbrain.harness.sim.kernel.failures import Crashed
+from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.net.ports import Ports, is_broadcast, is_group
+from splitbrain.harness.sim.net.transports import Endpoint, blocked, transit_us
+from splitbrain.harness.sim.patches.install import EPOCH_S
+from splitbrain.nemesis.target import CrashPoint
+
+if TYPE_CHECKING:
+    from splitbrain.harness.sim.isolation.environment import Surroundings
+    from splitbrain.harness.sim.net.sockets import SimSocket
+    from splitbrain.harness.sim.process.subprocesses import Child
+    from splitbrain.harness.sim.world import World
+
+Program = Callable[[], Coroutine[Any, Any, Any]]
+INBOX_MAX = 100_000
+EPHEMERAL_PORT, EPHEMERAL_PORTS = 49_152, 16_384
+EVENT_US = 100  # what a callback costs a process at its own pace; only counted on a slow host
+FOREVER_US = 1 << 62
+LOST_SHOWN = 4  # files
+
+HARMLESS = tuple(
+    number for number in signal.Signals if number.name in ("SIGCHLD", "SIGURG", "SIGWINCH", "SIGCONT")
+)
+
+current_process: contextvars.ContextVar[SimProcess] = contextvars.ContextVar("splitbrain_process")
+
+
+class SimProcess:
+    """One life of a host's program."""
+
+    def __init__(self, host: Host) -> None:
+        self.host = host
+        self.alive = True
+        self.pid: int = host.world.next_pid()
+        self.child: Child | None = None  # what its parent knows of it
+        self.pipes: list[SimSocket] = []  # its standard files
+        self.standard: dict[Any, int] = {}  # and their numbers, by those that every program knows
+        self.surroundings: Surroundings | None = None
+        self.endpoints: dict[Endpoint, None] = {}
+        self.main: asyncio.Task[Any] | None = None
+        self.executor: Any = None  # the default one
+        self.modules: Modules = {}  # of the program, as this life has them
+        self.handlers: dict[int, Any] = {}  # of signals
+        self.loop_handlers: dict[int, asyncio.Handle] = {}  # those that the loop calls, which come first
+        self.files: Files | None = Files(self, host.tree) if host.tree is not None else None
+        self.at_exit: list[Callable[[], Any]] = []
+        self.socket_timeout: float | None = None  # of new sockets
+        self.uuid_state: dict[str, Any] = {}
+        self.exception_handler: Callable[..., Any] | None = None
+        self.task_factory: Callable[..., Any] | None = None
+
+    def run_at_exit(self) -> None:
+        """What the program has left with `atexit`, the last first, and in files that it has not closed."""
+        while self.at_exit:
+            try:
+                self.at_exit.pop()()
+            except Exception as error:  # noqa: BLE001 - as Python: it is told, and the others run
+                self.host.world.log(f"Exception ignored in atexit callback: {error!r}")
+        if self.files is not None:
+            self.files.flush()
+
+
+class Host:
+    """One machine.
+
+    Attributes:
+        name, address: how others reach it.
+        storage: what outlives the process, at once and for certain.
+        files: its disk, which outlives the process as a disk does.
+        clock: its clocks.
+        exits: how each life of its program ended.
+        crash_point: where the program is to die, once.
+        held: its callbacks have to ask `admit`.
+        on_end: is told how a life of its program ended.
+        waited: how often a callback waited for a slow program.
+    """
+
+    def __init__(self, world: World, name: str, address: str, program: Program | None) -> None:
+        self.name = name
+        self.address = address
+        self.storage: dict[str, Any] = {}
+        self.files = SimFiles(world.loop, world.streams.dice(f"disk/{name}", world.loop))
+        self.files.blocks = self._wait_for_disk
+        self.files.reached = self.reached
+        self.clock = SimClock(world.loop)
+        # The test has no program, and none of this.
+        self.tree = None if program is None else Tree(self.files, self._wall_ns)
+        self.exits: list[str] = []
+        self.crash_point: CrashPoint | None = None
+        self.held = False
+        self.on_end: Callable[[str], None] = self.exits.append
+        self.waited = 0
+        self.ports = Ports()  # by number, or by the path of a Unix socket
+        self.datagram_ports = Ports()
+        self.process: SimProcess | None = None
+        self.children: dict[SimProcess, None] = {}  # that the program has started
+        self.inbox: deque[tuple[SimProcess, asyncio.Handle]] = deque()  # what waits while it is paused
+        self.paused = False
+        self.rng = world.streams.stream(f"node/{name}")
+        self.world = self._world = world
+        self._program = program
+        self._event_us = 0
+        self._busy_until_us = 0
+        self._disk_until_us = 0  # the program itself waits for its disk
+        self._draining = False
+        self._free_ports = itertools.cycle(range(EPHEMERAL_PORT, EPHEMERAL_PORT + EPHEMERAL_PORTS))
+        world.network.attach(name, self._on_datagram)
+
+    def _wall_ns(self) -> int:
+        return EPOCH_S * 10**9 + self.clock.wall_us() * 1000
+
+    def free_port(self) -> int:
+        """A port that nobody listens on."""
+        for port in itertools.islice(self._free_ports, EPHEMERAL_PORTS):
+            if port not in self.ports and port not in self.datagram_ports:
+                return port
+        raise OSError(errno.EADDRNOTAVAIL, f"Cannot assign requested address: no port of {self.name} is free")
+
+    @property
+    def skew_us(self) -> int:
+        """How far its wall clock is ahead, faults aside."""
+        return self.clock.skew_us
+
+    @skew_us.setter
+    def skew_us(self, skew_us: int) -> None:
+        self.clock.skew_us = skew_us
+
+    def start(self) -> None:
+        """Start the program, unless it runs."""
+        if self.process is None and self._program is not None:
+            self.process = SimProcess(self)
+            self._world.saw(self.name, "starts")
+            self._world.loop.call_soon(self._main, context=self.context(self.process))
+
+    def context(self, process: SimProcess) -> contextvars.Context:
+        """A context in which everything belongs to the process."""
+        context = contextvars.copy_context()
+        context.run(current_process.set, process)
+        return context
+
+    def _main(self) -> None:
+        process = self.process
+        assert process is not None, "started"
+        assert self._program is not None, "only hosts with a program are started"
+        if decimal := sys.modules.get(
+            "decimal"
+        ):  # its context would be the very object of who started the host
+            decimal.setcontext(decimal.getcontext().copy())
+        try:
+            process.main = asyncio.ensure_future(self._program())
+        except SimRefused:
+            raise
+        except Exception as error:  # noqa: BLE001 - as if the program had begun and raised
+            self._end(f"raised {error!r}")
+        else:
+            process.main.add_done_callback(self._exited)
+
+    def _exited(self, task: asyncio.Task[Any]) -> None:
+        error = None if task.cancelled() else task.exception()
+        if isinstance(error, SimRefused):
+            self._world.loop.fail(error)
+        if self.process is not None:
+            self.process.run_at_exit()
+        self._end("exited" if error is None else f"raised {error!r}")
+
+    def exit(self, process: SimProcess, code: Any) -> None:
+        """The process has called `sys.exit`."""
+        if process is self.process:
+            self._end("exited" if code in (None, 0) else f"exited with {code!r}")
+        elif process.child is not None:
+            self.context(process).run(process.child.exit, code)
+
+    def adopt(self, child: Child) -> SimProcess:
+        """A process that the program starts; it ends with the program."""
+        process = SimProcess(self)
+        process.child = child
+        self.children[process] = None
+        return process
+
+    def end_child(self, process: SimProcess, code: int) -> None:
+        """A process that the program started is over."""
+        if self.children.pop(process, process) is process:
+            return
+        context = self.context(process)
+        for pipe in process.pipes:
+            context.run(pipe.end)
+        for endpoint in list(process.endpoints):
+            endpoint.abort()
+        self.ports.end(process)
+        self.datagram_ports.end(process)
+        process.alive = False
+        assert process.child is not None, "adopted"
+        process.child.ended(code)
+
+    def kill(self) -> None:
+        """SIGKILL and power loss in one; only `storage` and what is durable of `files` is left."""
+        self._end("killed")
+
+    def signal(self, number: int, process: SimProcess | None = None) -> None:
+        """Send the program a signal, or a process it has started; SIGTERM ends it if it has no handler for that."""
+        process = process or self.process
+        if process is not None:
+            self._world.loop.call_for(process, 1, functools.partial(self.take_signal, process, number))
+
+    def process_of(self, pid: int) -> SimProcess | None:
+        """The process of that number."""
+        return next(
+            (one for one in (self.process, *self.children) if one is not None and one.pid == pid), None
+        )
+
+    def is_fatal(self, process: SimProcess, number: int) -> bool:
+        """Whether that signal ends the process."""
+        has_default = process.handlers.get(number, signal.SIG_DFL) == signal.SIG_DFL
+        return number not in HARMLESS and has_default and number not in process.loop_handlers
+
+    def take_signal(self, process: SimProcess, number: int) -> None:
+        """Do what the signal does."""
+        if number == signal.SIGKILL:
+            process.loop_handlers.clear()
+            process.handlers.clear()
+        handle = process.loop_handlers.get(number)
+        handler = process.handlers.get(number, signal.SIG_DFL)
+        if handle is not None:
+            handle._callback(*handle._args)  # type: ignore[attr-defined]  # noqa: SLF001 - handles have no other way
+        elif callable(handler):
+            handler(number, None)
+        elif self.is_fatal(process, number):
+            if process is self.process:
+                self._end(f"ended by {signal.Signals(number).name}")
+            else:
+                self.end_child(process, -number)
+
+    def reached(self, point: CrashPoint) -> None:
+        """The program is at this point of what it does; it may be its last.
+
+        Raises:
+            Crashed: it is.
+        """
+        if self.crash_point == point and self.process is not None:
+            self.crash_point = None
+            self._end(f"crashed {point}", self.files.end_us)
+            raise Crashed(point)
+
+    def _end(self, how: str, at_us: int | None = None) -> None:
+        process, self.process, self.paused = self.process, None, False
+        if process is None:
+            return
+        self.on_end(how)
+        self._world.saw(self.name, f"is {how}" if how == "killed" else how)
+        self.inbox.clear()
+        self._busy_until_us = self._disk_until_us = 0
+        self.held = self._event_us > 0
+        self.ports.clear()
+        self.datagram_ports.clear()
+        for one in (process, *self.children):
+            one.alive = False
+            for endpoint in list(one.endpoints):
+                endpoint.die()
+            one.endpoints.clear()
+        self.children.clear()
+        if lost := self.files.crash(at_us):
+            more = f" and {len(lost) - LOST_SHOWN} more" if len(lost) > LOST_SHOWN else ""
+            self._world.saw(self.name, f"lost what was not synced: {', '.join(lost[:LOST_SHOWN])}{more}")
+
+    # -- who may run when -------------------------------------------------------------------------------------
+
+    def pause(self) -> None:
+        """SIGSTOP."""
+        if self.process is not None:
+            self.paused = self.held = True
+
+    def resume(self) -> None:
+        """SIGCONT: what has waited runs, in order."""
+        if self.paused:
+            self.paused = False
+            self._drain_in(0)
+
+    def set_slowness(self, factor: float) -> None:
+        """Let the program take `factor` times as long for each callback; 1 is its own pace."""
+        self._event_us = round(EVENT_US * (factor - 1.0)) if factor > 1.0 else 0
+        self.held = True
+        self._drain_in(0)
+
+    def admit(self, process: SimProcess, handle: asyncio.Handle) -> bool:
+        """Whether a callback may run now, on a host that is held; if not, it is kept."""
+        now_us = self._world.loop.now_us
+        if not (self.paused or self.inbox or now_us < self._busy_until_us):
+            self._busy_until_us = now_us + self._event_us
+            return True
+        self.inbox.append((process, handle))
+        if len(self.inbox) > INBOX_MAX:  # bytes of a connection must not be missing silently
+            self._world.loop.fail(
+                InternalError(
+                    f"more than {INBOX_MAX} callbacks wait for {self.name}, which is paused or slow"
+                )
+            )
+        self.waited += not self.paused
+        if not self.paused:
+            self._drain_in(self._busy_until_us - now_us)
+        return False
+
+    def after_disk(self, process: SimProcess, callback: Callable[..., Any], *args: Any) -> None:
+        """Do what a program sends, once the disk is done with what it asked for before; a killed one never sends it."""
+        now_us = self._world.loop.now_us
+        if self._disk_until_us <= now_us or not process.alive:
+            callback(*args)
+            return
+        self.inbox.append((process, asyncio.Handle(callback, args, self._world.loop)))
+        self._drain_in(self._busy_until_us - now_us)
+
+    def _drain_in(self, wait_us: int) -> None:
+        if not self._draining and wait_us < FOREVER_US // 2:
+            self._draining = True
+            self._world.loop.post(wait_us, self._drain)
+
+    def _drain(self) -> None:
+        """Run what waits, as fast as the process is."""
+        self._draining = False
+        loop = self._world.loop
+        while not self.paused:
+            if not self.inbox:
+                self.held = self._event_us > 0 or self._busy_until_us > loop.now_us
+                return
+            if self._busy_until_us > loop.now_us:
+                self._drain_in(self._busy_until_us - loop.now_us)
+                return
+            self._busy_until_us = loop.now_us + self._event_us
+            process, handle = self.inbox.popleft()
+            if process.alive:
+                self._world.switch_to(process)
+                loop.run_handle(handle)
+
+    def _wait_for_disk(self) -> None:
+        """The program asked the disk for something: its thread, or all of it, stands still until that is done."""
+        thread = self._world.threads.current()
+        if thread is not None:
+            while (end_us := self.files.end_us) is None or end_us > self._world.loop.now_us:
+                if end_us is None:
+                    self.files.when_unstalled(functools.partial(self._world.threads.wake, thread))
+                else:
+                    self._world.threads.wake(thread, end_us - self._world.loop.now_us)
+                thread.wait()
+            return
+        self.held = True
+        end_us = self.files.end_us
+        self._busy_until_us = self._disk_until_us = FOREVER_US if end_us is None else end_us
+        if end_us is None:
+            self.files.when_unstalled(self._disk_goes_on)
+
+    def _disk_goes_on(self) -> None:
+        self._wait_for_disk()
+        self._drain_in(self._busy_until_us - self._world.loop.now_us)
+
+    def _on_datagram(self, src: str, message: Any) -> None:
+        source, (address, port), data = message
+        if is_group(address) or is_broadcast(address):
+            for endpoint in self.datagram_ports.everybody(port, address):
+                endpoint.hear(address, source, data)
+            return
+        bound = self.datagram_ports.find(port, address, source)
+        if bound is not None:
+            bound.owner.receive(source, data, address)
+        elif not blocked(self._world, self.name, src):
+            sender = self._world.hosts[src].datagram_ports.find(source[1], source[0])
+            if sender is not None:
+                self._world.loop.post(transit_us(self._world, self.name, src), sender.owner.refused)
