@@ -49,7 +49,7 @@ class Claims:
         values = ", ".join(f"{name} = {cut(shown(value))}" for name, value in details.items())
         said = f'"{what}" does not hold{f": {values}" if values else ""}'
         self.broken[what] = f"{host}: {said}"
-        self._world.saw(host, f"{BREAKS}: {said}")
+        self._world.emit(host, f"{BREAKS}: {said}")
 
     def sometimes(self, holds: bool, what: str) -> None:  # noqa: FBT001 - as asserted
         """Note whether it ever held."""
@@ -63,7 +63,7 @@ class Claims:
         rng, is_enabled = self._rare[name]
         taken = is_enabled and rng.random() < probability
         if taken:
-            self._world.saw(self._world.current().host.name, f"takes the rare path {name!r}")
+            self._world.emit(self._world.current().host.name, f"takes the rare path {name!r}")
         return taken
 
     @contextlib.contextmanager

@@ -25,12 +25,12 @@ from splitbrain.harness.scenario.conduct import LIMIT_S, Conductor, Events, chec
 from splitbrain.harness.scenario.given import Scenario, Sim, Test
 from splitbrain.harness.scenario.values import Place
 from splitbrain.harness.scenario.watch import Watcher
-from splitbrain.harness.sim.isolation.memory import repeat
-from splitbrain.harness.sim.isolation.modules import anew, is_own
+from splitbrain.harness.sim.isolation.memory import expect_rerun
+from splitbrain.harness.sim.isolation.modules import is_user_file, rebind
 from splitbrain.harness.sim.isolation.usage import Tripwire
-from splitbrain.harness.sim.kernel.delay_bounding import Lateness
+from splitbrain.harness.sim.kernel.delay_bounding import DelaySchedule
 from splitbrain.harness.sim.kernel.loop import SimDeadlock
-from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.world import World
 
 LINES_MAX = 30
@@ -76,7 +76,7 @@ class Ran:
 def run(
     scenario: Scenario, seed: int, *, kinds: Sequence[str] = (), limit_s: float | None = None,
     arg: str | None = None, events: Events | None = None, watcher: Watcher | None = None,
-    lateness: Lateness | None = None,
+    lateness: DelaySchedule | None = None,
 ) -> Ran:  # fmt: skip
     """Run one seed of a scenario under faults of these kinds for about `limit_s`, or for as long as the test takes.
 
@@ -91,7 +91,7 @@ def run(
         lateness: chooses events that are late.
 
     Raises:
-        SimRefused: a program asked for something that is not simulated.
+        NotSimulated: a program asked for something that is not simulated.
         ConfigError: unknown kinds of fault.
     """
     check_kinds(kinds)
@@ -106,7 +106,7 @@ def run(
     for _ in range(ATTEMPTS_MAX):
         world = World(seed, inline_executor=False)
         if lateness is not None:
-            world.loop.let_be_late(lateness)
+            world.loop.use_delays(lateness)
         conductor = Conductor(
             world, functools.partial(choose, world), watcher.saw if watcher is not None else None
         )
@@ -120,7 +120,7 @@ def run(
         for one in (watcher, lateness):
             if one is not None:
                 one.forget()
-        repeat()
+        expect_rerun()
     raise InternalError(
         f"in each of {ATTEMPTS_MAX} runs of seed {seed}, hosts shared more of what installed packages keep in modules"
     )
@@ -135,14 +135,14 @@ def _attempt(
     try:
         with (
             watcher.watching(world) if watcher is not None else contextlib.nullcontext(),
-            world.own_modules(scenario),
+            world.isolated(scenario),
         ):
             ran = _run(scenario, sim, conductor, most_s, is_faulty=is_faulty)
-    except (SimRefused, ConfigError):
-        if world.memory is None or not world.memory.is_void:
+    except (NotSimulated, ConfigError):
+        if world.memory is None or not world.memory.needs_rerun:
             raise
     assert world.memory is not None, "made with the modules"
-    if ran is None or world.memory.is_void:
+    if ran is None or world.memory.needs_rerun:
         return None
     ran = replace(ran, notes=(*ran.notes, *world.memory.shared))
     if world.memory.mixed:  # another process would have gone another way
@@ -159,8 +159,8 @@ def length(scenario: Scenario, arg: str | None = None) -> float:
 
 def _run(scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float, *, is_faulty: bool) -> Ran:
     world = sim.world
-    with world.virtual():
-        test = _test_of(anew(scenario), sim)
+    with world.patched():
+        test = _test_of(rebind(scenario), sim)
     claims = sim.claims
     lines: list[str] = []
     valid: Valid = "valid"
@@ -169,7 +169,7 @@ def _run(scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float, *, i
         # An exception in the midst of a program could be caught by it.
         with interruptible(world.loop.interrupt), claims.listening():
             world.run(lambda: conductor.conduct(test), limit_s=most_s)
-    except (SimRefused, ConfigError, Interrupted, KeyboardInterrupt):
+    except (NotSimulated, ConfigError, Interrupted, KeyboardInterrupt):
         raise
     except BaseException as error:  # noqa: BLE001 - whatever the test raises is its verdict, `sys.exit` too
         is_ours = isinstance(error, InternalError) and not isinstance(error, SimDeadlock)
@@ -180,8 +180,8 @@ def _run(scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float, *, i
     if claims.broken:
         lines += claims.broken.values()
         valid = "invalid"
-    if world.refusals:
-        lines += (f"{host} was refused something and went on: {what}" for host, what in world.refusals)
+    if world.unsupported:
+        lines += (f"{host} was refused something and went on: {what}" for host, what in world.unsupported)
         valid = "unknown"  # on a real machine the program would have gone another way
     if problems := conductor.problems():
         lines += problems
@@ -265,7 +265,7 @@ def _said(error: BaseException) -> str:
     """Its message; of a bare `assert`, which has none, the line."""
     if str(error) or not isinstance(error, AssertionError):
         return f": {error}" if str(error) else ""
-    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if is_own(frame.filename)]
+    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if is_user_file(frame.filename)]
     return f": {frames[-1].line}" if frames and frames[-1].line else ""
 
 

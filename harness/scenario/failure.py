@@ -13,8 +13,8 @@ from splitbrain.harness.scenario.repeat import difference
 from splitbrain.harness.scenario.smaller import smaller
 from splitbrain.harness.scenario.tell import story, where
 from splitbrain.harness.scenario.watch import Watcher
-from splitbrain.harness.sim.isolation.memory import sweep
-from splitbrain.harness.sim.kernel.delay_bounding import Lateness
+from splitbrain.harness.sim.isolation.memory import expect_scenario
+from splitbrain.harness.sim.kernel.delay_bounding import DelaySchedule
 
 SHRINK_S = 10.0
 
@@ -36,12 +36,12 @@ class Settings:
 
     def run(
         self, scenario: Scenario, seed: int, events: Events | None = None, watcher: Watcher | None = None,
-        lateness: Lateness | None = None,
+        lateness: DelaySchedule | None = None,
     ) -> Ran:  # fmt: skip
         """Run one seed; the output of its programs is shown unless somebody watches."""
         if lateness is None and self.late:
-            lateness = Lateness(self.late)
-        sweep(scenario)
+            lateness = DelaySchedule(self.late)
+        expect_scenario(scenario)
         return run(
             scenario,
             seed,

@@ -21,7 +21,7 @@ from splitbrain.checkers.history import Op, is_transaction
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.scenario.claims import Claims
 from splitbrain.harness.scenario.values import place_of_function
-from splitbrain.harness.sim.isolation.modules import anew
+from splitbrain.harness.sim.isolation.modules import rebind
 from splitbrain.harness.sim.world import World
 from splitbrain.harness.sim.world.host import Host
 
@@ -76,7 +76,7 @@ class Sim:
             raise ConfigError(
                 f"the program of node {name!r} is {program!r}; give an async function of one host, or MODULE:FUNCTION"
             )
-        host = self.world.host(name, lambda: anew(program)(host))
+        host = self.world.host(name, lambda: rebind(program)(host))
         return host
 
     def isolate(self, *packages: str) -> None:
@@ -105,22 +105,22 @@ class Sim:
             one_way: nothing passes from the first to the others, and everything back.
         """
         links = self._links("partition", groups, one_way=one_way)
-        self.world.network.by_hand.cut.update(links)
+        self.world.network.control.cut.update(links)
         self._tell("partition", groups)
 
     def heal(self) -> None:
         """End all that `partition` has cut."""
-        self.world.network.by_hand.cut.clear()
+        self.world.network.control.cut.clear()
         self._tell("heal")
 
     def hold(self, *groups: str | Collection[str], one_way: bool = False) -> None:
         """Let all messages between hosts wait until `release`; arguments as for `partition`."""
-        self.world.network.by_hand.hold(self._links("hold", groups, one_way=one_way))
+        self.world.network.control.hold(self._links("hold", groups, one_way=one_way))
         self._tell("hold", groups)
 
     def release(self, *groups: str | Collection[str]) -> None:
         """Let messages arrive that `hold` has kept, in their order: those between these hosts, or all."""
-        by_hand = self.world.network.by_hand
+        by_hand = self.world.network.control
         by_hand.release(self._links("release", groups) if groups else list(by_hand.held))
         self._tell("release", groups)
 
@@ -145,7 +145,7 @@ class Sim:
 
     def _tell(self, what: str, groups: Sequence[str | Collection[str]] = ()) -> None:
         sides = (group if isinstance(group, str) else " ".join(group) for group in groups)
-        self.world.saw("test", f"{what} {' | '.join(sides)}".rstrip())
+        self.world.emit("test", f"{what} {' | '.join(sides)}".rstrip())
 
     def always(self, condition: Callable[[], Any], what: str) -> None:
         """Something must hold from now on, after every step of every program; `what` names it.

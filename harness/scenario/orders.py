@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from splitbrain.harness.scenario.execute import Ran
-from splitbrain.harness.sim.kernel.delay_bounding import Lateness
+from splitbrain.harness.sim.kernel.delay_bounding import DelaySchedule
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class Searched:
 
 
 def search(
-    run: Callable[[Lateness], Ran], late_max: int, seconds: float, show: Callable[[int], None]
+    run: Callable[[DelaySchedule], Ran], late_max: int, seconds: float, show: Callable[[int], None]
 ) -> Searched:
     """Run every order with at most so many late events.
 
@@ -46,7 +46,7 @@ def search(
         show: is told how many runs there were.
     """
     until_s = time.process_time() + seconds
-    lateness = Lateness()
+    lateness = DelaySchedule()
     first = run(lateness)
     if first.valid != "valid":
         return Searched(first, (), 1, is_whole=True)
@@ -60,7 +60,7 @@ def search(
             if time.process_time() > until_s:
                 return Searched(first, (), runs, is_whole=False)
             late = (*before, choice)
-            lateness = Lateness(late)
+            lateness = DelaySchedule(late)
             ran = run(lateness)
             runs += 1
             show(runs)

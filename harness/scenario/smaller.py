@@ -18,7 +18,7 @@ import msgspec
 from splitbrain.harness.scenario.conduct import Events
 from splitbrain.harness.scenario.execute import Ran
 from splitbrain.harness.shrink.ddmin import ddmin
-from splitbrain.harness.sim.isolation.modules import is_own
+from splitbrain.harness.sim.isolation.modules import is_user_file
 
 RUNS_MAX = 300
 SHORTEST_MS = 10
@@ -88,6 +88,6 @@ def _mark(ran: Ran) -> tuple[Any, ...]:
         return (ran.valid,)
     frames = traceback.extract_tb(ran.error.__traceback__)
     place = next(
-        ((frame.filename, frame.lineno) for frame in reversed(frames) if is_own(frame.filename)), None
+        ((frame.filename, frame.lineno) for frame in reversed(frames) if is_user_file(frame.filename)), None
     )
     return (ran.valid, type(ran.error).__name__, place)

@@ -19,7 +19,7 @@ from splitbrain.harness.scenario.execute import Ran
 from splitbrain.harness.scenario.values import Place, Wanted, place_of
 from splitbrain.harness.scenario.watch import ASKED, BREAKS, FAULT, MATTERS, VALUE, Event, Watcher
 from splitbrain.harness.shrink.words import HEAD, WENT_WRONG, answer, call, on_a_page, row
-from splitbrain.harness.sim.isolation.modules import is_own
+from splitbrain.harness.sim.isolation.modules import is_user_file
 
 ROWS_MAX = 40
 CONFIGURATIONS_MAX = 3_000  # for one object, to find where it goes wrong
@@ -81,7 +81,7 @@ def where(ran: Ran) -> Place:
     if ran.error is None:
         return ran.broken_at or Place((), Wanted())
     walked = traceback.walk_tb(ran.error.__traceback__)
-    return place_of([(frame, line) for frame, line in walked if is_own(frame.f_code.co_filename)])
+    return place_of([(frame, line) for frame, line in walked if is_user_file(frame.f_code.co_filename)])
 
 
 def _first_violation(ran: Ran) -> Violation | None:

@@ -32,7 +32,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, Self
 
-from splitbrain.harness.sim.isolation.modules import is_own
+from splitbrain.harness.sim.isolation.modules import is_user_file
 
 CHANGES_MAX = 20_000
 FRAMES_MAX = 4
@@ -156,7 +156,7 @@ class Recorder:
 
     def _lines(self, code: types.CodeType) -> Mapping[int, list[Names]] | None:
         """The lines of a function that name a wanted variable."""
-        if not is_own(code.co_filename):
+        if not is_user_file(code.co_filename):
             return None
         wanted = {*self._wanted.everywhere, *self._wanted.here}
         if wanted.isdisjoint((*code.co_names, *code.co_varnames, *code.co_freevars, *code.co_cellvars)):
@@ -379,7 +379,7 @@ def place_of(frames: Sequence[tuple[types.FrameType, int]]) -> Place:
 def asserted_at() -> Place:
     """The line of the user that is being run."""
     frame: types.FrameType | None = sys._getframe(1)  # noqa: SLF001 - `inspect` reads all the files on the way
-    while frame is not None and not is_own(frame.f_code.co_filename):
+    while frame is not None and not is_user_file(frame.f_code.co_filename):
         frame = frame.f_back
     return place_of([(frame, frame.f_lineno)] if frame is not None else [])
 

@@ -27,7 +27,7 @@ from splitbrain.harness.errors import ConfigError, Interrupted, SplitbrainError
 from splitbrain.harness.scenario.failure import Failure, Settings, explain
 from splitbrain.harness.scenario.struck import missing, struck
 from splitbrain.harness.scenario.watch import Watcher
-from splitbrain.harness.sim.isolation.modules import anew, is_own
+from splitbrain.harness.sim.isolation.modules import is_user_file, rebind
 from splitbrain.harness.sim.isolation.usage import Tripwire
 
 if TYPE_CHECKING:
@@ -152,7 +152,7 @@ def _decorated(test: AsyncTest, *, run_all: Callable[[Any], BaseException | None
 
 
 def _body(test: AsyncTest, args: Sequence[Any], kwargs: Sequence[tuple[str, Any]], sim: Any) -> Any:
-    return functools.partial(anew(test), *args, sim=sim, **dict(kwargs))
+    return functools.partial(rebind(test), *args, sim=sim, **dict(kwargs))
 
 
 def _order(asked: Session, seeds: int) -> tuple[int, ...]:
@@ -283,7 +283,7 @@ def _told(error: BaseException, seed: int, lines: list[str]) -> BaseException:
 def _own_frames(error: BaseException) -> Any:
     """The traceback from the first line of the user on, and not further than into a function of ours."""
     step = error.__traceback__
-    while step is not None and not is_own(step.tb_frame.f_code.co_filename):
+    while step is not None and not is_user_file(step.tb_frame.f_code.co_filename):
         step = step.tb_next
     last = step
     while last is not None and last.tb_next is not None:

@@ -15,7 +15,7 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.process import threads
 
 if TYPE_CHECKING:
@@ -72,7 +72,7 @@ def _lock(opened: Opened, kind: str, operation: int) -> None:
             raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
         simulated = threads.simulated()
         if simulated is None or not simulated.sleep(wait_s):
-            raise SimRefused(
+            raise NotSimulated(
                 f"fcntl.{kind} in the event loop would stop the whole program until another gives the lock back; add "
                 "fcntl.LOCK_NB, or wait in a thread"
             )
@@ -87,7 +87,7 @@ def control(opened: Opened, command: int) -> int:
         return fcntl.FD_CLOEXEC
     if command == fcntl.F_GETFL:
         return opened.flags
-    raise SimRefused(
+    raise NotSimulated(
         f"fcntl.fcntl with command {command} is not simulated for files; to lock one, use fcntl.flock"
     )
 
@@ -120,7 +120,7 @@ def _lockf(source: Any, fd: Any, cmd: int, *part: int) -> Any:
     if opened is None:
         return _real_lockf(fd, cmd, *part)
     if any(part):
-        raise SimRefused("parts of a simulated file cannot be locked; lock the whole file")
+        raise NotSimulated("parts of a simulated file cannot be locked; lock the whole file")
     return _lock(opened, "lockf", cmd)
 
 

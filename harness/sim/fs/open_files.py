@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, Self
 from splitbrain.harness.sim.fs import locks
 from splitbrain.harness.sim.fs.tree import NAME_BYTES_MAX, REAL, Tree, missing
 from splitbrain.harness.sim.kernel.failures import Crashed
-from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net.sockets import FIRST_FD
 
 if TYPE_CHECKING:
@@ -397,7 +397,7 @@ class Files:
     def dup2(self, fd: int, fd2: int, inheritable: bool = True) -> int:  # noqa: FBT001, FBT002 - as there
         del inheritable
         if not self.knows(fd2):
-            raise SimRefused(
+            raise NotSimulated(
                 "os.dup2 of a simulated file needs the number of another one; to write the output of a program into a "
                 "file, set sys.stdout, or give the file to subprocess"
             )
@@ -597,7 +597,7 @@ class Files:
         self.tree.make_link(os.fsdecode(src), self._name(dst, dir_fd, follows=False))
 
     def mkfifo(self, *_args: Any, **_options: Any) -> NoReturn:
-        raise SimRefused("simulated disks have no named pipes; use os.pipe or a Unix socket")
+        raise NotSimulated("simulated disks have no named pipes; use os.pipe or a Unix socket")
 
     mknod = mkfifo
 
@@ -791,7 +791,7 @@ def replaced_map(module: Any, files: Callable[[], Files | None]) -> type:
         def __new__(cls, fileno: int, *args: Any, **options: Any) -> Any:
             here = files()
             if here is not None and here.knows(fileno):
-                raise SimRefused(
+                raise NotSimulated(
                     "a file of a simulated disk cannot be mapped into memory; read and write it instead"
                 )
             return super().__new__(cls, fileno, *args, **options)

@@ -35,7 +35,7 @@ from collections.abc import Callable
 from ctypes import CFUNCTYPE, POINTER, Structure, c_char_p, c_double, c_int, c_int64, c_void_p
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.process import threads
 
 if TYPE_CHECKING:
@@ -307,7 +307,7 @@ def _randomness(_layer: int, size: int, into: int) -> int:
 def _sleep(_layer: int, us: int) -> int:
     try:
         time.sleep(us / 1e6)
-    except SimRefused:
+    except NotSimulated:
         return us
     return us
 
@@ -330,7 +330,7 @@ def _library(name: str, result: Any, *arguments: Any) -> Any:
     """A function of the library that `sqlite3` itself uses."""
     found = _function(name, result, *arguments)
     if found is None:
-        raise SimRefused(
+        raise NotSimulated(
             "SQLite is built into this Python in a way that hides it, and would write to the real disk; use a Python "
             "whose sqlite3 has the shared library, as that of Debian"
         )
@@ -442,7 +442,7 @@ def _guard() -> None:
         if simulation is None or simulation.world.current().files is None:
             return int(open_real(real, name, file, flags, flags_out))
         ctypes.cast(file, POINTER(_File)).contents.methods = None
-        SimRefused(  # it cannot pass through C; the world remembers it
+        NotSimulated(  # it cannot pass through C; the world remembers it
             "sqlite3.Connection, called as a class, would write to the real disk; use sqlite3.connect, which takes a "
             "class of your own as `factory`"
         )

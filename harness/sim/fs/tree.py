@@ -23,7 +23,7 @@ from typing import Any
 
 from splitbrain.harness.sim.fs.disk import SimFiles
 from splitbrain.harness.sim.fs.locks import Locks
-from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 
 # Those of `os` are replaced while a world runs.
 _stat, _lstat, _listdir, _getcwd = os.stat, os.lstat, os.listdir, os.getcwd
@@ -216,7 +216,7 @@ class Tree:
 
         Raises:
             FileNotFoundError: there is none.
-            SimRefused: it is too large to be copied.
+            NotSimulated: it is too large to be copied.
         """
         found = self.find(name)
         if found is not None:
@@ -237,13 +237,13 @@ class Tree:
         """What a real file holds.
 
         Raises:
-            SimRefused: it is too large.
+            NotSimulated: it is too large.
         """
         path = self.real(name)
         with _open_real(path, "rb") as file:
             data = file.read(COPY_BYTES_MAX + 1)
         if len(data) > COPY_BYTES_MAX:
-            raise SimRefused(
+            raise NotSimulated(
                 f"{path} has more than {COPY_BYTES_MAX} bytes, too many for a simulated disk; let the program use a "
                 "smaller one"
             )
@@ -274,7 +274,7 @@ class Tree:
             one = left.pop()
             count += 1
             if count > COPIES_MAX:
-                raise SimRefused(
+                raise NotSimulated(
                     f"{self.real(name)} has more than {COPIES_MAX} files, too many to rename on a simulated disk; let "
                     "the program use a directory of its own"
                 )

@@ -7,7 +7,7 @@ Theory of operation
 
     Exchanging everything would be slow, and nearly all of it never changes. A place becomes a page, which is exchanged,
     when some process is found to change it. A run in which that happens for the first time proves nothing, and has to
-    be repeated (`Memory.is_void`). So what a seed gives is what it gives with every place exchanged, whichever pages
+    be repeated (`Memory.needs_rerun`). So a seed gives what it gives with every place exchanged, whichever pages
     are known from earlier runs.
 
     Only packages that the scenario uses are searched (`usage`). One that it first uses in the middle of a run is still
@@ -127,12 +127,12 @@ def _forget_pages() -> None:
             del _Known.pages[key]
 
 
-def sweep(scenario: Any) -> None:
+def expect_scenario(scenario: Any) -> None:
     """Tell that this runs next. Where it also ran last, nobody has changed a package since, and we need not look."""
     _Known.announced = scenario
 
 
-def repeat() -> None:
+def expect_rerun() -> None:
     """Tell that the last run is next once more, and that nothing else was done since."""
     _Known.is_repeated = True
 
@@ -149,7 +149,7 @@ class Memory:
         patched: what the simulator has replaced at the moment, each as (owner, name, original).
 
     Attributes:
-        is_void: a process has changed what others use, and the run has to be repeated.
+        needs_rerun: a process has changed what others use, and the run has to be repeated.
         unchanged: the same object for all runs between which nothing else has run and nothing was imported.
         shared: what was changed and cannot be exchanged, each in a sentence.
         mixed: as `shared`, where a program has surely seen what others did.
@@ -164,7 +164,7 @@ class Memory:
         is_simulated: Callable[[], bool],
         patched: Callable[[], Iterable[tuple[Any, str, Any]]],
     ) -> None:
-        self.is_void = False
+        self.needs_rerun = False
         self.shared: dict[str, None] = {}
         self.mixed: dict[str, None] = {}
         self._without, self._outside, self._program = without, outside, program
@@ -346,7 +346,7 @@ class Memory:
         _Known.pages |= {key: page for key, page in new.items() if key not in _Known.pages}
         self._found.update(new)
         if self._start is not None:
-            self.is_void = self.is_void or bool(new)
+            self.needs_rerun = self.needs_rerun or bool(new)
             if new or one.kind != "opaque":
                 return
             if isinstance(one.place, types.GeneratorType):

@@ -134,7 +134,7 @@ def _is_own(top: str, module: types.ModuleType) -> bool:
     return bool(files) and all(file.endswith(".py") and not is_installed_file(file) for file in files)
 
 
-def anew(function: Callable[..., Any], known: dict[int, Any] | None = None) -> Callable[..., Any]:
+def rebind(function: Callable[..., Any], known: dict[int, Any] | None = None) -> Callable[..., Any]:
     """The function over the variables of its module as the life that runs now has it; loads that module if need be.
 
     What is no function of a program's module is returned as it is.
@@ -143,7 +143,7 @@ def anew(function: Callable[..., Any], known: dict[int, Any] | None = None) -> C
     if id(function) in known:
         return known[id(function)]  # type: ignore[no-any-return]
     if isinstance(function, functools.partial):
-        return functools.partial(anew(function.func, known), *function.args, **function.keywords)
+        return functools.partial(rebind(function.func, known), *function.args, **function.keywords)
     if not isinstance(function, types.FunctionType):
         return function
     module = _loaded(function.__globals__)
@@ -160,7 +160,7 @@ def anew(function: Callable[..., Any], known: dict[int, Any] | None = None) -> C
     known[id(function)] = made
     for cell, own in zip(cells, owned, strict=True):
         if own is not cell:
-            own.cell_contents = anew(cell.cell_contents, known)
+            own.cell_contents = rebind(cell.cell_contents, known)
     return made
 
 
@@ -253,7 +253,7 @@ def is_installed_file(path: str | None) -> bool:
     return path is not None and _INSTALLED.search(path) is not None
 
 
-def is_own(path: str) -> bool:
+def is_user_file(path: str) -> bool:
     """Whether a file is the user's: neither installed, nor Python's own, nor of this package."""
     return not path.startswith(("<", *_FOREIGN)) and not is_installed_file(path)
 

@@ -20,7 +20,7 @@ LATE_US = 5_000
 Event = tuple[int, int, Callable[..., Any], tuple[Any, ...]]
 
 
-class Lateness:
+class DelaySchedule:
     """What is late in one run, and what could be.
 
     Attributes:

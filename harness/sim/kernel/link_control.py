@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 Ends = tuple[str, str]  # of one direction of a link
 
 
-class ByHand:
+class LinkControl:
     """The state of all links, as the test wants it.
 
     Attributes:

@@ -27,7 +27,7 @@ from typing import Any, Protocol
 import msgspec
 
 from splitbrain.harness.seeds import Dice, HasRandom, Streams
-from splitbrain.harness.sim.kernel.link_control import ByHand
+from splitbrain.harness.sim.kernel.link_control import LinkControl
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 
@@ -117,7 +117,7 @@ class SimNetwork:
         observer: is told source, destination and message of what is lost.
         wire: is told of every message: when it is sent, and when it arrives.
         may_reset: whether any link breaks connections.
-        by_hand: what a test does to links itself.
+        control: what a test does to links itself.
     """
 
     def __init__(self, loop: SimLoop, streams: Streams, params: NetworkParams) -> None:
@@ -134,7 +134,7 @@ class SimNetwork:
         self._met: dict[tuple[str, str], int] = {}
         self.observer: Callable[[str, str, Any], None] | None = None
         self.wire: Wire | None = None
-        self.by_hand = ByHand()
+        self.control = LinkControl()
         self.sent = 0
         self.lost = 0
         self.duplicated = 0
@@ -157,7 +157,7 @@ class SimNetwork:
     def blocked(self, src: str, dst: str) -> bool:
         """Whether nothing passes from src to dst now."""
         ends = src, dst
-        return ends in self._blocked or ends in self.by_hand.cut
+        return ends in self._blocked or ends in self.control.cut
 
     def _link(self, src: str, dst: str) -> _Link:
         link = self._links.get((src, dst))
@@ -221,7 +221,7 @@ class SimNetwork:
         if self.wire is not None:
             self.wire.sent(src, dst, message)
         link = self._links.get((src, dst)) or self._link(src, dst)
-        if link.is_plain and link.healed_us is None and not (self.by_hand.cut or self._adds_delays):
+        if link.is_plain and link.healed_us is None and not (self.control.cut or self._adds_delays):
             delay_us = link.rng.passage(link.loss, link.delay_mean_us, link.duplicate)
             if delay_us is not None:
                 self._loop.post(int(link.delay_min_us + delay_us), self._arrive, link, message, link.resets)
@@ -241,7 +241,7 @@ class SimNetwork:
             if link.rate_kbit and not lost:
                 size_bytes = len(msgspec.msgpack.encode(message)) + HEADERS_BYTES
                 queued_us = self._queue_us(link, size_bytes, QUEUE_MAX_US)
-        if lost or queued_us > QUEUE_MAX_US or (src, dst) in self.by_hand.cut:
+        if lost or queued_us > QUEUE_MAX_US or (src, dst) in self.control.cut:
             self._lose(link, message)
             return
         post = self._loop.post
@@ -299,11 +299,11 @@ class SimNetwork:
         if (
             (rule is not None and rule.blocked)
             or resets != link.resets
-            or (self.by_hand.cut and (link.src, link.dst) in self.by_hand.cut)
+            or (self.control.cut and (link.src, link.dst) in self.control.cut)
         ):
             self._lose(link, message)
             return
-        if self.by_hand.held and self.by_hand.waits(
+        if self.control.held and self.control.waits(
             link.src, link.dst, partial(self._arrive, link, message, resets)
         ):
             return

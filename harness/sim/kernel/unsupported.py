@@ -11,20 +11,20 @@ from splitbrain.harness.errors import ConfigError
 OWN = ("splitbrain",)
 
 
-class SimRefused(ConfigError):
+class NotSimulated(ConfigError):
     """The simulated program asked for something real.
 
     The message names the line that asked. The world remembers it: a program that catches it goes on otherwise than on a
     real machine, and what comes of that run says nothing.
     """
 
-    told: Callable[[SimRefused], None] | None = None  # the world that runs now
+    told: Callable[[NotSimulated], None] | None = None  # the world that runs now
 
     def __init__(self, message: str) -> None:
         place = _asker()
         super().__init__(f"{message} (asked for at {place})" if place else message)
-        if SimRefused.told is not None:
-            SimRefused.told(self)
+        if NotSimulated.told is not None:
+            NotSimulated.told(self)
 
 
 def _asker() -> str | None:

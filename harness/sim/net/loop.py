@@ -399,7 +399,7 @@ class NetLoop(SimLoop):
             why = f"{there.name} listens on {where} only, which this connection does not reach; listen on 0.0.0.0"
             if (here.name, there.name, port) not in self._unreachable:
                 self._unreachable.add((here.name, there.name, port))
-                self._world.saw(here.name, f"cannot connect: {why}")
+                self._world.emit(here.name, f"cannot connect: {why}")
         return why
 
     async def _pass(self, src: Host, dst: Host) -> None:
@@ -413,12 +413,12 @@ class NetLoop(SimLoop):
             await self._wait_again(src, dst, started_us, again_us)
             is_lost = network.loses(src.name, dst.name)
             again_us *= 2
-        if network.by_hand.held:
+        if network.control.held:
             released = asyncio.Event()
-            if network.by_hand.waits(src.name, dst.name, released.set):
+            if network.control.waits(src.name, dst.name, released.set):
                 await released.wait()
         if blocked(self._world, src.name, dst.name):
-            self._world.saw("network", f"holds up a new connection between {src.name} and {dst.name}")
+            self._world.emit("network", f"holds up a new connection between {src.name} and {dst.name}")
         while blocked(self._world, src.name, dst.name):
             await self._wait_again(src, dst, started_us, RETRY_US_MIN)
 

@@ -27,7 +27,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, NoReturn, Self
 
-from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net.ports import ANY, ANY6, family_of, plain, seen
 from splitbrain.harness.sim.process import threads
 
@@ -351,8 +351,8 @@ class SimSocket:
         return len(data)
 
     def dup(self) -> NoReturn:
-        """Raise `SimRefused`: a simulated socket has one owner."""
-        raise SimRefused("a socket cannot be duplicated in the simulator; use the socket itself")
+        """Raise `NotSimulated`: a simulated socket has one owner."""
+        raise NotSimulated("a socket cannot be duplicated in the simulator; use the socket itself")
 
     def send(self, data: Any, _flags: int = 0) -> int:
         """Write as much as there is room for."""
@@ -383,10 +383,10 @@ class SimSocket:
         """Send what is in several buffers.
 
         Raises:
-            SimRefused: open files are to go with it.
+            NotSimulated: open files are to go with it.
         """
         if any(one[:2] == (socket.SOL_SOCKET, getattr(socket, "SCM_RIGHTS", 1)) for one in beside):
-            raise SimRefused(
+            raise NotSimulated(
                 "files are not sent through sockets in the simulator; let the program that needs the file open it"
             )
         data = b"".join(buffers)
@@ -449,13 +449,13 @@ class SimSocket:
         Raises:
             BlockingIOError: it is not, and the socket does not wait.
             TimeoutError: it has not become so.
-            SimRefused: the loop's own thread would wait.
+            NotSimulated: the loop's own thread would wait.
         """
         while not ready():
             if 0.0 in (self._timeout, timeout):
                 raise BlockingIOError(errno.EAGAIN, "Resource temporarily unavailable")
             if _world().threads.current() is None:
-                raise SimRefused(
+                raise NotSimulated(
                     "a blocking socket would stop the event loop until the network answers; use "
                     "asyncio.open_connection, or a thread"
                 )
@@ -591,13 +591,13 @@ def ready_of(asked: list[tuple[Any, str]], timeout_s: float | None) -> list[int]
     """The places of those sockets that are ready, once one is or the time is over.
 
     Raises:
-        SimRefused: one is a real file, or the loop's own thread would have to wait.
+        NotSimulated: one is a real file, or the loop's own thread would have to wait.
     """
     world = _world()
     numbers = [file if isinstance(file, int) else file.fileno() for file, _ in asked]
     for number in numbers:
         if number not in world.sockets:
-            raise SimRefused(
+            raise NotSimulated(
                 f"select waits for the file {number}, which is of the real world; use asyncio's streams, or a socket "
                 "made while the program runs"
             )
@@ -609,7 +609,7 @@ def ready_of(asked: list[tuple[Any, str]], timeout_s: float | None) -> list[int]
         if ready or left_s <= 0:
             return ready
         if world.threads.current() is None:
-            raise SimRefused(
+            raise NotSimulated(
                 "select would stop the event loop until something happens; use asyncio's streams, add_reader, or a "
                 "thread"
             )

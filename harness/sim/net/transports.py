@@ -149,8 +149,8 @@ class Pipe:
 
     def _due(self) -> None:
         self._timer = None
-        by_hand = self._world.network.by_hand
-        if by_hand.held and by_hand.waits(self._src, self.dst, self.kick):
+        control = self._world.network.control
+        if control.held and control.waits(self._src, self.dst, self.kick):
             return
         now_us = self._world.loop.now_us
         handed_on = 0
@@ -194,7 +194,7 @@ class Pipe:
             self._stalled_us = now_us
             held = self._queue[0].item
             what = "the end of a connection" if held is EOF else repr(bytes(held[:SHOWN_BYTES]))
-            self._world.saw("network", f"holds up {self._src} -> {self.dst}: {what}")
+            self._world.emit("network", f"holds up {self._src} -> {self.dst}: {what}")
         end_us = self._stalled_us + self._sender.patience_us
         if now_us + self._retry_us >= end_us:
             self._give_up_at(max(now_us, end_us))
@@ -315,7 +315,7 @@ class Endpoint(asyncio.Transport):
     def reset(self, error: Exception | None) -> None:
         """The connection is broken."""
         if self._open or self._flushing:
-            self._world.saw(self.host, f"loses its connection with {self.peer.host}: {error}")
+            self._world.emit(self.host, f"loses its connection with {self.peer.host}: {error}")
             self._broken = error
             self.out.drop()
             self._lose(error)

@@ -46,7 +46,7 @@ from typing import Any, NoReturn, Protocol
 
 from splitbrain.harness.sim.fs import locks, open_files, sqlite
 from splitbrain.harness.sim.isolation.modules import Bookmark, variables_of_module
-from splitbrain.harness.sim.kernel.unsupported import OWN, SimRefused
+from splitbrain.harness.sim.kernel.unsupported import OWN, NotSimulated
 from splitbrain.harness.sim.net.sockets import SimPoll, SimSocket, grouped_errors, select_sockets
 from splitbrain.harness.sim.patches import interfaces
 from splitbrain.harness.sim.process import subprocesses, threads
@@ -93,7 +93,7 @@ class Source(Protocol):
     def handlers(self) -> dict[int, Any]:
         """The signal handlers of the process that runs now."""
 
-    def refused(self, error: SimRefused) -> None:
+    def refused(self, error: NotSimulated) -> None:
         """Something was refused to the program that runs now."""
 
     def files(self) -> open_files.Files | None:
@@ -156,7 +156,7 @@ def virtual(source: Source, unchanged: Bookmark | None = None) -> Iterator[None]
     dates = [(cls, _put_into(cls, methods)) for cls, methods in _date_clocks(source)]
     before, _Turn.source = _Turn.source, source
     replaced_before, _Turn.replaced = _Turn.replaced, (replaced, imported)
-    told, SimRefused.told = SimRefused.told, source.refused
+    told, NotSimulated.told = NotSimulated.told, source.refused
     threads_before = threads.running(source.threads)
     zone = _set_zone("UTC")
     try:
@@ -174,7 +174,7 @@ def virtual(source: Source, unchanged: Bookmark | None = None) -> Iterator[None]
             setattr(owner, name, old)
         for cls, methods in dates:
             _put_into(cls, methods)
-        _Turn.source, _Turn.replaced, SimRefused.told = before, replaced_before, told
+        _Turn.source, _Turn.replaced, NotSimulated.told = before, replaced_before, told
         threads.running(threads_before)
         _set_zone(zone)
         random.setstate(state)
@@ -563,7 +563,9 @@ def _refuse_unsimulated(
 ) -> Any:
     if threads.simulated() is None:
         return real(*args, **kwargs)
-    raise SimRefused(f"{name} is not simulated, and would act on the real machine; avoid it in the simulator")
+    raise NotSimulated(
+        f"{name} is not simulated, and would act on the real machine; avoid it in the simulator"
+    )
 
 
 def _of_host() -> Iterator[tuple[Any, str, Callable[..., Any]]]:
@@ -610,18 +612,18 @@ def _sleep(_source: Source, seconds: float) -> None:
     elif seconds < 0:
         raise ValueError("sleep length must be non-negative")
     elif not simulated.sleep(seconds):
-        raise SimRefused(
+        raise NotSimulated(
             f"time.sleep({seconds:g}) in the event loop would stop the whole program; use await "
             f"asyncio.sleep({seconds:g}), or sleep in a thread"
         )
 
 
 def _refuse_loop(*_args: Any) -> NoReturn:
-    raise SimRefused("a second event loop cannot be made in the simulator; use the one that runs")
+    raise NotSimulated("a second event loop cannot be made in the simulator; use the one that runs")
 
 
 def _refuse_end(name: str, *_args: Any, **_kwargs: Any) -> NoReturn:
-    raise SimRefused(
+    raise NotSimulated(
         f"{name} would strike the simulator itself; end a program with sys.exit, or let the test kill its host"
     )
 
@@ -647,7 +649,7 @@ def _selecting(name: str, real: Callable[..., Any]) -> Callable[..., Any]:
     def call(_source: Source, *args: Any, **kwargs: Any) -> Any:
         if threads.simulated() is None:
             return real(*args, **kwargs)
-        raise SimRefused(
+        raise NotSimulated(
             f"{name} waits for files of the real world, and would stop the simulated one; use asyncio.open_connection, "
             "asyncio.start_server or asyncio.sleep in the simulator"
         )
@@ -656,7 +658,7 @@ def _selecting(name: str, real: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _refuse_socket(name: str, *_args: Any, **_kwargs: Any) -> NoReturn:
-    raise SimRefused(
+    raise NotSimulated(
         f"socket.{name} is not simulated; use asyncio.open_connection and asyncio.start_server in the simulator"
     )
 

@@ -32,7 +32,7 @@ from typing import Any, NoReturn
 
 from splitbrain.harness.sim.isolation.environment import Surroundings
 from splitbrain.harness.sim.kernel.failures import Crashed
-from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.process import threads
 
 PYTHON = re.compile(r"(python|pypy)[0-9.]*")
@@ -53,7 +53,7 @@ class Command:
         texts = [os.fsdecode(word) for word in words]
         first = os.fsdecode(executable) if executable else texts[0]
         if first != sys.executable and not PYTHON.fullmatch(posixpath.basename(first)):
-            raise SimRefused(
+            raise NotSimulated(
                 f"{first!r} is a foreign program, and the simulator runs Python only; put the call behind a function "
                 "that the test replaces, or test on a real cluster"
             )
@@ -73,7 +73,7 @@ class Command:
             if option in WITH_VALUE and rest:
                 rest.pop(0)
         if not rest or rest[0] == "-":
-            raise SimRefused(
+            raise NotSimulated(
                 "Python was started without a program, and would read one from its input; give it a file, -m or -c"
             )
         self.argv = rest
@@ -111,12 +111,12 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         self.returncode: int | None = None
         self._child_created = False
         if shell:
-            raise SimRefused(
+            raise NotSimulated(
                 f"a shell was asked for ({args!r}), and the simulator runs Python only; start sys.executable with a "
                 "list"
             )
         if preexec_fn is not None or pass_fds:
-            raise SimRefused(
+            raise NotSimulated(
                 "a child of a simulated program gets standard files only; leave out preexec_fn and pass_fds"
             )
         self.args = args
@@ -126,7 +126,7 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         self.world = world = simulated.world
         parent = world.current()
         if parent.files is None or world.switch is None:
-            raise SimRefused(
+            raise NotSimulated(
                 "the test cannot start processes; add a node whose program is that of the process"
             )
         if len(parent.host.children) >= CHILDREN_MAX:
@@ -317,7 +317,7 @@ async def start(
 
 def refuse_other(*_args: Any, **_options: Any) -> NoReturn:
     """For `os.fork` and what else makes a process."""
-    raise SimRefused(
+    raise NotSimulated(
         "a process was made by os.fork, os.system, multiprocessing or the like, which the simulator does not have; "
         "start a Python program with subprocess, or use threads"
     )

@@ -31,7 +31,7 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.sim.kernel.failures import Crashed
-from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 
 if TYPE_CHECKING:
     from splitbrain.harness.sim.world import World
@@ -110,7 +110,7 @@ class SimThread:
         self.ready = None
         self._go.release()
         if not back.acquire(timeout=STUCK_S):
-            raise SimRefused(
+            raise NotSimulated(
                 f"a thread computed for more than {STUCK_S:g} s, or waits for a lock that was made before the run and "
                 "that another thread holds; make the lock when the program starts"
             )
@@ -264,7 +264,7 @@ class SimLock:
                 if not threads.help():
                     if timeout == 0:
                         return False
-                    raise SimRefused(
+                    raise NotSimulated(
                         "the event loop waits for a thread (a lock, an event, a queue, a future's result) that cannot "
                         "go on before the loop does; use await and what asyncio has for it"
                     )

@@ -55,7 +55,7 @@ from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.sim.kernel.failures import Crashed
 from splitbrain.harness.sim.kernel.gc_control import collect_leftovers, kept_back
 from splitbrain.harness.sim.kernel.network import NetworkParams, SimNetwork
-from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net.ports import ANY6, address6, is_loopback, plain
 from splitbrain.harness.sim.net.sockets import FIRST_FD
 from splitbrain.harness.sim.net.transports import Endpoint
@@ -81,7 +81,7 @@ class World:
         inline_executor: functions for executors run at once, in the loop; otherwise in simulated threads.
         switch: gives each process modules of its own; None where they share those that are loaded.
         memory: gives each process what installed packages keep; None as above.
-        refusals: what was refused, for each as (host, message), whether or not the program caught it.
+        unsupported: what was refused, for each as (host, message), whether or not the program caught it.
         checks: are called after each callback of a program.
         observer: is told who, and what happens there; it changes nothing.
     """
@@ -103,7 +103,7 @@ class World:
         self.hosts: dict[str, Host] = {}
         self._host_with: dict[str, Host] = {}  # by address
         self.uncaught: list[tuple[str, str]] = []
-        self.refusals: dict[tuple[str, str], None] = {}
+        self.unsupported: dict[tuple[str, str], None] = {}
         self.clocks_agree = True  # no monotonic clock has ever been wrong
         self.observer: Callable[[str, str], None] | None = None
         self.checks: tuple[Callable[[], None], ...] = ()
@@ -132,11 +132,11 @@ class World:
 
         Raises:
             SimDeadlock: the test waits for something that can never happen, or is not over after `limit_s`.
-            SimRefused: a program asked for something real.
+            NotSimulated: a program asked for something real.
         """
         process = self._test.process = SimProcess(self._test)
         process.modules, process.surroundings = self._outside.modules, self._outside.surroundings
-        with kept_back(), kept() if self.memory is None else contextlib.nullcontext(), self.virtual():
+        with kept_back(), kept() if self.memory is None else contextlib.nullcontext(), self.patched():
             try:
                 for host in self.hosts.values():
                     host.start()
@@ -153,7 +153,7 @@ class World:
                     collect_leftovers()
                 self.switch_to(self._outside)
 
-    def virtual(self) -> contextlib.AbstractContextManager[None]:
+    def patched(self) -> contextlib.AbstractContextManager[None]:
         """Time and chance of this world, for what is done before it runs."""
         return patches.virtual(_Source(self), self.memory.unchanged if self.memory is not None else None)
 
@@ -273,7 +273,7 @@ class World:
         current_process.set(process)
 
     @contextlib.contextmanager
-    def own_modules(self, scenario: Any = None) -> Iterator[None]:
+    def isolated(self, scenario: Any = None) -> Iterator[None]:
         """From here to the end each process has modules and memory of its own, the test too.
 
         Args:
@@ -309,9 +309,9 @@ class World:
         name = host or self.current().host.name
         if len(self.uncaught) < UNCAUGHT_MAX:
             self.uncaught.append((name, message))
-        self.saw(name, message)
+        self.emit(name, message)
 
-    def saw(self, who: str, what: str) -> None:
+    def emit(self, who: str, what: str) -> None:
         """Tell the observer, if there is one."""
         if self.observer is not None:
             self.observer(who, what)
@@ -362,7 +362,7 @@ class _Source:
             self._looked_at_us, self._looks = now_us, 0
         self._looks += 1
         if self._looks > LOOKS_MAX:
-            raise SimRefused(
+            raise NotSimulated(
                 f"{self._world.current().host.name} looked at its clock {LOOKS_MAX} times in one instant, and no time "
                 "passes in the simulator while a program computes; use await asyncio.sleep to wait"
             )
@@ -402,7 +402,7 @@ class _Source:
         if number:
             here.host.signal(number, process)
 
-    def refused(self, error: SimRefused) -> None:
-        refusals = self._world.refusals
+    def refused(self, error: NotSimulated) -> None:
+        refusals = self._world.unsupported
         if len(refusals) < UNCAUGHT_MAX:
             refusals[self.host_name(), str(error)] = None

@@ -29,7 +29,7 @@ from splitbrain.harness.sim.fs.tree import Tree
 from splitbrain.harness.sim.isolation.modules import Modules
 from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.sim.kernel.failures import Crashed
-from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net.ports import Ports, is_broadcast, is_group
 from splitbrain.harness.sim.net.transports import Endpoint, blocked, transit_us
 from splitbrain.harness.sim.patches.install import EPOCH_S
@@ -159,7 +159,7 @@ class Host:
         """Start the program, unless it runs."""
         if self.process is None and self._program is not None:
             self.process = SimProcess(self)
-            self._world.saw(self.name, "starts")
+            self._world.emit(self.name, "starts")
             self._world.loop.call_soon(self._main, context=self.context(self.process))
 
     def context(self, process: SimProcess) -> contextvars.Context:
@@ -178,7 +178,7 @@ class Host:
             decimal.setcontext(decimal.getcontext().copy())
         try:
             process.main = asyncio.ensure_future(self._program())
-        except SimRefused:
+        except NotSimulated:
             raise
         except Exception as error:  # noqa: BLE001 - as if the program had begun and raised
             self._end(f"raised {error!r}")
@@ -187,7 +187,7 @@ class Host:
 
     def _exited(self, task: asyncio.Task[Any]) -> None:
         error = None if task.cancelled() else task.exception()
-        if isinstance(error, SimRefused):
+        if isinstance(error, NotSimulated):
             self._world.loop.fail(error)
         if self.process is not None:
             self.process.run_at_exit()
@@ -276,7 +276,7 @@ class Host:
         if process is None:
             return
         self.on_end(how)
-        self._world.saw(self.name, f"is {how}" if how == "killed" else how)
+        self._world.emit(self.name, f"is {how}" if how == "killed" else how)
         self.inbox.clear()
         self._busy_until_us = self._disk_until_us = 0
         self.held = self._event_us > 0
@@ -290,7 +290,7 @@ class Host:
         self.children.clear()
         if lost := self.files.crash(at_us):
             more = f" and {len(lost) - LOST_SHOWN} more" if len(lost) > LOST_SHOWN else ""
-            self._world.saw(self.name, f"lost what was not synced: {', '.join(lost[:LOST_SHOWN])}{more}")
+            self._world.emit(self.name, f"lost what was not synced: {', '.join(lost[:LOST_SHOWN])}{more}")
 
     # -- who may run when -------------------------------------------------------------------------------------
 

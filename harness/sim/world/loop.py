@@ -5,7 +5,7 @@ Rules of this module
     2. `run_in_executor` (and so `asyncio.to_thread`) runs the function in a simulated thread, so that other tasks run
        before its result is there. With `World.inline_executor` the function runs at once, in the loop: it must not
        wait, and takes as long as what it asks of the host's disk.
-    3. What is not simulated raises `SimRefused`, which names it.
+    3. What is not simulated raises `NotSimulated`, which names it.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from heapq import heappush
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.sim.fs.disk import SimFiles
-from splitbrain.harness.sim.kernel.delay_bounding import LATE_US, Lateness
+from splitbrain.harness.sim.kernel.delay_bounding import LATE_US, DelaySchedule
 from splitbrain.harness.sim.kernel.failures import Crashed
 from splitbrain.harness.sim.kernel.gc_control import collect_leftovers
 from splitbrain.harness.sim.kernel.loop import NEVER_US, US_PER_S, SimDeadlock, SimTimer, where, whole_us
-from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net.loop import NetLoop
 from splitbrain.harness.sim.net.sockets import SimSocket
 from splitbrain.harness.sim.process import subprocesses
@@ -91,7 +91,7 @@ class WorldLoop(NetLoop):
         # Drawn anew for each, so that every order of a tie can occur; the low bits make it unique.
         heappush(self._heap, (when_us, (self._tie(31) << 32) | (seq & 0xFFFFFFFF), callback, args))
 
-    def let_be_late(self, lateness: Lateness) -> None:
+    def use_delays(self, lateness: DelaySchedule) -> None:
         """Put off the events that this chooses."""
         lateness.host_of, lateness.tell = self._host_of_event, self._tell_late
         self.pop = lateness.pop
@@ -112,7 +112,7 @@ class WorldLoop(NetLoop):
 
     def _tell_late(self, when_us: int, host: str | None) -> None:
         self.now_us = when_us
-        self._world.saw(host or "network", f"reacts {LATE_US / 1000:g} ms late")
+        self._world.emit(host or "network", f"reacts {LATE_US / 1000:g} ms late")
 
     def _run(self, main: asyncio.Future[Any] | None) -> None:
         hooks = sys.get_asyncgen_hooks()
@@ -198,7 +198,7 @@ class WorldLoop(NetLoop):
         error = context.get("exception")
         if isinstance(error, Crashed) or self._closed:
             return
-        if isinstance(error, SimRefused):
+        if isinstance(error, NotSimulated):
             self.fail(error)
             return
         handler = self._world.current().exception_handler
@@ -369,7 +369,7 @@ class WorldLoop(NetLoop):
         number = file if isinstance(file, int) else file.fileno()
         found = self._world.sockets.get(number)
         if found is None:
-            raise SimRefused(
+            raise NotSimulated(
                 f"the file {number} is none of the simulator's sockets, and cannot be waited for; use asyncio's "
                 "streams, or a socket made while the program runs"
             )

@@ -10,7 +10,7 @@ import warnings
 
 import pytest
 
-from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.world import World
 
 PIPE = asyncio.subprocess.PIPE
@@ -48,7 +48,7 @@ def on_host(program, seed=1, after=None):
         assert world.hosts["n1"].exits == (["killed"] if after else [])
 
     world = World(seed, inline_executor=False)
-    with world.own_modules():
+    with world.isolated():
         world.host("n1", main)
         world.run(test)
     return results[0]
@@ -184,7 +184,7 @@ def test_variables_of_the_environment_belong_to_one_life():
         assert "SPLITBRAIN_TEST" not in os.environ
 
     world = World(1, inline_executor=False)
-    with world.own_modules():
+    with world.isolated():
         world.host("n1", program)
         world.host("n2", program)
         world.run(test)
@@ -201,7 +201,7 @@ def test_variables_of_the_environment_belong_to_one_life():
 )
 def test_what_is_not_python_is_refused_by_file_and_line(command, says):
     async def program():
-        with pytest.raises(SimRefused, match=f"{says}.*{__name__.rpartition('.')[2]}.py:"):
+        with pytest.raises(NotSimulated, match=f"{says}.*{__name__.rpartition('.')[2]}.py:"):
             await asyncio.create_subprocess_exec(*command)
 
     on_host(program)

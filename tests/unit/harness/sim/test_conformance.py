@@ -28,7 +28,7 @@ import pytest
 
 from splitbrain.harness import scenario as scenarios
 from splitbrain.harness.sim.kernel.loop import SimLoop, run
-from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net import sockets, transports
 from splitbrain.harness.sim.patches import install as patches
 from splitbrain.harness.sim.process import subprocesses, threads
@@ -142,13 +142,13 @@ def test_every_function_of_a_patched_module_is_replaced_or_known(name):
     functions = {
         key: value for key, value in vars(module).items() if key[0] != "_" and inspect.isroutine(value)
     }
-    with World(seed=1).virtual():
+    with World(seed=1).patched():
         unchanged = {key for key, value in functions.items() if getattr(module, key) is value}
     assert unchanged - set(LEFT_ALONE[name].split()) == set()
 
 
 def test_a_replaced_class_is_still_a_class():
-    with World(seed=1).virtual():
+    with World(seed=1).patched():
         replaced = [(name, getattr(owner, name), original) for owner, name, original in patches.patched()]
     assert len(replaced) > 100
     assert [
@@ -396,7 +396,7 @@ def test_what_would_act_on_the_real_machine_is_rejected(module, name):
     async def test():
         getattr(owner, name)(None, None, None, None, None)  # the real function would reject these arguments
 
-    with pytest.raises(SimRefused, match=f"{module}.{name} is not simulated"):
+    with pytest.raises(NotSimulated, match=f"{module}.{name} is not simulated"):
         World(seed=1).run(test)
 
 
@@ -404,5 +404,5 @@ def test_duplicating_a_socket_is_rejected():
     async def test():
         os.dup(socket.socket().fileno())
 
-    with pytest.raises(SimRefused, match="cannot be duplicated"):
+    with pytest.raises(NotSimulated, match="cannot be duplicated"):
         World(seed=1).run(test)

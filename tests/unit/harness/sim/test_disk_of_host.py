@@ -15,7 +15,7 @@ import tempfile
 
 import pytest
 
-from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.world import World
 
 
@@ -250,9 +250,9 @@ def test_files_of_the_test_are_real(tmp_path):
 
 def test_what_a_disk_cannot_do_is_refused():
     async def program():
-        with pytest.raises(SimRefused, match=r"no named pipes; use os\.pipe"):
+        with pytest.raises(NotSimulated, match=r"no named pipes; use os\.pipe"):
             os.mkfifo("a")
-        with open("mapped", "wb+") as file, pytest.raises(SimRefused, match="cannot be mapped"):
+        with open("mapped", "wb+") as file, pytest.raises(NotSimulated, match="cannot be mapped"):
             mmap.mmap(file.fileno(), 1)
         with pytest.raises(PermissionError):
             open(pytest.__file__, "w")
@@ -285,7 +285,7 @@ def test_a_database_that_is_opened_past_connect_is_refused_and_not_on_the_real_d
     world.run(lambda: asyncio.sleep(1))
     assert found == [True]
     assert not real.exists()
-    assert "use sqlite3.connect, which takes a class of your own as `factory`" in str(world.refusals)
+    assert "use sqlite3.connect, which takes a class of your own as `factory`" in str(world.unsupported)
     with contextlib.closing(sqlite3.Connection(str(real))) as outside:
         outside.execute("create table t (x)")
     assert real.exists()

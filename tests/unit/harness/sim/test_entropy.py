@@ -18,7 +18,7 @@ from datetime import UTC, date, datetime
 
 import pytest
 
-from splitbrain.harness.sim.patches.install import EPOCH_S, SimRefused
+from splitbrain.harness.sim.patches.install import EPOCH_S, NotSimulated
 from splitbrain.harness.sim.world import World
 
 MODULE = """
@@ -139,7 +139,7 @@ def test_what_leads_out_is_refused(what, says):
     async def program():
         what()
 
-    with pytest.raises(SimRefused, match=says):
+    with pytest.raises(NotSimulated, match=says):
         run(program)
 
 
@@ -215,7 +215,7 @@ def test_a_program_that_waits_for_its_clock_without_letting_time_pass_is_refused
         while time.time_ns() <= last_ns:
             pass
 
-    with pytest.raises(SimRefused, match="n1 looked at its clock 100 times in one instant"):
+    with pytest.raises(NotSimulated, match="n1 looked at its clock 100 times in one instant"):
         run(program)
 
 

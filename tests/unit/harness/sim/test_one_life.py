@@ -11,7 +11,7 @@ import pytest
 
 from splitbrain.harness.scenario.execute import run
 from splitbrain.harness.scenario.watch import Watcher
-from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.world import World
 
 
@@ -123,7 +123,7 @@ def test_a_lost_exception_is_told_with_its_host():
 
 
 def test_multiprocessing_is_refused():
-    with pytest.raises(SimRefused, match="multiprocessing"):
+    with pytest.raises(NotSimulated, match="multiprocessing"):
         each_life(lambda: multiprocessing.Queue())  # noqa: PLW0108 - as above
 
 

@@ -13,7 +13,7 @@ import tempfile
 
 import pytest
 
-from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.world import World
 
 
@@ -30,7 +30,7 @@ def on_host(program, *args):
         assert world.hosts["n1"].exits == []
 
     world = World(1, inline_executor=False)
-    with world.own_modules():
+    with world.isolated():
         world.host("n1", main)
         world.run(test)
     return results[0]
@@ -170,7 +170,7 @@ def test_what_a_child_has_not_closed_is_written_at_its_end():
         found.append(await both())
 
     world = World(1, inline_executor=False)
-    with world.own_modules():
+    with world.isolated():
         world.host("n1", main)
         world.run(lambda: asyncio.sleep(10))
     assert found == ["kept"]
@@ -192,7 +192,7 @@ def test_a_lock_is_waited_for_in_a_thread_and_ends_with_its_process():
             found.append("loop")
             with (
                 open("lock", "w") as other,
-                pytest.raises(SimRefused, match=r"flock in the event loop.*LOCK_NB"),
+                pytest.raises(NotSimulated, match=r"flock in the event loop.*LOCK_NB"),
             ):
                 fcntl.flock(other, fcntl.LOCK_EX)
             fcntl.flock(file, fcntl.LOCK_UN)

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from splitbrain.harness.sim.kernel.loop import SimDeadlock, SimLoop, run
-from splitbrain.harness.sim.patches.install import SimRefused
+from splitbrain.harness.sim.patches.install import NotSimulated
 from splitbrain.harness.sim.world import World
 from splitbrain.harness.sim.world.loop import WorldLoop
 
@@ -173,7 +173,7 @@ def test_real_files_are_no_pipes_of_the_loop(call):
     async def test():
         await call(asyncio.get_running_loop())
 
-    with pytest.raises(SimRefused):
+    with pytest.raises(NotSimulated):
         World(seed=1).run(test)
 
 

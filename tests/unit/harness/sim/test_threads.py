@@ -12,7 +12,7 @@ import time
 import pytest
 
 from splitbrain.harness import scenario as scenarios
-from splitbrain.harness.sim.kernel.unsupported import SimRefused
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.world import World
 
 
@@ -195,7 +195,7 @@ def test_a_loop_that_waits_for_a_thread_that_waits_is_refused_with_the_line():
     async def test():
         threading.Event().wait()
 
-    with pytest.raises(SimRefused, match=r"the event loop waits for a thread.*test_threads.py:\d+"):
+    with pytest.raises(NotSimulated, match=r"the event loop waits for a thread.*test_threads.py:\d+"):
         run(test)
 
 

@@ -15,7 +15,7 @@ import uuid
 import pytest
 
 from splitbrain.harness.sim.kernel.loop import SimDeadlock
-from splitbrain.harness.sim.patches.install import EPOCH_S, SimRefused
+from splitbrain.harness.sim.patches.install import EPOCH_S, NotSimulated
 from splitbrain.harness.sim.world import World
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 
@@ -442,7 +442,7 @@ def test_what_is_real_is_refused_and_says_what_to_do(what, says):
     async def test():
         await asyncio.sleep(1)
 
-    with pytest.raises(SimRefused, match=says):
+    with pytest.raises(NotSimulated, match=says):
         world_with(program).run(test)
 
 
@@ -450,7 +450,7 @@ def test_a_subprocess_is_refused():
     async def test():
         await asyncio.create_subprocess_exec("ls")
 
-    with pytest.raises(SimRefused, match="foreign program"):
+    with pytest.raises(NotSimulated, match="foreign program"):
         world_with().run(test)
 
 
