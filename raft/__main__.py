@@ -27,6 +27,8 @@ from splitbrain.raft.wal import CorruptLog
 
 def main(argv: list[str] | None = None) -> int:
     """Runs a server until SIGTERM or SIGINT; 254 for bad settings, 255 if it had to give up."""
+    if sys.platform in ("win32",):  # noqa: FURB171 - with `==`, type checkers skip the rest
+        return _end(254, SettingsError("the server needs Linux or macOS; on Windows use WSL"))
     try:
         settings = load(sys.argv[1:] if argv is None else argv)
     except SettingsError as error:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import os
-import resource
 import sys
 from collections.abc import Iterator
 from dataclasses import replace
@@ -14,6 +13,9 @@ from pathlib import Path
 from splitbrain.raft import logs
 from splitbrain.raft.node import DEFAULTS
 from splitbrain.raft.settings import Settings
+
+if sys.platform != "win32":  # there, the server only says that it cannot run
+    import resource
 
 # Beside the state, a server holds two snapshots, a log of the same size, the events for watches, and buffers.
 MEMORY_PER_STATE_BYTE = 12

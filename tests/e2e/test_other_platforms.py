@@ -117,6 +117,16 @@ def test_everything_else_gets_one_message_on_windows(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
+def test_the_raft_server_gets_one_message_on_windows(tmp_path):
+    done = python_on(
+        "win32", "import runpy; runpy.run_module('splitbrain.raft', run_name='__main__')", tmp_path
+    )
+    assert (done.returncode, done.stderr) == (
+        254,
+        "raft: the server needs Linux or macOS; on Windows use WSL\n",
+    )
+
+
 @pytest.mark.parametrize(("platform", "output"), [("darwin", "ran"), ("win32", "needs Linux or macOS")])
 def test_a_simulated_test(platform, output, tmp_path):
     done = python_on(
