@@ -22,6 +22,7 @@ import sys
 import tarfile
 import threading
 import time
+import traceback
 import uuid
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -65,6 +66,7 @@ def engine() -> Any:
             f"cluster 'docker': the Docker SDK is missing; {install_command('docker')}"
         ) from None
     except Exception as error:  # noqa: BLE001 - the SDK raises its own kinds, which we may not import
+        _close_unconnected_socket(error)
         said = system_reason(error) or short(error)
         if "Permission denied" in said:
             raise SetupError(
@@ -81,6 +83,19 @@ def engine() -> Any:
             f"({said}); {_remedy()}"
         ) from None
     return client
+
+
+def _close_unconnected_socket(error: BaseException | None) -> None:
+    """The SDK does not close a Unix socket that it failed to connect; only the traceback still refers to it."""
+    for _ in range(CAUSES_MAX):
+        if error is None:
+            return
+        for frame, _line in traceback.walk_tb(error.__traceback__):
+            if frame.f_code.co_name == "connect" and isinstance(
+                left := frame.f_locals.get("sock"), socket.socket
+            ):
+                left.close()
+        error = error.__cause__ or error.__context__
 
 
 def _remedy() -> str:

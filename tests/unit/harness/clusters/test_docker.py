@@ -92,19 +92,18 @@ def test_a_container_that_is_tried_is_removed_after_the_engine_has_made_it(monke
     assert done == ["made", "removed"]
 
 
-@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_without_an_engine_the_reason_is_told(monkeypatch, tmp_path):
     pytest.importorskip("docker")
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/none.sock")
     with pytest.raises(SetupError) as caught:
         containers.engine()
     said = str(caught.value)
-    del caught  # it keeps what the SDK left open
+    del caught  # it refers to the SDK's socket
     assert said == (
         f"cluster 'docker': no Docker engine answers at unix://{tmp_path}/none.sock (No such file or directory); start "
         "one, or name it in DOCKER_HOST"
     )
-    gc.collect()  # the SDK leaves the socket on which nobody answered
+    gc.collect()  # warns, and so fails, if that socket was not closed
 
 
 def test_the_image_of_a_node_is_named_by_its_code():
