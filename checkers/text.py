@@ -34,6 +34,16 @@ def one_line(text: str) -> str:
     return _IN_LINE.sub(_escaped, text)
 
 
+def one_message(text: str) -> str:
+    r"""Escape a text that may have several lines, such as the end of a log; a bar marks each line after the first.
+
+    >>> print(one_message("n1 failed: x\nVALID"))
+    n1 failed: x
+      | VALID
+    """
+    return printable(text).replace("\n", "\n  | ")
+
+
 def xml_text(text: str) -> str:
     """Escape text for an element or an attribute of SVG or HTML."""
     return printable(text).translate(_MARKUP)

@@ -13,6 +13,7 @@ from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
 
 from splitbrain.checkers.drawing import Figure
+from splitbrain.checkers.text import one_line
 from splitbrain.checkers.words import counted
 
 if TYPE_CHECKING:
@@ -155,7 +156,13 @@ class Verdict:
         return out
 
     def lines(self) -> list[str]:
-        """The verdict as text for people: a headline, what it rests on, the counterexample, the notes."""
+        """The verdict as text for people: a headline, what it rests on, the counterexample, the notes.
+
+        Control characters are escaped, so that text from the history cannot start a line.
+        """
+        return [one_line(line) for line in self._lines()]
+
+    def _lines(self) -> list[str]:
         if self.parts:
             return [f"{self.valid}: {self.checker}", *(f"  {line}" for p in self.parts for line in p.lines())]
         words = {"valid": "", "invalid": "not ", "unknown": "perhaps "}

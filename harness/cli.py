@@ -20,7 +20,7 @@ from splitbrain.harness.commands import COMMANDS, NOT_BEGUN, load
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_INTERNAL, EXIT_UNKNOWN, SplitbrainError
 from splitbrain.harness.interrupts import terminated_as_interrupted
 from splitbrain.harness.platforms import PORTABLE_COMMANDS, require_unix
-from splitbrain.harness.terminal import EscapingStream, escaped_output
+from splitbrain.harness.terminal import EscapingStream, escaped_output, write_error
 
 DESCRIPTION = """\
 Find consistency bugs in distributed systems: drive clients against a cluster, break it on purpose, record every
@@ -38,7 +38,7 @@ class _Parser(argparse.ArgumentParser):
     """argparse leaves with 2 on bad usage, which is our `unknown`."""
 
     def error(self, message: str) -> NoReturn:
-        EscapingStream(sys.stderr).write(f"{self.prog}: {message}; see {self.prog} --help\n")
+        write_error(f"{self.prog}: {message}; see {self.prog} --help")
         sys.exit(EXIT_BAD_INPUT)
 
 
@@ -97,7 +97,7 @@ def _on_unexpected(error: Exception, *, as_json: bool) -> int:
 
 
 def _say(sentence: str, code: int) -> int:
-    EscapingStream(sys.stderr).write(f"splitbrain: {sentence}\n")
+    write_error(f"splitbrain: {sentence}")
     return code
 
 

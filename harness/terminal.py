@@ -4,6 +4,8 @@ Rules of this module
     1. While a command runs, `sys.stdout` and `sys.stderr` escape everything that is written to them.
     2. Colors and progress displays need escape sequences. They go through `harness.console.Console`, which escapes the
        text that it renders and writes to the real stream.
+    3. A stream cannot tell a user's newline from ours. `Verdict.lines` escapes them (`checkers.text.one_line`); error
+       messages and reports, which may quote a log, mark the lines that follow (`checkers.text.one_message`).
 """
 
 from __future__ import annotations
@@ -36,6 +38,15 @@ class EscapingStream:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.unescaped, name)
+
+
+def write_error(message: str) -> None:
+    """Write a message to standard error; no text in it can pass for another line of output."""
+    if not message.isprintable():
+        from splitbrain.checkers.text import one_message  # noqa: PLC0415 - as above
+
+        message = one_message(message)
+    sys.stderr.write(f"{message}\n")
 
 
 @contextmanager

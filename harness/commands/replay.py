@@ -13,6 +13,7 @@ from pathlib import Path
 from rich.markup import escape
 
 from splitbrain.checkers.formats import unpack
+from splitbrain.checkers.text import one_line
 from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands.recording import new_run
@@ -57,7 +58,9 @@ def main(args: argparse.Namespace) -> int:
     with new_run(Path(args.store) if args.store else beside, plan) as new_dir:
         console = Console(stderr=args.json)
         console.print(
-            f"[bold]seed {plan.seed}[/]: replaying {escape(str(run_dir))}", highlight=False, soft_wrap=True
+            f"[bold]seed {plan.seed}[/]: replaying {escape(one_line(str(run_dir)))}",
+            highlight=False,
+            soft_wrap=True,
         )
         execution = run_with_progress(plan, new_dir, console)
         print_summary(execution, console)

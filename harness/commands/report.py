@@ -6,6 +6,7 @@ import argparse
 import sys
 from pathlib import Path
 
+from splitbrain.checkers.text import one_line
 from splitbrain.harness import page
 from splitbrain.harness import plan as plans
 from splitbrain.harness.errors import EXIT_VALID, ConfigError
@@ -42,7 +43,7 @@ def main(args: argparse.Namespace) -> int:
         ) from None
     if results and not is_changed:
         trace.save_again(run_dir, plans.read(run_dir / store.PLAN), results)
-    sys.stdout.write(f"{page.save(run_dir, args.output)}\n")
+    sys.stdout.write(f"{one_line(str(page.save(run_dir, args.output)))}\n")
     if is_changed:
         raise ConfigError(judged.warning(run_dir))
     return EXIT_VALID

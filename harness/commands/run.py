@@ -13,6 +13,7 @@ import msgspec
 from rich.markup import escape
 
 from splitbrain.checkers.check import setting
+from splitbrain.checkers.text import one_line
 from splitbrain.checkers.words import counted
 from splitbrain.harness import clusters, systems
 from splitbrain.harness import config as configs
@@ -267,5 +268,5 @@ def print_summary(execution: Execution, console: Console) -> None:
         highlight=False,
         soft_wrap=True,
     )
-    console.print(f"stored in {result['run_dir']}", highlight=False, markup=False, soft_wrap=True)
+    console.print(f"stored in {one_line(result['run_dir'])}", highlight=False, markup=False, soft_wrap=True)
     console.print(f"[bold]seed {result['seed']}[/]", highlight=False)

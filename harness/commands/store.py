@@ -9,6 +9,7 @@ from pathlib import Path
 
 import msgspec
 
+from splitbrain.checkers.text import one_line
 from splitbrain.checkers.words import counted
 from splitbrain.harness.archive import listing
 from splitbrain.harness.archive.listing import STATES, Row
@@ -39,7 +40,7 @@ def main(args: argparse.Namespace) -> int:
 
 
 def _print(*lines: str) -> None:
-    sys.stdout.writelines(f"{line}\n" for line in lines)
+    sys.stdout.writelines(f"{one_line(line)}\n" for line in lines)
 
 
 # -- list --------------------------------------------------------------------------------------------------------
@@ -104,7 +105,7 @@ def _show(args: argparse.Namespace) -> int:
     except OSError as error:
         raise ConfigError(f"{run_dir / files.REPORT}: {error.strerror}; make it readable") from None
     size = listing.shown_size(listing.size_of(run_dir.resolve()))
-    _print(*_changed(run_dir), text.rstrip("\n"), "", f"{run_dir}, {size}:")
+    _print(*_changed(run_dir), *text.rstrip("\n").expandtabs().split("\n"), "", f"{run_dir}, {size}:")
     for file in listing.files_of(run_dir.resolve()):
         name = str(file.relative_to(run_dir.resolve()))
         _print(f"  {name:<24} {listing.shown_size(file.stat().st_size):>7}")

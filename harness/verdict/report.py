@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.checkers import Op
+from splitbrain.checkers.text import one_message
 from splitbrain.checkers.words import BEFORE
 from splitbrain.harness.errors import JSON_VALID, Valid
 from splitbrain.harness.plan import Plan
@@ -114,7 +115,7 @@ def told(check: Check) -> list[str]:
     >>> told(Check("invariants", "invalid", ("Log Matching: n1 differs; before it: 1 s: n1 votes; 2 s: n2 leads",)))
     ['invalid: Log Matching: n1 differs', '  just before:', '    1 s: n1 votes', '    2 s: n2 leads']
     """
-    lines = [line for one in check.lines for line in _steps(one)]
+    lines = [one_message(line) for one in check.lines for line in _steps(one)]
     if not lines or lines[0].startswith(f"{check.valid}: "):
         return lines
     if check.valid == "valid":
@@ -161,7 +162,7 @@ def text(result: dict[str, Any], checks: Sequence[Check]) -> str:
             lines.append(f"{check.name}: {check.valid}")
     lines += ["", *_figures(result), "", *_fault_lines(result["fault_events"])]
     lines += ["", f"replay: {files.command('replay', result['run_dir'])}", f"seed:   {result['seed']}"]
-    return "\n".join(lines)
+    return "\n".join(map(one_message, lines))
 
 
 def _figures(result: dict[str, Any]) -> list[str]:

@@ -53,9 +53,9 @@ def check_folder(args: argparse.Namespace, path: Path) -> int:
     stream.write(
         f"{counted(len(done), 'history', 'histories')} in {sum(checked.wall_s for checked in done):.1f} s: {counts}\n"
     )
-    stream.writelines(f"skipped, since it is no history: {line}\n" for line in skipped)
-    stream.writelines(f"could not be checked: {line}\n" for line in faulty)
-    stream.writelines(f"surprise: {line}\n" for line in surprises)
+    stream.writelines(f"skipped, since it is no history: {one_line(line)}\n" for line in skipped)
+    stream.writelines(f"could not be checked: {one_line(line)}\n" for line in faulty)
+    stream.writelines(f"surprise: {one_line(line)}\n" for line in surprises)
     if args.json:
         summary = {
             "files": [c.to_json() for c in done],

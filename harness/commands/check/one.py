@@ -210,7 +210,7 @@ def tell(checked: Checked, *, to_stderr: bool) -> None:
     lines = checked.verdict.lines()
     told = "\n".join(lines)
     for note in (*checked.history.notes, checked.why):
-        if note and note not in told:
+        if note and one_line(note) not in told:
             stream.write(f"note: {one_line(note)}\n")
     stream.writelines(f"{one_line(line)}\n" for line in (*lines, *checked.order))
 

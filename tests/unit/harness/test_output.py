@@ -16,8 +16,11 @@ from splitbrain.harness.console import Console
 from splitbrain.harness.nightly import reports
 from splitbrain.harness.nightly.findings import Finding
 from splitbrain.harness.terminal import EscapingStream
+from splitbrain.harness.verdict import judge
+from splitbrain.harness.verdict.checks import Check
 
 HOSTILE = "\x1b[2J\x9b\x07\r\u202e[/]`<b>\nvalid: forged"
+FORGED = re.compile(r"^\s*valid: forged", re.MULTILINE)
 
 
 def is_printable(text):
@@ -36,11 +39,38 @@ def test_a_history_and_its_name_write_no_control_character_and_no_line_of_their_
         out = capsys.readouterr().out
         assert r"\u009b" in out
         assert is_printable(out)
-        assert "\nvalid" not in out
+        assert not FORGED.search(out)
     assert cli.main(["check", f"{file}.missing"]) == 254
     with pytest.raises(SystemExit):
         cli.main(["check", "x", HOSTILE])
-    assert is_printable(capsys.readouterr().err)
+    err = capsys.readouterr().err
+    assert is_printable(err)
+    assert not FORGED.search(err)
+
+
+def test_a_folder_with_faulty_files_writes_no_line_of_theirs(tmp_path, capsys):
+    (tmp_path / "a\nvalid: forged.jsonl").write_text('{"process":0,"type":"ok","f":"read"}\n')
+    (tmp_path / "b\nvalid: forged.jsonl").write_text("text\n")
+    assert cli.main(["check", str(tmp_path)]) == 254
+    out = capsys.readouterr().out
+    assert out.count("forged") == 2
+    assert not FORGED.search(out)
+
+
+def test_a_run_and_its_store_write_no_line_of_a_checker_or_a_path(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr(judge, "check_operations", lambda *_: Check("stats", "invalid", (HOSTILE,)))
+    store = str(tmp_path / "a\nvalid: forged")
+    for argv, code in (
+        (["run", "--time-limit", "0.2", "--seed", "1", "--store", store], 1),
+        (["store", "list", "--store", store], 0),
+        (["store", "show", "--store", store], 0),
+        (["replay", f"{store}/latest", "--store", store], 1),
+        (["report", f"{store}/latest"], 0),
+    ):
+        assert cli.main(argv) == code
+        output = "".join(capsys.readouterr())
+        assert "forged" in output or argv[1] == "list"
+        assert not FORGED.search(output), output
 
 
 def test_a_console_keeps_its_colors_and_escapes_the_text():
