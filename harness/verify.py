@@ -122,7 +122,7 @@ class Verifier:
     async def _do(
         self, client: str, f: str, key: str, value: Any, *, within_s: float = TIMEOUT_S + 0.05
     ) -> Answer:
-        """As `harness.systems.foreign.ForeignClient` asks."""
+        """As `harness.systems.external.ExternalClient` asks."""
         try:
             async with asyncio.timeout(within_s):
                 said = await self._clients.ask("do", client, f, key, value)

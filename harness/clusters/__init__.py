@@ -11,6 +11,7 @@ from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.clusters.compose import ComposeCluster
 from splitbrain.harness.clusters.docker import DockerCluster
 from splitbrain.harness.clusters.local import LocalCluster
+from splitbrain.harness.clusters.maelstrom.cluster import MaelstromCluster
 from splitbrain.harness.clusters.real import watcher
 from splitbrain.harness.clusters.sim import SimCluster
 from splitbrain.harness.clusters.sim.whole import WholeCluster
@@ -18,8 +19,9 @@ from splitbrain.harness.clusters.ssh import SshCluster
 from splitbrain.harness.errors import ConfigError, InternalError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.platforms import require_unix
-from splitbrain.harness.systems.base import Housed, Service, System
-from splitbrain.harness.systems.foreign import ForeignSystem
+from splitbrain.harness.systems.base import Driver, Service, SimDriver
+from splitbrain.harness.systems.external import ExternalDriver
+from splitbrain.harness.systems.maelstrom import MaelstromDriver
 from splitbrain.nemesis.abilities import NETWORK
 from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.plan.schedule import kind_of
@@ -48,9 +50,10 @@ def check(plan: Plan) -> None:
     if plan.config.cluster != "sim" or plan.config.depth == "whole":
         require_unix("--depth whole" if plan.config.cluster == "sim" else f"cluster {plan.config.cluster!r}")
     system = systems.by_name(plan.config.system)
-    if isinstance(system, ForeignSystem):
+    _check_driver(plan, system)
+    if isinstance(system, ExternalDriver):
         suitable.check(plan, system)
-    _check_kind(plan)
+    _check_kind(plan, system)
     if plan.config.cluster != "sim":
         watcher.start()
     if plan.config.cluster == "sim":
@@ -65,13 +68,25 @@ def check(plan: Plan) -> None:
         compose.check(plan)
 
 
-def _check_kind(plan: Plan) -> None:
+def _check_driver(plan: Plan, system: Driver) -> None:
+    """Reject a kind of cluster for which the driver lacks the part."""
+    kind = plan.config.cluster
+    if kind == "sim" and not isinstance(system, MaelstromDriver | SimDriver):
+        raise ConfigError(
+            f"the system {system.name} needs real nodes, and cluster 'sim' has none; add --cluster local, docker or ssh"
+        )
+    if kind != "sim" and system.service is None:
+        raise ConfigError(
+            f"the system {system.name} runs only on the simulated network, not on cluster {kind!r}; give --cluster sim"
+        )
+
+
+def _check_kind(plan: Plan, system: Driver) -> None:
     """What no cluster of this kind can do is refused before anything is built or connected to."""
     kind, is_whole = plan.config.cluster, plan.config.depth == "whole"
     can: Container[str] = abilities.WHOLE if is_whole else abilities.OF_CLUSTER[kind]
-    system = systems.by_name(plan.config.system)
-    if isinstance(system, Housed):
-        can = system.abilities
+    if isinstance(system, MaelstromDriver):
+        can = abilities.MAELSTROM
     for event in plan.faults:
         for need in needs(event.fault, plan.nodes):
             if need not in can and (need not in NETWORK or kind == "sim"):
@@ -87,21 +102,23 @@ def _refuse_balancer(plan: Plan) -> None:
         raise ConfigError("cluster 'sim' has no load balancer; give --via nodes or --via leader")
 
 
-def make_cluster(plan: Plan, system: System, run_dir: Path | None = None) -> Cluster:
+def make_cluster(plan: Plan, system: Driver, run_dir: Path | None = None) -> Cluster:
     """A cluster for the plan, not opened yet.
 
     What real nodes leave behind goes to the run's directory; only the simulator does without one.
     """
     require(plan.config.cluster)
+    _check_driver(plan, system)
     if plan.config.cluster == "sim":
         _refuse_balancer(plan)
-        if isinstance(system, Housed):
-            own: Cluster = system.cluster(plan, run_dir)
-            return own
+        if isinstance(system, MaelstromDriver):
+            return MaelstromCluster(plan, system.command, run_dir)
+        assert isinstance(system, SimDriver), "checked above"
         whole = plan.config.depth == "whole"
         return WholeCluster(plan, system, run_dir) if whole else SimCluster(plan, system)
     if run_dir is None:
         raise InternalError(f"a {plan.config.cluster} cluster without a directory")
+    assert system.service is not None, "checked above"
     real: Mapping[str, Callable[[Plan, Service, Path], Cluster]] = {
         "local": LocalCluster, "docker": DockerCluster, "ssh": SshCluster, "compose": ComposeCluster,
     }  # fmt: skip

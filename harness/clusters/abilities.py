@@ -18,6 +18,10 @@ BY_LIBRARY_AND_FILES = ("disk-lying-sync", "disk-lose-unsynced", "disk-torn-writ
 SIM: Mapping[str, str] = dict.fromkeys(abilities.ALL, "simulation")
 # The program at full depth has no way in for an operator yet.
 WHOLE: Mapping[str, str] = {name: how for name, how in SIM.items() if name not in abilities.MEMBERSHIP}
+MAELSTROM = (
+    "blocked", "delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt", "distribution",
+    "delay_correlation", "loss_correlation", "rate_kbit", "reset", "kill", "pause",
+)  # fmt: skip
 
 _REAL: dict[str, str] = (
     dict.fromkeys(SIGNALS, "signals")

@@ -38,7 +38,7 @@ from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.base import Service
-from splitbrain.harness.systems.foreign import ForeignService
+from splitbrain.harness.systems.external import ExternalService
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux import power, shim, tree
 from splitbrain.nemesis.linux.backend import Abilities
@@ -157,7 +157,7 @@ class LocalCluster(RealCluster):
             self._net.close()
         if self._scratch is not None:
             shutil.rmtree(self._scratch, ignore_errors=True)
-        if isinstance(self._service, ForeignService):
+        if isinstance(self._service, ExternalService):
             for node in self._nodes:
                 kept.tidy(self._data_of(node), self._service.keep)
 

@@ -19,7 +19,7 @@ from splitbrain.harness.clusters.real.linked import asks_kernel
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.contract import OPERATIONS
-from splitbrain.harness.systems.foreign import ForeignSystem
+from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.nemesis.abilities import CLOCK, MEMBERSHIP
 from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of
@@ -29,7 +29,7 @@ CLOCK_HELP = "take a machine of its own for each node (--cluster ssh) and set it
 DISK_HELP = "break its disk from below, by a device mapper or a file system in user space"
 
 
-def check(plan: Plan, system: ForeignSystem) -> None:
+def check(plan: Plan, system: ExternalDriver) -> None:
     """Refuse what the system cannot be tested with.
 
     Raises:
@@ -38,10 +38,6 @@ def check(plan: Plan, system: ForeignSystem) -> None:
         SetupError: its program is not here.
     """
     config = plan.config
-    if config.cluster == "sim":
-        raise ConfigError(
-            f"the system {system.name} needs real nodes, and cluster 'sim' has none; add --cluster local, docker or ssh"
-        )
     workload = workloads.contract_of(config.workload)
     asked = OPERATIONS.get(workload) or dict.fromkeys(op.f for op in (*plan.ops, *plan.final))
     if not workloads.settings_of(config).get("cas", True):
@@ -72,7 +68,7 @@ def check(plan: Plan, system: ForeignSystem) -> None:
 
 
 def _check_fault(
-    event: FaultEvent, nodes: Sequence[str], system: ForeignSystem, programs: Sequence[Path]
+    event: FaultEvent, nodes: Sequence[str], system: ExternalDriver, programs: Sequence[Path]
 ) -> None:
     kind, why = kind_of(event), ""
     contract = system.system
@@ -91,7 +87,7 @@ def _check_fault(
         raise ConfigError(f"the system {system.name} cannot be tested with the fault {kind!r}: {why}")
 
 
-def _programs(system: ForeignSystem, nodes: Sequence[str]) -> list[Path]:
+def _programs(system: ExternalDriver, nodes: Sequence[str]) -> list[Path]:
     """What its nodes run, on this machine."""
     found, own = [], {program.name: program for program in system.programs}
     for name in system.commands(nodes):

@@ -20,20 +20,20 @@ from rich.markup import escape
 from splitbrain.harness import clusters
 from splitbrain.harness import config as configs
 from splitbrain.harness import plan as plans
+from splitbrain.harness.clusters.maelstrom.cluster import LOGS
+from splitbrain.harness.clusters.maelstrom.journal import Journal
+from splitbrain.harness.clusters.maelstrom.network import DISTRIBUTIONS
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_CODES, EXIT_VALID, ConfigError
-from splitbrain.harness.maelstrom.cluster import LOGS
-from splitbrain.harness.maelstrom.journal import Journal
-from splitbrain.harness.maelstrom.network import DISTRIBUTIONS
-from splitbrain.harness.maelstrom.topologies import TOPOLOGIES
-from splitbrain.harness.maelstrom.workloads import WORKLOADS
-from splitbrain.harness.maelstrom.workloads import by_name as workload_by_name
 from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.run.execute import Execution, checked
 from splitbrain.harness.seeds import fresh_seed
 from splitbrain.harness.verdict import report
+from splitbrain.harness.workloads.maelstrom import WORKLOADS
+from splitbrain.harness.workloads.maelstrom import by_name as workload_by_name
+from splitbrain.harness.workloads.maelstrom.topologies import TOPOLOGIES
 
 OP_TIMEOUT_MS = 5000
 RECOVERY_S = 10.0

@@ -35,7 +35,7 @@ from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.sweep import pool
 from splitbrain.harness.systems.contract import OPERATIONS
-from splitbrain.harness.systems.foreign import ForeignSystem
+from splitbrain.harness.systems.external import ExternalDriver
 
 Say = Callable[[str], object]
 
@@ -127,7 +127,7 @@ def measure(
 def is_served(config: Config) -> bool:
     """Whether the system does what the workload asks, which may be one of a user's own."""
     system, contract = systems.by_name(config.system), workloads.contract_of(config.workload)
-    if contract in OPERATIONS or not isinstance(system, ForeignSystem):
+    if contract in OPERATIONS or not isinstance(system, ExternalDriver):
         return contract in system.contracts
     plan = plans.draw(config, 0)
     return not system.why_not(contract, {op.f: None for op in (*plan.ops, *plan.final)})

@@ -21,7 +21,7 @@ from splitbrain.harness.clusters.real import RealCluster, scratch
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError
 from splitbrain.harness.interrupts import interruptible
-from splitbrain.harness.systems.foreign import ForeignSystem
+from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.verify import Finding, Verifier
 
 MARKS = {"ok": "[green]ok     [/]", "wrong": "[bold red]WRONG  [/]", "unknown": "[yellow]unknown[/]"}
@@ -50,7 +50,7 @@ def main(args: argparse.Namespace) -> int:
     }  # fmt: skip
     config = compose.with_nodes(configs.load(None, options))
     system = systems.by_name(config.system)
-    if not isinstance(system, ForeignSystem):
+    if not isinstance(system, ExternalDriver):
         raise ConfigError(
             f"system {args.system} is splitbrain's own, and has no adapter to verify; give FILE.py:CLASS"
         )

@@ -14,7 +14,6 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from pathlib import Path
-from typing import cast
 
 import msgspec
 
@@ -22,12 +21,11 @@ from splitbrain.harness import systems, workloads
 from splitbrain.harness.config import Config, located, validate
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.own_code import MAELSTROM
-from splitbrain.harness.plan import documents, liveness
+from splitbrain.harness.plan import documents, liveness, maelstrom
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
 from splitbrain.harness.seeds import Streams, fresh_seed
 from splitbrain.harness.sim.kernel.network import NetworkParams
 from splitbrain.harness.sim.messages.disk import DiskParams
-from splitbrain.harness.systems.base import Housed
 from splitbrain.harness.workloads.base import OpTuple
 from splitbrain.nemesis.plan.composition import parse
 from splitbrain.nemesis.plan.faults import FaultError
@@ -75,10 +73,9 @@ def draw(config: Config, seed: int | None = None) -> Plan:
     by_number = tuple(f"n{i + 1}" for i in range(config.nodes))
     nodes = config.hosts if config.cluster == "compose" else by_number
     network = NetworkParams(slow_start_ms=SLOW_START_MS if config.depth == "whole" else 0.0)
-    is_housed = config.system.startswith(MAELSTROM)
-    system: Housed | None = cast("Housed", systems.by_name(config.system)) if is_housed else None
-    if system is not None:
-        nodes, network = system.node_names(config), system.network(config)
+    is_maelstrom = config.system.startswith(MAELSTROM)
+    if is_maelstrom:
+        nodes, network = maelstrom.node_names(config), maelstrom.network(config)
     workload = workloads.by_name(config.workload)
     ops, final = workload.plan(config, workloads.settings_of(config), streams)
     longer: Sequence[OpTuple] = ()
@@ -86,8 +83,8 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         longer, last = liveness.longer(config, workload, streams)
         final = [*final, *liveness.beside(last, final)]
     try:
-        if system is not None and not any("(" in one for one in config.faults):
-            faults = system.faults(config, nodes, streams)
+        if is_maelstrom and not any("(" in one for one in config.faults):
+            faults = maelstrom.draw_faults(config, nodes, streams)
         else:
             faults = _draw_faults(config, workload.faults, nodes, streams)
     except FaultError as error:

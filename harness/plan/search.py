@@ -41,7 +41,7 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.plan.focus import BROAD, ROUND, Focus
 from splitbrain.harness.seeds import Streams, pick
-from splitbrain.harness.systems.tuning import TunableSystem, tuned
+from splitbrain.harness.systems.tuning import TunableDriver, tuned
 from splitbrain.nemesis.plan.kinds import FAULTS, FaultKind
 
 T = TypeVar("T")
@@ -268,7 +268,7 @@ def _faults(mixes: Mapping[tuple[str, ...], int], mixed: Sequence[int], rng: Ran
 def _options(config: Config, focus: Focus, rng: Random, *, keeps_on: bool) -> dict[str, Any]:
     """Options of the system, some of them or none; what a run for liveness rests on stays switched on."""
     system = systems.by_name(config.system)
-    if not isinstance(system, TunableSystem) or config.with_log:  # which must not be compacted early
+    if not isinstance(system, TunableDriver) or config.with_log:  # which must not be compacted early
         return {}
     chance = pick(rng, focus.option_chances)
     drawn: dict[str, Any] = {}

@@ -46,7 +46,7 @@ from splitbrain.harness.run import by_test
 from splitbrain.harness.run.by_generator import drive
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.seeds import Streams
-from splitbrain.harness.systems.base import Client, ClientOptions, LoggedClient, System
+from splitbrain.harness.systems.base import Client, ClientOptions, Driver, LoggedClient
 from splitbrain.nemesis.plan.schedule import quiet_at_end_ms
 
 FINAL_ATTEMPTS = 10  # in the simulator, at first without a pause: stored runs repeat themselves
@@ -70,7 +70,7 @@ class Progress(Protocol):
 def run(
     plan: Plan,
     cluster: Cluster,
-    system: System,
+    system: Driver,
     recorder: Recorder,
     progress: Progress,
     *,
@@ -108,7 +108,7 @@ def run(
 
 class _Runner:
     def __init__(
-        self, plan: Plan, cluster: Cluster, system: System, recorder: Recorder, progress: Progress
+        self, plan: Plan, cluster: Cluster, system: Driver, recorder: Recorder, progress: Progress
     ) -> None:
         self.plan = plan
         self.cluster = cluster

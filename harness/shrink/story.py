@@ -35,8 +35,8 @@ import msgspec
 from splitbrain.checkers import Op
 from splitbrain.checkers.words import counted
 from splitbrain.harness import systems
+from splitbrain.harness.clusters.maelstrom.journal import between_nodes
 from splitbrain.harness.config import Config
-from splitbrain.harness.maelstrom.journal import between_nodes
 from splitbrain.harness.own_code import short as short_name
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record.files import MESSAGES

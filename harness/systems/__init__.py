@@ -1,44 +1,45 @@
-"""Systems under test, by name: the reference system, those that `adapters` knows, and a user's own by its place."""
+"""Drivers of systems under test: the reference system, known and user-defined databases, and Maelstrom nodes."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from functools import cache
-from importlib import import_module
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 from splitbrain.harness.own_code import MAELSTROM
 
 if TYPE_CHECKING:
-    from splitbrain.harness.systems.base import System
+    from splitbrain.harness.systems.base import Driver
 
 RAFT = "raft"
 
 
 @cache
-def by_name(name: str) -> System:
-    """The system of that name, or at the place FILE.py:CLASS.
+def by_name(name: str) -> Driver:
+    """Return the driver for a known name, for FILE.py:CLASS or for maelstrom:COMMAND.
 
     Raises:
         ConfigError: there is none.
     """
     # Each is imported when it is asked for: the process of the clients needs none of the reference system.
     if name == RAFT:
-        from splitbrain.harness.systems.raft import RaftSystem  # noqa: PLC0415
+        from splitbrain.harness.systems.raft import RaftDriver  # noqa: PLC0415
 
-        return RaftSystem()
-    if name.startswith(MAELSTROM):  # which stands above the clusters, and has its own
-        return cast("System", import_module("splitbrain.harness.maelstrom.system").MaelstromSystem(name))
+        return RaftDriver()
+    if name.startswith(MAELSTROM):
+        from splitbrain.harness.systems.maelstrom import MaelstromDriver  # noqa: PLC0415
+
+        return MaelstromDriver(name)
     from splitbrain.harness.systems.adapters import system_at  # noqa: PLC0415
-    from splitbrain.harness.systems.foreign import ForeignSystem  # noqa: PLC0415
+    from splitbrain.harness.systems.external import ExternalDriver  # noqa: PLC0415
 
-    return ForeignSystem(system_at(name), name)
+    return ExternalDriver(system_at(name), name)
 
 
-class _Systems(Mapping[str, "System"]):
-    """All that have a name."""
+class _Systems(Mapping[str, "Driver"]):
+    """The drivers of all known systems, imported on first use."""
 
-    def __getitem__(self, name: str) -> System:
+    def __getitem__(self, name: str) -> Driver:
         if name not in list(self):
             raise KeyError(name)
         return by_name(name)
@@ -52,4 +53,4 @@ class _Systems(Mapping[str, "System"]):
         return len(list(iter(self)))
 
 
-SYSTEMS: Mapping[str, System] = _Systems()
+SYSTEMS: Mapping[str, Driver] = _Systems()

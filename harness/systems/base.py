@@ -79,7 +79,7 @@ class ClientOptions(msgspec.Struct, frozen=True):
 
 
 @runtime_checkable
-class NumberingSystem(Protocol):
+class RevisionDriver(Protocol):
     """A system that numbers all changes of its store, and whose clients are told the numbers."""
 
     def numbers(self, contract: str) -> Literal["store", "key"] | None:
@@ -264,53 +264,44 @@ class WholeProgram(Protocol):
         """The term in which this node thinks that it leads, or None."""
 
 
-class System(Protocol):
-    """A system under test.
+class Driver(Protocol):
+    """The harness's interface to a system under test: its clients, and how its nodes run.
+
+    Optional parts: `service` for real processes, and `SimDriver` for the simulator.
 
     Attributes:
+        bugs: the seeded bugs, by name.
         contracts: the workloads that its clients can serve, by name.
     """
 
     name: str
     bugs: Mapping[str, Any]
     contracts: Mapping[str, Any]
-    service: Service
 
-    def watch(self, now_us: Callable[[], int]) -> Watch:
-        """What looks at all nodes of a simulated cluster while they run."""
-
-    def sim_process(self, host: SimHost, nodes: tuple[str, ...], bug: str | None, watch: Any) -> Process:
-        """A node's program for the simulator."""
-
-    def whole_program(
-        self, machine: Machine, addresses: Mapping[str, str], bug: str | None, watch: Any
-    ) -> WholeProgram:
-        """A node's real program for a simulated world, where `addresses` names all nodes."""
+    @property
+    def service(self) -> Service | None:
+        """How a node runs as a real process; None if the system supports no real cluster."""
 
     def client(
         self, transport: Transport, nodes: tuple[str, ...], home: str, client_id: str, options: ClientOptions
     ) -> Client:
-        """A client that prefers the node `home`."""
+        """Create a client that prefers the node `home`."""
 
 
 @runtime_checkable
-class Housed(Protocol):
-    """A system with a simulated cluster of its own.
+class SimDriver(Protocol):
+    """The part of a driver that runs nodes in the simulator."""
 
-    Attributes:
-        abilities: what that cluster can do, by the names of `nemesis.abilities`.
-    """
+    name: str
+    service: Service
 
-    abilities: Sequence[str]
+    def watch(self, now_us: Callable[[], int]) -> Watch:
+        """Create the invariant monitor for one simulated cluster."""
 
-    def cluster(self, plan: Any, run_dir: Path | None) -> Any:
-        """A cluster for the plan, not opened yet."""
+    def sim_process(self, host: SimHost, nodes: tuple[str, ...], bug: str | None, watch: Any) -> Process:
+        """Create a node for message-level simulation."""
 
-    def node_names(self, config: Any) -> tuple[str, ...]:
-        """What the nodes of that configuration are called."""
-
-    def network(self, config: Any) -> Any:
-        """The `NetworkParams` of a healthy network."""
-
-    def faults(self, config: Any, nodes: tuple[str, ...], streams: Any) -> Any:
-        """The faults of a run, where the configuration names single kinds."""
+    def whole_program(
+        self, machine: Machine, addresses: Mapping[str, str], bug: str | None, watch: Any
+    ) -> WholeProgram:
+        """Create a node's real program for full-stack simulation; `addresses` names all nodes."""

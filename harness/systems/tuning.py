@@ -17,11 +17,11 @@ from splitbrain.harness.errors import ConfigError
 
 if TYPE_CHECKING:
     from splitbrain.harness.config import Config
-    from splitbrain.harness.systems.base import System
+    from splitbrain.harness.systems.base import Driver
 
 
 @runtime_checkable
-class TunableSystem(Protocol):
+class TunableDriver(Protocol):
     """A system whose nodes have options.
 
     Attributes:
@@ -30,11 +30,11 @@ class TunableSystem(Protocol):
 
     tunables: Mapping[str, Sequence[Any]]
 
-    def with_options(self, options: Mapping[str, Any]) -> System:
+    def with_options(self, options: Mapping[str, Any]) -> Driver:
         """The same system with these options of its nodes; a ValueError says in a sentence what is wrong with one."""
 
 
-def tuned(system: System, options: Mapping[str, Any]) -> System:
+def tuned(system: Driver, options: Mapping[str, Any]) -> Driver:
     """The system with these options.
 
     Raises:
@@ -42,7 +42,7 @@ def tuned(system: System, options: Mapping[str, Any]) -> System:
     """
     if not options:
         return system
-    if not isinstance(system, TunableSystem):
+    if not isinstance(system, TunableDriver):
         raise ConfigError(f"the system {system.name} has no options; leave out --system-option")
     unknown = next((name for name in options if name not in system.tunables), None)
     if unknown is not None:
@@ -55,7 +55,7 @@ def tuned(system: System, options: Mapping[str, Any]) -> System:
         raise ConfigError(f"--system-option: {error}") from None
 
 
-def system_of(config: Config) -> System:
+def system_of(config: Config) -> Driver:
     """The system that the configuration names, with the options that it sets.
 
     Raises:

@@ -43,7 +43,7 @@ from splitbrain.harness.plan import liveness
 from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
-from splitbrain.harness.systems.base import NumberingSystem
+from splitbrain.harness.systems.base import RevisionDriver
 from splitbrain.harness.verdict import availability, effect
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.effect import Span
@@ -102,9 +102,7 @@ def checkers_of(config: Config) -> tuple[CheckerCall, ...]:
     calls = workloads.checkers_of(config)
     system = systems.by_name(config.system)
     reads = (
-        system.numbers(workloads.contract_of(config.workload))
-        if isinstance(system, NumberingSystem)
-        else None
+        system.numbers(workloads.contract_of(config.workload)) if isinstance(system, RevisionDriver) else None
     )
     if reads is None:
         return calls

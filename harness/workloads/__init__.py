@@ -6,7 +6,6 @@ import difflib
 import json
 from collections.abc import Mapping
 from functools import cache
-from importlib import import_module
 from typing import Any
 
 from splitbrain.checkers.catalogue import run_checker
@@ -72,8 +71,9 @@ def by_name(name: str) -> Workload:
         ConfigError: there is none.
     """
     if name.startswith(MAELSTROM):
-        found: Workload = import_module("splitbrain.harness.maelstrom.workloads").by_name(name)
-        return found
+        from splitbrain.harness.workloads import maelstrom  # noqa: PLC0415 - few runs need them
+
+        return maelstrom.by_name(name)
     if is_place(name):
         return _own(name)
     try:

@@ -6,7 +6,7 @@ Theory of operation
     plan        which operations are asked for, when and by whom, and which are asked for at the very end, after
                 everything was healed (`Workload.plan`)
     contract    what each operation means to the system under test. A system has one contract for each workload that
-                it can serve, by the workload's name (`harness.systems.base.System.contracts`)
+                it can serve, by the workload's name (`harness.systems.base.Driver.contracts`)
     model       what histories must be linearizable to, or
     checkers    what else must hold of them: names of `checkers.catalogue` with their options
     options     what a user may set with `--option NAME=VALUE` or `[workload_options]`
@@ -66,15 +66,17 @@ class Workload(Protocol):
         name: what `--workload` takes.
         summary: what it asks and what it finds, in a sentence.
         model: name of the model that its histories are linearizable to; "" where `checkers` decide alone.
-        options: what a user may set, by name.
         faults: kinds of fault that it brings, whatever others are asked for.
     """
 
     name: str
     summary: str
     model: str
-    options: Mapping[str, Option]
     faults: tuple[str, ...]
+
+    @property
+    def options(self) -> Mapping[str, Option]:
+        """The options that a user may set, by name."""
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams

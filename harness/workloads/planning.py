@@ -8,7 +8,7 @@ Theory of operation
     later, and as many of them as there is time for.
 
     What depends on the answers in a small way, within one operation (a dequeue looks before it takes), is the
-    business of the contract (`harness.systems.base.System.contracts`). What depends on them in the large cannot be
+    business of the contract (`harness.systems.base.Driver.contracts`). What depends on them in the large cannot be
     planned: a workload with `live` set drives the runner with its generator, and its operations become a plan after
     the run (`harness.run.by_generator`).
 """

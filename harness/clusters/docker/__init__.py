@@ -43,7 +43,7 @@ from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.errors import ConfigError, SetupError, SplitbrainError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.base import Service
-from splitbrain.harness.systems.foreign import ForeignService
+from splitbrain.harness.systems.external import ExternalService
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux import damage as damages
 from splitbrain.nemesis.linux import power, tree
@@ -245,7 +245,7 @@ class DockerCluster(RealCluster):
         for node in self._box.nodes:
             with contextlib.suppress(Exception):  # a log that cannot be had must not keep anything alive
                 self.log_file(node).write_bytes(self._box.logs(node))
-        keep = self._service.keep if isinstance(self._service, ForeignService) else ()
+        keep = self._service.keep if isinstance(self._service, ExternalService) else ()
         for node in self._nodes if keep else ():
             with contextlib.suppress(Exception):  # likewise
                 self._box.run(node, f"{kept.packing(PurePosixPath(DATA), keep)} >{KEPT}")

@@ -17,14 +17,14 @@ from typing import Any
 from splitbrain.harness.clusters.docker import builder, images
 from splitbrain.harness.clusters.real import scratch
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.systems.foreign import ForeignService
+from splitbrain.harness.systems.external import ExternalService
 
 NAME = "splitbrain-system"
 
 
 def image_of(service: object) -> str:
     """The image of its nodes."""
-    if not isinstance(service, ForeignService):
+    if not isinstance(service, ExternalService):
         return images.node_image()
     made_of = hashlib.sha256(_recipe(service).encode())
     for program in service.programs:
@@ -32,7 +32,7 @@ def image_of(service: object) -> str:
     return f"{NAME}:{made_of.hexdigest()[: images.TAG_LENGTH]}"
 
 
-def _recipe(service: ForeignService) -> str:
+def _recipe(service: ExternalService) -> str:
     copies = "".join(f"COPY {program.name} /usr/local/bin/\n" for program in service.programs)
     return (
         f"FROM {images.node_image()}\nUSER root\n"
@@ -42,7 +42,7 @@ def _recipe(service: ForeignService) -> str:
 
 
 @contextlib.contextmanager
-def _context(service: ForeignService) -> Iterator[Path]:
+def _context(service: ExternalService) -> Iterator[Path]:
     """A directory with all that a build needs."""
     with scratch.passing("image") as name:
         context = Path(name)
@@ -58,7 +58,7 @@ def ensure(client: Any, service: object, say: images.Say) -> None:
     Raises:
         SetupError: it cannot be built; with the last words of the step that failed.
     """
-    if not isinstance(service, ForeignService) or images.problem(client, image_of(service)) is None:
+    if not isinstance(service, ExternalService) or images.problem(client, image_of(service)) is None:
         return
     try:
         with (

@@ -56,7 +56,7 @@ from splitbrain.harness.systems.base import (
     MemberService,
     Service,
 )
-from splitbrain.harness.systems.foreign import ForeignService
+from splitbrain.harness.systems.external import ExternalService
 from splitbrain.nemesis.linux import children, clock
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.network import Network, NetworkError
@@ -237,7 +237,7 @@ class RealCluster(ABC):
         try:
             (self._directory / "nodes").mkdir(exist_ok=True)
             await self._begin()
-            if isinstance(self._service, ForeignService):
+            if isinstance(self._service, ExternalService):
                 self._ready_timeout_s = self._service.ready_timeout_s
                 self._clients = Clients(
                     self._service, self._client_command, self._node_addresses(), self.log_file("clients")
@@ -445,7 +445,7 @@ class RealCluster(ABC):
         service = self._service
         return (
             service.tells_digests
-            if isinstance(service, ForeignService)
+            if isinstance(service, ExternalService)
             else isinstance(service, DigestingService)
         )
 
@@ -695,7 +695,7 @@ class RealCluster(ABC):
         Raises:
             RefusedError: a program of the node reads another clock than a probe would.
         """
-        if isinstance(self._service, ForeignService):
+        if isinstance(self._service, ExternalService):
             program = await asyncio.to_thread(lambda: linked.deaf(self._programs(node), "libsbclock"))
             if program:
                 raise RefusedError(f"{program} of {node} asks the kernel for the time, and never notices")

@@ -22,7 +22,7 @@ from typing import Any
 
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems.base import Digests
-from splitbrain.harness.systems.foreign import ForeignService
+from splitbrain.harness.systems.external import ExternalService
 from splitbrain.nemesis.linux.children import start
 
 LINE_BYTES_MAX = 64 << 20
@@ -42,7 +42,7 @@ class Clients:
 
     def __init__(
         self,
-        service: ForeignService,
+        service: ExternalService,
         command: Callable[[Sequence[str]], Sequence[str]],
         addresses: Mapping[str, str],
         log: Path,

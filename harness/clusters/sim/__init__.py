@@ -19,7 +19,7 @@ from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.sim.kernel.network import SimNetwork
 from splitbrain.harness.sim.messages.disk import SimDisk
 from splitbrain.harness.sim.messages.host import SimHost
-from splitbrain.harness.systems.base import System
+from splitbrain.harness.systems.base import SimDriver
 from splitbrain.harness.transport import Lost, NotSent
 from splitbrain.nemesis.target import ClockRule, CrashPoint, Damage, DiskRule, Ruleset
 
@@ -33,11 +33,13 @@ BEGUN_MAX = 8  # requests of one transport, before it looks which are answered
 class SimCluster(SimulatedCluster[SimHost]):
     """See the module; one instance serves one run."""
 
-    def __init__(self, plan: Plan, system: System) -> None:
+    def __init__(self, plan: Plan, system: SimDriver) -> None:
         streams = Streams(plan.seed)
         # What the abstract loop asks for beyond time and callbacks is refused on purpose.
         loop = sim_loop.SimLoop()  # type: ignore[abstract]
-        super().__init__(plan, system, loop, SimNetwork(loop, streams, plan.network))
+        super().__init__(
+            plan, system.watch(lambda: loop.now_us), loop, SimNetwork(loop, streams, plan.network)
+        )
         self._client_rng = streams.dice("client", self.loop)
         self._wakeups = streams.dice("wakeups", self.loop) if plan.config.shuffled_wakeups else None
         self.hosts = {

@@ -21,7 +21,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import SimNetwork
 from splitbrain.harness.sim.messages.host import Observer
-from splitbrain.harness.systems.base import CommittedRequests, System
+from splitbrain.harness.systems.base import CommittedRequests, Watch
 from splitbrain.nemesis.target import Link, LinkProbe, Listener, Members, ProcessState
 
 READY_TIMEOUT_S = 5.0
@@ -103,14 +103,14 @@ class SimulatedCluster(Generic[M]):
 
     kind = "sim"
 
-    def __init__(self, plan: Plan, system: System, loop: SimLoop, network: SimNetwork) -> None:
+    def __init__(self, plan: Plan, watch: Watch, loop: SimLoop, network: SimNetwork) -> None:
         self.loop = loop
         callbacks_max = _callbacks_max(plan.config)
         loop.bound(callbacks_max, CutShort(FLOODED.format(callbacks_max)))
         self.network = network
         self.hosts: Mapping[str, M] = {}
         self._nodes = tuple(plan.nodes)
-        self._watch = system.watch(lambda: loop.now_us)
+        self._watch = watch
         self._opened_us = 0
 
     @property

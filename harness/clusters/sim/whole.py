@@ -27,7 +27,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.sim.messages.host import Observer
 from splitbrain.harness.sim.world import TEST, World
 from splitbrain.harness.sim.world.host import Host
-from splitbrain.harness.systems.base import System, WholeProgram
+from splitbrain.harness.systems.base import SimDriver, WholeProgram
 from splitbrain.nemesis.target import ClockRule, CrashPoint, Damage, DiskRule, Listener, Ruleset
 
 T = TypeVar("T")
@@ -114,12 +114,13 @@ class WholeMachine:
 class WholeCluster(SimulatedCluster[WholeMachine]):
     """See the module; one instance serves one run."""
 
-    def __init__(self, plan: Plan, system: System, run_dir: Path | None = None) -> None:
+    def __init__(self, plan: Plan, system: SimDriver, run_dir: Path | None = None) -> None:
         self._plan = plan
         self._system = system
         self._run_dir = run_dir
         self.world = World(plan.seed, plan.network)
-        super().__init__(plan, system, self.world.loop, self.world.network)
+        loop = self.world.loop
+        super().__init__(plan, system.watch(lambda: loop.now_us), loop, self.world.network)
         self._transports: dict[HttpTransport, None] = {}
         self._logs = _NodeLogs(self.world)
         self.hosts = {

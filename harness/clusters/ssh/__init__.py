@@ -34,7 +34,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.base import Service
-from splitbrain.harness.systems.foreign import ForeignService
+from splitbrain.harness.systems.external import ExternalService
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux import damage as damages
 from splitbrain.nemesis.linux import disk, power
@@ -139,7 +139,7 @@ class SshCluster(RealCluster):
         site = self._site
         await site.open()
         await site.install(self._kinds)
-        if isinstance(self._service, ForeignService):
+        if isinstance(self._service, ExternalService):
             await asyncio.gather(
                 *(site.pool.call(site.bring, node, self._service.programs) for node in self._nodes)
             )
@@ -205,7 +205,7 @@ class SshCluster(RealCluster):
         await self._closing(self._site.close())
 
     async def _fetch_kept(self, node: str) -> None:
-        keep = self._service.keep if isinstance(self._service, ForeignService) else ()
+        keep = self._service.keep if isinstance(self._service, ExternalService) else ()
         if keep:
             with contextlib.suppress(SetupError, CommandError, OSError):  # as a log
                 script = kept.packing(self._site.directory / "data", keep)

@@ -39,7 +39,7 @@ UNLOGGED = frozenset({*api.READS, api.Watch})  # commands that need no entry of 
 OF_KEYS = (api.Get, api.Range, api.Put, api.Txn, api.If)
 
 
-class RaftSystem:
+class RaftDriver:
     """See the module."""
 
     name = "raft"
@@ -53,12 +53,12 @@ class RaftSystem:
         self._options = options_with(simulated.SIM_OPTIONS, self._told)
         self.service = RaftService(self._told)
 
-    def with_options(self, options: Mapping[str, Any]) -> RaftSystem:
+    def with_options(self, options: Mapping[str, Any]) -> RaftDriver:
         """The same system, whose nodes have these options; they are those of `python -m splitbrain.raft`."""
-        return RaftSystem(options)
+        return RaftDriver(options)
 
     def numbers(self, contract: str) -> Literal["store", "key"] | None:
-        """See `harness.systems.base.NumberingSystem`."""
+        """See `harness.systems.base.RevisionDriver`."""
         if contract == "lease":  # which is no key
             return None
         return "key" if contract in TELLING_KEYS else "store"

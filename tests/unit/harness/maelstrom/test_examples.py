@@ -13,10 +13,10 @@ import splitbrain
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands import maelstrom
 from splitbrain.harness.config import Config
-from splitbrain.harness.maelstrom.messages import MistakeError
-from splitbrain.harness.maelstrom.workloads import WORKLOADS
 from splitbrain.harness.plan.search import varied
 from splitbrain.harness.shrink.edits import with_time_to_agree
+from splitbrain.harness.workloads.maelstrom import WORKLOADS
+from splitbrain.harness.workloads.maelstrom.messages import MistakeError
 from tests.tiers import cases
 
 NODES = Path(__file__).parents[4] / "examples" / "maelstrom"

@@ -15,17 +15,17 @@ import pytest
 import splitbrain
 from splitbrain.checkers import read_history
 from splitbrain.harness import plan as plans
+from splitbrain.harness.clusters.maelstrom.idle import State, Watch
+from splitbrain.harness.clusters.maelstrom.network import MessageNetwork
+from splitbrain.harness.clusters.maelstrom.services import LinKv, LinTso, LwwKv, SeqKv, served
 from splitbrain.harness.commands import maelstrom
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.maelstrom.idle import State, Watch
-from splitbrain.harness.maelstrom.messages import Message, MistakeError, RpcError, decode
-from splitbrain.harness.maelstrom.network import MessageNetwork
-from splitbrain.harness.maelstrom.services import LinKv, LinTso, LwwKv, SeqKv, served
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.shrink import story
 from splitbrain.harness.shrink.attempt import Violation
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import NetworkParams
+from splitbrain.harness.workloads.maelstrom.messages import Message, MistakeError, RpcError, decode
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="looks into processes")
 
@@ -268,6 +268,13 @@ def test_a_program_that_cannot_be_started(node, tmp_path, text, mode, said):
         assert os.access(node(text, mode=mode), os.X_OK) is False
     with pytest.raises(ConfigError, match=said):
         run(node(text, mode=mode), tmp_path)
+
+
+@pytest.mark.parametrize("cluster", ["local", "docker"])
+def test_a_real_cluster_is_rejected(node, tmp_path, cluster):
+    config = config_of("-w", "echo", "--bin", node(HEAD, READY, ECHO))
+    with pytest.raises(ConfigError, match=f"not on cluster '{cluster}'; give --cluster sim"):
+        splitbrain.run(msgspec.structs.replace(config, cluster=cluster), store_in=tmp_path / "store")
 
 
 def test_a_node_that_ends_before_it_is_ready(node, tmp_path):

@@ -9,7 +9,7 @@ import pytest
 import splitbrain
 from splitbrain.harness.systems import by_name, contract
 from splitbrain.harness.systems.contract import Node
-from splitbrain.harness.systems.foreign import ForeignService
+from splitbrain.harness.systems.external import ExternalService
 from splitbrain.harness.systems.serving import Server
 
 
@@ -226,8 +226,8 @@ def test_a_node_that_does_not_tell_what_it_holds_is_no_trouble():
     assert told(Held(Broken("it moved on"))) == {"error": "Broken: it moved on"}
     assert "not what is held by position" in told(Held([1, 2]))["error"]
     assert told(Held(SystemExit(3))) == {"error": "SystemExit: 3"}
-    assert ForeignService(Held({}), "x").tells_digests
-    assert not ForeignService(Store(), "x").tells_digests
+    assert ExternalService(Held({}), "x").tells_digests
+    assert not ExternalService(Store(), "x").tells_digests
 
 
 def test_what_cannot_be_told_as_json_is_unknown_and_not_the_end():
@@ -296,10 +296,10 @@ def test_what_a_system_does_not_say_is_the_users_to_mend(kind, says):
     system = Described()
     system.kind = "fine"
     node = Node("n1", "10.0.0.1", "/data", {"n1": "10.0.0.1"})
-    assert ForeignService(system, "x").order(node).commands == [["sh", "7"]]
+    assert ExternalService(system, "x").order(node).commands == [["sh", "7"]]
     system.kind = kind
     with pytest.raises(splitbrain.ConfigError, match=says):
-        ForeignService(system, "x").order(node)
+        ExternalService(system, "x").order(node)
 
 
 def test_an_own_operation_without_a_value_need_not_take_one():

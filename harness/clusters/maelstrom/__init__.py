@@ -23,10 +23,9 @@ What a seed does not fix
     moment a timer fires, to about a millisecond.
 
 Rules of this package
-    1. A message is a line of JSON (`messages`). A line that is not one ends the run with a sentence that quotes it,
-       says what the protocol asks, and gives the node's last words on standard error.
-    2. Error codes decide the outcome as documented: a definite error is ``fail``, an indefinite one or no answer is
-       ``info``, and of what changes nothing (`Workload.reads`) ``fail``. Late answers are dropped.
-    3. Every process that was started, with its children, is gone when the run is over, on every way out.
-    4. Workloads stand in `workloads`, one a file; `workloads.base` is their contract.
+    1. A message is a line of JSON. Any other line ends the run with an error that quotes it, says what the protocol
+       requires, and shows the tail of the node's stderr.
+    2. Every process that was started, with its children, is gone when the run is over, on every way out.
+
+The workloads are in `harness.workloads.maelstrom`, and the clients in `harness.systems.maelstrom`.
 """

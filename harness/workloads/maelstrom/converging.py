@@ -12,10 +12,10 @@ from typing import Any
 from splitbrain.checkers.catalogue import CheckerCall
 from splitbrain.checkers.workloads.eventual import FINAL
 from splitbrain.harness.config import Config
-from splitbrain.harness.maelstrom.messages import Body
-from splitbrain.harness.maelstrom.workloads.base import Workload, everywhere, field
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.workloads.base import OpTuple, Settings
+from splitbrain.harness.workloads.maelstrom.base import Workload, everywhere, field
+from splitbrain.harness.workloads.maelstrom.messages import Body
 
 
 class Converging(Workload):

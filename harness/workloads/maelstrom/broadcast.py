@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from splitbrain.harness.maelstrom.messages import Body
-from splitbrain.harness.maelstrom.topologies import topology
-from splitbrain.harness.maelstrom.workloads.converging import Converging
 from splitbrain.harness.workloads.base import Option, Settings
+from splitbrain.harness.workloads.maelstrom.converging import Converging
+from splitbrain.harness.workloads.maelstrom.messages import Body
+from splitbrain.harness.workloads.maelstrom.topologies import topology
 
 
 class Broadcast(Converging):

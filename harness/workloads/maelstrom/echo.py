@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from splitbrain.checkers.catalogue import CheckerCall
-from splitbrain.harness.maelstrom.messages import Body
-from splitbrain.harness.maelstrom.workloads.base import Workload, field
 from splitbrain.harness.workloads.base import Settings
+from splitbrain.harness.workloads.maelstrom.base import Workload, field
+from splitbrain.harness.workloads.maelstrom.messages import Body
 
 
 class Echo(Workload):

@@ -5,7 +5,7 @@ Theory of operation
     numbers in `msg_id` and `in_reply_to`), and how often that was said before on this link. So neither the moment at
     which a process wrote it nor a message more or less on the link changes its fate.
 
-    Each message takes a skewed delay of mean `HOP_MEAN_US`, which stands for the time that programs and a fast network
+    Each message takes the plan's skewed delay, which stands for the time that programs and a fast network
     need; without it no two operations would ever overlap. ``--latency`` comes on top. The sum is rounded up to whole
     milliseconds: so messages for several nodes often arrive at one moment, and the nodes compute side by side.
 """
@@ -19,12 +19,11 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.maelstrom.messages import Message
 from splitbrain.harness.seeds import HasRandom, Streams
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import NetworkParams, SimNetwork, _Link
+from splitbrain.harness.workloads.maelstrom.messages import Message
 
-HOP_MEAN_US = 2000
 GRID_US = 1000
 ANSWER_MIN_US, ANSWER_MEAN_US = 20, 200
 DISTRIBUTIONS = ("constant", "uniform", "exponential")

@@ -19,8 +19,8 @@ from typing import Any, Protocol
 
 import msgspec
 
-from splitbrain.harness.maelstrom.messages import ERRORS, Body, RpcError
 from splitbrain.harness.seeds import HasRandom, Streams, below
+from splitbrain.harness.workloads.maelstrom.messages import ERRORS, Body, RpcError
 
 REPLICAS = 5
 STATES_MAX = 32  # so far back a read of seq-kv may see

@@ -1,7 +1,7 @@
-"""When faults happen to Maelstrom's nodes: each kind begins and ends by turns, as Maelstrom's nemesis does.
+"""The parts of a plan that follow Maelstrom's conventions: node names, network and the timing of faults.
 
-The time from one to the next is uniform from nothing to twice `fault_interval_s`. So a partition lasts about ten
-seconds, and nodes whose timers are seconds long, as of many a learner's Raft, have time to elect a leader in it.
+Each kind of fault starts and stops in turn, at intervals that are uniform between zero and twice `fault_interval_s`.
+So a partition lasts about ten seconds, and nodes with election timeouts of seconds can elect a leader during it.
 """
 
 from __future__ import annotations
@@ -11,6 +11,8 @@ from random import Random
 
 from splitbrain.harness.config import Config
 from splitbrain.harness.seeds import Streams, between
+from splitbrain.harness.sim.kernel.network import NetworkParams
+from splitbrain.harness.workloads import settings_of
 from splitbrain.nemesis.plan.faults import Fault, Topology
 from splitbrain.nemesis.plan.kinds import kind
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -19,13 +21,27 @@ from splitbrain.nemesis.plan.variants import draw_partitions
 PARTITION = "partition"
 TOPOLOGIES: tuple[Topology, ...] = ("one", "halves", "majorities-ring", "minority-third")
 SHORTEST_MS = 10
+HOP_MEAN_US = 2000  # the delay of a message with --latency 0
 
 
-def draw(config: Config, nodes: tuple[str, ...], streams: Streams) -> tuple[FaultEvent, ...]:
-    """The faults of a run; what is still in force at the end is healed there.
+def node_names(config: Config) -> tuple[str, ...]:
+    """Return the names that the user gave, or else n0, n1, ..."""
+    return config.hosts or tuple(f"n{number}" for number in range(config.nodes))
+
+
+def network(config: Config) -> NetworkParams:
+    """Return the healthy network; `harness.clusters.maelstrom.network` adds the configured latency."""
+    settings = settings_of(config)
+    return NetworkParams(
+        delay_min_us=0, delay_mean_us=HOP_MEAN_US, loss=settings["loss"], duplicate=settings["duplicate"]
+    )
+
+
+def draw_faults(config: Config, nodes: tuple[str, ...], streams: Streams) -> tuple[FaultEvent, ...]:
+    """Draw the faults of a run; those still active at the time limit are healed then.
 
     Raises:
-        FaultError: a kind of fault that there is not.
+        FaultError: a kind of fault is unknown.
     """
     end_ms = int(config.time_limit_s * 1000)
     events = []

@@ -6,16 +6,16 @@ import difflib
 from collections.abc import Mapping
 
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.maelstrom.workloads.base import Workload
-from splitbrain.harness.maelstrom.workloads.broadcast import Broadcast
-from splitbrain.harness.maelstrom.workloads.converging import GCounter, GSet, PnCounter
-from splitbrain.harness.maelstrom.workloads.echo import Echo
-from splitbrain.harness.maelstrom.workloads.kafka import Kafka
-from splitbrain.harness.maelstrom.workloads.lin_kv import LinKv
-from splitbrain.harness.maelstrom.workloads.lin_mutex import LinMutex
-from splitbrain.harness.maelstrom.workloads.transactions import TxnListAppend, TxnRwRegister
-from splitbrain.harness.maelstrom.workloads.unique_ids import UniqueIds
 from splitbrain.harness.own_code import MAELSTROM
+from splitbrain.harness.workloads.maelstrom.base import Workload
+from splitbrain.harness.workloads.maelstrom.broadcast import Broadcast
+from splitbrain.harness.workloads.maelstrom.converging import GCounter, GSet, PnCounter
+from splitbrain.harness.workloads.maelstrom.echo import Echo
+from splitbrain.harness.workloads.maelstrom.kafka import Kafka
+from splitbrain.harness.workloads.maelstrom.lin_kv import LinKv
+from splitbrain.harness.workloads.maelstrom.lin_mutex import LinMutex
+from splitbrain.harness.workloads.maelstrom.transactions import TxnListAppend, TxnRwRegister
+from splitbrain.harness.workloads.maelstrom.unique_ids import UniqueIds
 
 _ALL: tuple[Workload, ...] = (
     Echo(),

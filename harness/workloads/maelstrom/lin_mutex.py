@@ -11,10 +11,10 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.maelstrom.messages import Body, RpcError
-from splitbrain.harness.maelstrom.workloads.base import Client, Workload
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings
+from splitbrain.harness.workloads.maelstrom.base import Client, Workload
+from splitbrain.harness.workloads.maelstrom.messages import Body, RpcError
 
 _REFUSED = 22
 _REQUESTS = {"acquire": "lock", "release": "unlock"}

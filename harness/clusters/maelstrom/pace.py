@@ -20,9 +20,9 @@ from collections.abc import Callable, Iterable
 from heapq import heappop
 from typing import Any
 
+from splitbrain.harness.clusters.maelstrom.idle import State
+from splitbrain.harness.clusters.maelstrom.node import NodeProcess
 from splitbrain.harness.errors import CutShort, Interrupted
-from splitbrain.harness.maelstrom.idle import State
-from splitbrain.harness.maelstrom.node import NodeProcess
 from splitbrain.harness.sim.kernel.loop import SimLoop
 
 CREDIT_NS = 1_000_000_000

@@ -19,11 +19,20 @@ from typing import Any, TypeVar
 
 from splitbrain.harness import workloads
 from splitbrain.harness.clusters.base import Hearing
+from splitbrain.harness.clusters.maelstrom.guard import Guard
+from splitbrain.harness.clusters.maelstrom.journal import Journal
+from splitbrain.harness.clusters.maelstrom.network import MessageNetwork
+from splitbrain.harness.clusters.maelstrom.node import NodeProcess
+from splitbrain.harness.clusters.maelstrom.pace import Machine, Pace, death
+from splitbrain.harness.clusters.maelstrom.services import served, services
 from splitbrain.harness.clusters.sim.base import SimulatedCluster
 from splitbrain.harness.errors import CutShort, Interrupted, SetupError
-from splitbrain.harness.maelstrom.guard import Guard
-from splitbrain.harness.maelstrom.journal import Journal
-from splitbrain.harness.maelstrom.messages import (
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.seeds import Streams
+from splitbrain.harness.sim.kernel import loop as sim_loop
+from splitbrain.harness.transport import NotSent
+from splitbrain.harness.workloads.maelstrom.base import Workload
+from splitbrain.harness.workloads.maelstrom.messages import (
     Body,
     Message,
     MistakeError,
@@ -32,15 +41,6 @@ from splitbrain.harness.maelstrom.messages import (
     shown,
     told,
 )
-from splitbrain.harness.maelstrom.network import MessageNetwork
-from splitbrain.harness.maelstrom.node import NodeProcess
-from splitbrain.harness.maelstrom.pace import Machine, Pace, death
-from splitbrain.harness.maelstrom.services import served, services
-from splitbrain.harness.maelstrom.workloads.base import Workload
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.seeds import Streams
-from splitbrain.harness.sim.kernel import loop as sim_loop
-from splitbrain.harness.transport import NotSent
 from splitbrain.nemesis.target import ProcessState, Ruleset
 
 T = TypeVar("T")
@@ -52,24 +52,43 @@ LOGS = "nodes"
 _CLIENT = re.compile(r"c\d+")
 
 
+class _NoInvariants:
+    """The invariant monitor for programs whose state is unknown."""
+
+    def __init__(self) -> None:
+        self.violations: list[str] = []
+        self.violated_us: int | None = None
+        self.on_violated: Callable[[], None] | None = None
+        self.opened_us = 0
+        self.is_idle = False
+
+    def finish(self) -> None:
+        """There is nothing to check."""
+
+    def committed(self, leader: Any) -> str:
+        """Say why the committed log is unknown."""
+        del leader
+        return "a Maelstrom node does not export its log"
+
+
 class MaelstromCluster(SimulatedCluster[Any]):
     """See the module; one instance serves one run."""
 
-    def __init__(self, plan: Plan, system: Any, run_dir: Path | None) -> None:
+    def __init__(self, plan: Plan, command: Sequence[str], run_dir: Path | None) -> None:
         streams = Streams(plan.seed)
         self.settings = workloads.settings_of(plan.config)
         loop = sim_loop.SimLoop()  # type: ignore[abstract]  # see `harness.clusters.sim`
         network = MessageNetwork(
             loop, streams, plan.network, self.settings["latency"], self.settings["latency_dist"]
         )
-        super().__init__(plan, system, loop, network)
+        super().__init__(plan, _NoInvariants(), loop, network)
         workload = workloads.by_name(plan.config.workload)
         if not isinstance(workload, Workload):
             raise SetupError(
                 f"the workload {workload.name} is none of Maelstrom's; take one named maelstrom:NAME"
             )
         self._workload = workload
-        self._command = system.command
+        self._command = command
         self._run_dir = run_dir
         self._scratch: tempfile.TemporaryDirectory[str] | None = None
         self._guard = Guard()

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.maelstrom.messages import Body, RpcError
-from splitbrain.harness.maelstrom.workloads.base import Client, Workload, field
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.workloads.base import OpTuple, Settings, defaults_of
+from splitbrain.harness.workloads.maelstrom.base import Client, Workload, field
+from splitbrain.harness.workloads.maelstrom.messages import Body, RpcError
 from splitbrain.harness.workloads.register import RegisterWorkload
 
 NO_KEY = 20

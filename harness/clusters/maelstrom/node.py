@@ -17,8 +17,8 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from splitbrain.harness.clusters.maelstrom.idle import State, Watch
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.maelstrom.idle import State, Watch
 
 PART_BYTES = 1 << 16
 LINE_BYTES_MAX = 1 << 26
@@ -114,7 +114,7 @@ class NodeProcess:
         return [line for line in lines if line.strip()]
 
     def state(self) -> State:
-        """What it does now; see `harness.maelstrom.idle`."""
+        """What it does now; see `harness.clusters.maelstrom.idle`."""
         if self._watch is None:
             self._watch = Watch(self._process.pid)
         if self._watch.can_look:

@@ -1,19 +1,58 @@
-"""Clients: one request at a time to one node, and what its answer says about the outcome."""
+"""The driver for Maelstrom nodes, named ``maelstrom:COMMAND LINE``; `harness.clusters.maelstrom` runs them.
+
+A definite error code is ``fail``. An indefinite one or a timeout is ``info``, except for reads, where it is ``fail``.
+"""
 
 from __future__ import annotations
 
+import shlex
+import shutil
+from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 from splitbrain.harness import workloads
-from splitbrain.harness.errors import CutShort
-from splitbrain.harness.maelstrom.messages import Body, MistakeError, RpcError, told
-from splitbrain.harness.maelstrom.workloads.base import Workload
+from splitbrain.harness.errors import ConfigError, CutShort
+from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.systems.base import ClientOptions, Outcome
-from splitbrain.harness.transport import NotSent
+from splitbrain.harness.transport import NotSent, Transport
+from splitbrain.harness.workloads.maelstrom.base import Workload
+from splitbrain.harness.workloads.maelstrom.messages import Body, MistakeError, RpcError, told
+
+
+class MaelstromDriver:
+    """The `harness.systems.base.Driver` of a program that speaks Maelstrom's protocol.
+
+    Attributes:
+        command: the program and its arguments.
+    """
+
+    bugs: Mapping[str, Any] = {}
+    contracts: Mapping[str, Any] = {}
+    service = None
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        try:
+            self.command = shlex.split(name.removeprefix(MAELSTROM))
+        except ValueError as error:
+            raise ConfigError(f"system {name}: {error}; quote the command line as in a shell") from None
+        if not self.command:
+            raise ConfigError(f"system {name}: it names no program; give {MAELSTROM}PATH, or --bin PATH")
+        program = self.command[0]
+        if "/" not in program and not Path(program).exists():
+            program = shutil.which(program) or program
+        self.command[0] = str(Path(program).expanduser().absolute())
+
+    def client(
+        self, transport: Transport, nodes: tuple[str, ...], home: str, client_id: str, options: ClientOptions
+    ) -> MaelstromClient:
+        """Create a client that is bound to one node."""
+        return MaelstromClient(transport, nodes, home, client_id, options)
 
 
 class MaelstromClient:
-    """See the module, rule 2 of the package, and `harness.maelstrom.workloads.base.Client`."""
+    """Sends one request at a time to one node; a `harness.workloads.maelstrom.base.Client`."""
 
     def __init__(
         self, transport: Any, nodes: tuple[str, ...], home: str, client_id: str, options: ClientOptions
@@ -53,7 +92,7 @@ class MaelstromClient:
         return answer
 
     async def invoke(self, f: str, key: Any, value: Any) -> Outcome:
-        """Perform an operation; see rule 2 of the package."""
+        """Perform an operation and classify its outcome."""
         is_read = f in self._workload.reads
         try:
             told = await self._workload.invoke(self, f, key, value)

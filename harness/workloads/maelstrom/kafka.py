@@ -19,10 +19,10 @@ from typing import Any
 
 from splitbrain.checkers.catalogue import CheckerCall
 from splitbrain.harness.config import Config
-from splitbrain.harness.maelstrom.messages import Body, MistakeError, RpcError
-from splitbrain.harness.maelstrom.workloads.base import Client, Workload, arrivals, field
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.workloads.base import OpTuple, Settings
+from splitbrain.harness.workloads.maelstrom.base import Client, Workload, arrivals, field
+from splitbrain.harness.workloads.maelstrom.messages import Body, MistakeError, RpcError
 from splitbrain.harness.workloads.planning import Keys, finals
 
 POLLS_MAX = 1000  # at the end, of one log

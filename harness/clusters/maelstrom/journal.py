@@ -14,9 +14,9 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.clusters.base import Hearing
-from splitbrain.harness.maelstrom.messages import Body, Message
 from splitbrain.harness.record.files import MESSAGES
 from splitbrain.harness.sim.kernel.loop import SimLoop
+from splitbrain.harness.workloads.maelstrom.messages import Body, Message
 
 LINES_MAX = 1_000_000
 PART_LINES = 4096

@@ -15,7 +15,7 @@ Theory of operation
 Outcomes
     `Client.rpc` returns the body of the answer, whose type must be that of the request with ``_ok`` behind it. It
     raises `RpcError` for an error and `TimeoutError` for silence. What `invoke` does not catch decides the outcome by
-    the rules of the package; an answer without a needed field is a `MistakeError`, raised by `field`.
+    the rules of `harness.systems.maelstrom`; `field` raises `MistakeError` for an answer without a needed field.
 
 Final reads
     The second part of a plan is done after every fault was healed and `recovery_s` went by. `everywhere` asks each
@@ -41,9 +41,9 @@ from typing import Any, Protocol
 
 from splitbrain.checkers.catalogue import CheckerCall
 from splitbrain.harness.config import Config
-from splitbrain.harness.maelstrom.messages import Body, MistakeError, told
 from splitbrain.harness.seeds import Streams, below, between
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings
+from splitbrain.harness.workloads.maelstrom.messages import Body, MistakeError, told
 
 LATENCY_MS_MAX = 600_000
 

@@ -1,10 +1,10 @@
-"""What splitbrain makes of a `System`: the parts that a cluster of real nodes asks of a system under test.
+"""The driver for a `System` subclass, which describes a database that runs on real clusters.
 
 Rules of this module
     1. Its nodes are spoken to by the process of its clients (`harness.systems.serving`), for which each cluster has a
        place in their network (`harness.clusters.real.clients`).
-    2. What it cannot do is refused before anything starts: the simulator, a load balancer, members that change, an
-       export of the log, seeded bugs.
+    2. Unsupported features are rejected before anything starts: the simulator, a load balancer, membership changes,
+       an export of the log, seeded bugs.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from __future__ import annotations
 import asyncio
 import sys
 import traceback
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any
 
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.systems.base import Call, ClientOptions, Outcome, Service
+from splitbrain.harness.systems.base import Call, ClientOptions, Outcome
 from splitbrain.harness.systems.contract import OPERATIONS, Node, System, operation_of, serves
 from splitbrain.harness.transport import Transport
 from splitbrain.nemesis.linux.programs import Order
@@ -26,7 +26,7 @@ PROGRAMS = "programs"  # beside the directory of a node on another machine
 GRACE_S = 0.05  # so that it is rather the driver that says that its time is up
 
 
-class ForeignService:
+class ExternalService:
     """How its nodes run; see `harness.systems.base.Service`.
 
     Attributes:
@@ -124,8 +124,8 @@ def _lines(commands: Any, needed: str = "") -> list[list[str]]:
     return [[str(word) for word in command] for command in given]
 
 
-class ForeignSystem:
-    """See the module, and `harness.systems.base.System`."""
+class ExternalDriver:
+    """The `harness.systems.base.Driver` of a system that a `System` subclass describes."""
 
     def __init__(self, system: System, place: str) -> None:
         self.system = system
@@ -134,15 +134,14 @@ class ForeignSystem:
         self.contracts: Mapping[str, Any] = {
             name: OPERATIONS[name] for name in OPERATIONS if serves(system, name)
         }
-        self.foreign = ForeignService(system, place)
-        self.service: Service = self.foreign
-        self.programs = self.foreign.programs
+        self.service = ExternalService(system, place)
+        self.programs = self.service.programs
 
     def client(
         self, transport: Transport, nodes: tuple[str, ...], home: str, client_id: str, options: ClientOptions
-    ) -> ForeignClient:
+    ) -> ExternalClient:
         """A client in the network of the nodes."""
-        return ForeignClient(transport, nodes, home, client_id, options)
+        return ExternalClient(transport, nodes, home, client_id, options)
 
     def why_not(self, workload: str, operations: Iterable[str]) -> str:
         """Why it does not serve that workload, which asks for these operations; "" where it does."""
@@ -159,33 +158,11 @@ class ForeignSystem:
         """The programs that its nodes start, by their names."""
         addresses = {node: f"10.0.0.{number}" for number, node in enumerate(nodes, start=1)}
         place = Node(nodes[0], addresses[nodes[0]], "/nowhere", addresses)
-        order = self.foreign.order(place)
+        order = self.service.order(place)
         return list(dict.fromkeys(line[0] for line in (*order.prepare, *order.commands)))
 
-    def _no_simulator(self) -> NoReturn:
-        raise ConfigError(
-            f"the system {self.name} needs real nodes, and cluster 'sim' has none; add --cluster local, docker or ssh"
-        )
 
-    def watch(self, now_us: Callable[[], int]) -> NoReturn:
-        """Not in the simulator."""
-        del now_us
-        self._no_simulator()
-
-    def sim_process(self, host: Any, nodes: tuple[str, ...], bug: str | None, watch: Any) -> NoReturn:
-        """Likewise."""
-        del host, nodes, bug, watch
-        self._no_simulator()
-
-    def whole_program(
-        self, machine: Any, addresses: Mapping[str, str], bug: str | None, watch: Any
-    ) -> NoReturn:
-        """Likewise."""
-        del machine, addresses, bug, watch
-        self._no_simulator()
-
-
-class ForeignClient:
+class ExternalClient:
     """One process' connection, in the process of the clients."""
 
     def __init__(
