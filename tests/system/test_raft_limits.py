@@ -9,7 +9,7 @@ from contextlib import ExitStack, closing, suppress
 
 import pytest
 
-from splitbrain.raft import http1, limits
+from splitbrain.raft import http1, limits, open_files
 from splitbrain.raft.api import Put, Request, Txn
 from splitbrain.raft.core import Entry, EntryKind, SaveEntries, SaveHardState
 from splitbrain.raft.disk import FileDisk
@@ -184,3 +184,37 @@ def test_a_large_transaction_with_many_watches(server):
         for watcher in watchers:
             assert watcher.recv(12) == b"HTTP/1.1 200"
             watcher.close()
+
+
+@pytest.mark.long
+def test_the_most_connections(server):
+    if open_files.for_connections(http1.CONNECTIONS_MAX) < http1.CONNECTIONS_MAX:
+        pytest.skip("ulimit -n is too low")
+
+    def is_served(client):
+        with suppress(ConnectionError):
+            client.sendall(b"GET /health HTTP/1.1\r\n\r\n")
+            return client.recv(4096).startswith(b"HTTP/1.1 200")
+        return False
+
+    server.restart()
+    with ExitStack() as stack:
+        oldest = stack.enter_context(server.connect())
+        for _ in range(http1.CONNECTIONS_MAX - 1):
+            assert is_served(stack.enter_context(server.connect()))
+        assert is_served(oldest)
+        assert is_served(stack.enter_context(server.connect()))
+        assert not is_served(oldest)
+
+
+@pytest.mark.long
+def test_pages_of_the_log(server):
+    server.restart()
+    for number in range(1_001):
+        server.ask("PUT", "/v1/keys/x", number)
+    assert len(server.ask("GET", "/v1/log?limit=1001").body["entries"]) == 1_000
+    for size, count in ((2 * MIB - 100, 2), (2 * MIB, 1)):
+        after = server.ask("GET", "/status").body["last_index"]
+        for _ in range(2):
+            server.ask("PUT", "/v1/keys/x", "a" * size)
+        assert len(server.ask("GET", f"/v1/log?after={after}").body["entries"]) == count

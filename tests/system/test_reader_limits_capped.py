@@ -60,3 +60,13 @@ def test_the_longest_line(tmp_path):
     for extra, code in ((0, 0), (1, 254)):
         file.write_bytes(first.ljust(unpack.LINE_BYTES_MAX + extra) + b"\n" + second + b"\n")
         assert splitbrain("check", file, "--model", "register")[0] == code
+
+
+@pytest.mark.long
+def test_the_longest_fault_plan(tmp_path):
+    file = tmp_path / "faults.json"
+    kill = b'[{"id":"a","start_ms":200,"stop_ms":600,"fault":{"fault":"kill","aim":"named","nodes":["n1"]}}]'
+    file.write_bytes(kill.ljust(documents.FAULT_PLAN_BYTES_MAX))
+    assert (
+        splitbrain("run", "--time-limit", 1, "--seed", 1, "--store", tmp_path, "--fault-plan", file)[0] == 0
+    )

@@ -5,6 +5,7 @@ import gzip
 import io
 import json
 import lzma
+import re
 import tracemalloc
 import zipfile
 
@@ -14,7 +15,15 @@ from hypothesis import strategies as st
 
 from splitbrain.checkers import HistoryError, read_history
 from splitbrain.checkers.check import judge
-from splitbrain.checkers.formats import FORMATS, archives, decode_line, nesting, parse_history, unpack
+from splitbrain.checkers.formats import (
+    DIGITS_MAX,
+    FORMATS,
+    archives,
+    decode_line,
+    nesting,
+    parse_history,
+    unpack,
+)
 
 PAIR = (
     b'{"process":0,"type":"invoke","f":"write","value":1}\n{"process":0,"type":"ok","f":"write","value":1}\n'
@@ -127,6 +136,29 @@ def test_limits_of_archives(tmp_path, monkeypatch):
         file.write_bytes(zipped(members))
         with pytest.raises(HistoryError, match=message):
             read_history(file)
+
+
+@pytest.mark.long
+def test_the_most_members_of_an_archive(tmp_path):
+    file = tmp_path / "h.zip"
+    file.write_bytes(
+        zipped({"h.jsonl": PAIR} | dict.fromkeys(map(str, range(archives.MEMBERS_MAX - 1)), b""))
+    )
+    assert len(read_history(file)) == 2
+    with zipfile.ZipFile(file, "a") as archive:
+        archive.writestr("one more", b"")
+    with pytest.raises(HistoryError, match="the limit is 200000"):
+        read_history(file)
+
+
+@pytest.mark.parametrize("form", FORMATS)
+def test_the_most_digits_of_a_process(form):
+    def with_digits(count):
+        return re.sub(rb"\b0\b", b"1" * count, document(form, "1111"))
+
+    assert len(parse_history(with_digits(DIGITS_MAX), form).operations) == 2
+    with pytest.raises(HistoryError, match=r"line \d has a number of more than 4300 digits"):
+        assert parse_history(with_digits(DIGITS_MAX + 1), form).operations
 
 
 def test_no_damage_to_an_archive_gives_another_history_or_a_traceback(tmp_path):

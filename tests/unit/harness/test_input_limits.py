@@ -142,6 +142,40 @@ def test_the_sizes_of_documents(file, stored_plan, stored, monkeypatch):
             read(file(stored(text.encode().ljust(size + 1))))
 
 
+@pytest.mark.parametrize(
+    ("at", "beyond", "message"),
+    [
+        (
+            "rate_hz = 5000\ntime_limit_s = 1000",
+            "rate_hz = 5000.001\ntime_limit_s = 1000",
+            "5000000 operations",
+        ),
+        (f"store = '{'a' * 255}'", f"store = '{'a' * 254}\\u00e4'".replace("'", '"'), "255 bytes"),
+    ],
+)
+def test_a_setting_at_and_beyond_its_limit(file, at, beyond, message):
+    assert config.load(file(at), {})
+    with pytest.raises(ConfigError, match=message):
+        config.load(file(beyond), {})
+
+
+def test_the_longest_name_of_a_suite(file):
+    assert nightly.read(file(f"[suites.{'a' * nightly.SUITE_NAME_CHARS_MAX}]"))
+
+
+def test_how_far_a_plan_reaches_past_its_time_limit(file, stored_plan):
+    def reaching(extra_us, extra_ms):
+        fields, last_s = json.loads(stored_plan), 1 + int(plan.BEYOND_S_MAX)
+        fields["ops"][-1]["at_us"] = last_s * 10**6 + extra_us
+        fields["faults"] = [json.loads(KILL) | {"stop_ms": last_s * 1000 + extra_ms}]
+        return plan.read(file(json.dumps(fields)))
+
+    assert reaching(0, 0).faults
+    for extra, message in (((1, 0), "an operation at"), ((0, 1), "the fault a lasts until")):
+        with pytest.raises(ConfigError, match=message):
+            reaching(*extra)
+
+
 VALUES = st.sampled_from(
     ["1", "-1", "0", "2.0", "1e999", "nan", "inf", "9" * 30, "9" * 400, "9" * 5_000, "true", "null", '""', '"kill"',
      '"\\u0000"', '"\\ud800"', "[]", "[1]", '["kill("]', "{}", "2026-01-01", "[" * 500, '"']

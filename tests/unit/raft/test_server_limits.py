@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.raft import http1, http_admin, http_calls, limits, logs, memory, peers
+from splitbrain.raft import api, http1, http_admin, http_calls, limits, logs, memory, peers
 from splitbrain.raft import settings as server_settings
 from splitbrain.raft.core import Config, Entry, EntryKind, SaveEntries, SaveHardState, SaveSnapshot, Snapshot
 from splitbrain.raft.framing import frame
@@ -55,6 +55,8 @@ def padded_head(size):
         (limits.KEY_BYTES_MAX, lambda n: request("POST /v1/txn", {"ops": [["w", "k" * n, 1]]}), 413),
         (limits.NAME_BYTES_MAX, lambda n: request("POST /v1/leases", {"ttl_ms": 1, "lease": "l" * n}), 413),
         (limits.NAME_BYTES_MAX, lambda n: request("POST /v1/request", ["c" * n, 1, ["put", "x", 1]]), 413),
+        (api.TTL_MS_MAX, lambda n: request("POST /v1/leases", {"ttl_ms": n}), 400),
+        (api.TTL_MS_MAX, lambda n: request("POST /v1/sessions", {"ttl_ms": n}), 400),
         (limits.SEQ_MAX, lambda n: request("POST /v1/request", ["c", n, ["put", "x", 1]]), 413),
     ],
 )
