@@ -21,7 +21,18 @@ if TYPE_CHECKING:
 
 _PLAN, _HISTORY, _RESULTS = "plan.json", "history.jsonl", "results.json"
 #: The checks of a run that need more than its history.
-_OWN = ("harness", "invariants", "liveness", "stats", "faults", "availability", "linearizable-with-log")
+_OWN = (
+    "harness",
+    "test",
+    "property",
+    "replicas",
+    "invariants",
+    "liveness",
+    "stats",
+    "faults",
+    "availability",
+    "linearizable-with-log",
+)
 _INVALID: dict[Any, Validity] = {False: "invalid", "unknown": "unknown"}
 _LINES = 20
 

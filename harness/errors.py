@@ -18,6 +18,7 @@ Valid = Literal["valid", "invalid", "unknown"]
 EXIT_CODES: dict[Valid, int] = {"valid": EXIT_VALID, "invalid": EXIT_INVALID, "unknown": EXIT_UNKNOWN}
 #: How a verdict is written in JSON.
 JSON_VALID: dict[Valid, bool | str] = {"valid": True, "invalid": False, "unknown": "unknown"}
+VALID_OF_JSON: dict[bool | str, Valid] = {shown: valid for valid, shown in JSON_VALID.items()}
 
 
 class SplitbrainError(Exception):

@@ -3,25 +3,31 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Hashable, Sequence
+from collections.abc import Collection, Hashable, Sequence
 
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.linear.problem import Levels, Meter, compile_problem, groups_of
 from splitbrain.checkers.linear.search import search
 from splitbrain.checkers.models import Model
+from splitbrain.checkers.values import show
+from splitbrain.checkers.verdict import KEY_CHARS
 
 BYTES_MAX = 1 << 28
 SECONDS_MAX = 3600.0
 
 
-def first_violations(history: History, model: Model, *, configurations: int) -> dict[Hashable, int]:
+def first_violations(
+    history: History, model: Model, *, configurations: int, keys: Collection[str] | None = None
+) -> dict[Hashable, int]:
     """Of each object that is not linearizable, `Op.index` of the completion with which it became impossible.
 
-    An object that cannot be decided within so many configurations is left out.
+    An object that cannot be decided within so many configurations is left out. With `keys`, written as in
+    `Verdict.failing_keys`, only these are searched.
     """
     found = {
         key: _fails_at(operations, model, configurations)
         for key, operations in groups_of(history, model).items()
+        if keys is None or show(key, KEY_CHARS) in keys
     }
     return {key: index for key, index in found.items() if index is not None}
 

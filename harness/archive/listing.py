@@ -12,16 +12,15 @@ from typing import Literal
 
 import msgspec
 
-from splitbrain.harness.errors import JSON_VALID, ConfigError, Valid
+from splitbrain.harness.errors import VALID_OF_JSON, ConfigError
 from splitbrain.harness.record import files
 from splitbrain.harness.record.files import PACKED
 
 INDEX = ".index.json"
-VERSION = 1
+VERSION = 2
 WHY_CHARS = 200
 _STARTED = re.compile(r"(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)(?=-|\Z)")
 _OF_A_RUN = frozenset({files.PLAN, files.PLAN + PACKED, files.RESULTS})
-_VALID: dict[bool | str, Valid] = {shown: valid for valid, shown in JSON_VALID.items()}
 
 State = Literal["valid", "invalid", "unknown", "running", "unfinished", "damaged"]
 STATES: tuple[State, ...] = ("valid", "invalid", "unknown", "running", "unfinished", "damaged")
@@ -64,7 +63,6 @@ class Row(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 class _Check(msgspec.Struct):
     valid: bool | str
     lines: list[str] = []
-    model: str | None = None
 
 
 class _Results(msgspec.Struct):
@@ -73,6 +71,7 @@ class _Results(msgspec.Struct):
     valid: bool | str
     seed: int
     checks: dict[str, _Check]
+    signature: str | None = None
     ops: int = 0
     faults: int = 0
     sim_seconds: float = 0.0
@@ -183,25 +182,23 @@ def _without_results(run_dir: Path) -> Row | None:
 
 
 def _row(run_dir: Path) -> Row:
-    from splitbrain.harness.verdict.checks import Check  # noqa: PLC0415 - only for runs that the index does not have
-    from splitbrain.harness.verdict.signature import signature  # noqa: PLC0415
-
     started, size = _started(run_dir), size_of(run_dir)
     try:
         results = _read_results((run_dir / files.RESULTS).read_bytes())
-        verdict = _VALID[results.valid]
-        bad = [
-            Check(name, _VALID[check.valid], tuple(check.lines), {"model": check.model})
-            for name, check in results.checks.items()
-            if check.valid is not True
-        ]
+        verdict = VALID_OF_JSON[results.valid]
+        signature = results.signature
+        if signature is None:
+            from splitbrain.harness.verdict import stored  # noqa: PLC0415 - slow to load, and only for old runs
+
+            signature = "" if verdict == "valid" else stored.signature_of(run_dir)
     except (OSError, ValueError, KeyError, RecursionError) as error:
         return Row(name=run_dir.name, state="damaged", started=started, size=size, why=str(error)[:WHY_CHARS])
-    worst = next((check for check in bad if check.valid == verdict and check.lines), None)
+    deciding = (check for check in results.checks.values() if check.valid == results.valid and signature)
+    worst = next((check for check in deciding if check.lines), None)
     return Row(
         name=run_dir.name, state=verdict, started=started, size=size, seed=results.seed, system=results.system,
         workload=results.workload, cluster=results.cluster, bug=results.bug, ops=results.ops, faults=results.faults,
-        sim_seconds=results.sim_seconds, wall_seconds=results.wall_seconds, signature=signature(bad, verdict),
+        sim_seconds=results.sim_seconds, wall_seconds=results.wall_seconds, signature=signature,
         why=worst.lines[0][:WHY_CHARS] if worst is not None else "",
     )  # fmt: skip
 

@@ -14,10 +14,10 @@ import msgspec
 
 from splitbrain.checkers.words import counted
 from splitbrain.harness import systems
+from splitbrain.harness.components import unknown_bug
 from splitbrain.harness.config import Config, seconds
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError
-from splitbrain.harness.run.execute import unknown_bug
 from splitbrain.harness.sweep import hunt, pool
 from splitbrain.harness.sweep.hunt import Find, Prey, Trophy
 

@@ -24,7 +24,7 @@ from splitbrain.harness.scenario.many import Outcome, load_scenario, outcome, ou
 from splitbrain.harness.scenario.struck import missing
 from splitbrain.harness.scenario.watch import Watcher
 from splitbrain.harness.seeds import seed_range
-from splitbrain.harness.verdict.signature import general
+from splitbrain.harness.verdict.signature import normalize
 from splitbrain.nemesis.plan.schedule import encode
 
 TIME_LIMIT_S_MAX = 1e6
@@ -319,7 +319,7 @@ class _Total:
         """The seeds that failed, those of one kind together; the kind with the lowest seed first."""
         found: dict[tuple[str, str], list[int]] = {}
         for one in sorted(self.failed, key=lambda one: one.seed):
-            found.setdefault((one.valid, general(one.why)), []).append(one.seed)
+            found.setdefault((one.valid, normalize(one.why)), []).append(one.seed)
         return list(found.values())
 
     def quiet(self, asked: Sequence[str]) -> Iterator[str]:

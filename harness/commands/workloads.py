@@ -15,10 +15,10 @@ from splitbrain.harness import clusters, systems, workloads
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import compose
 from splitbrain.harness.commands.measure import BUGS, is_served, table
+from splitbrain.harness.components import unknown_bug
 from splitbrain.harness.config import Config, load, located
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.run.execute import unknown_bug
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.base import Workload, defaults_of
 

@@ -15,14 +15,9 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.record.recorder import MemoryRecorder
-from splitbrain.harness.run import runner
-from splitbrain.harness.run.progress import QuietProgress
+from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.sweep.one import Result, Task, plan_of, run_one
-from splitbrain.harness.systems.tuning import system_of
-from splitbrain.harness.verdict import judge
 from splitbrain.harness.verdict.checks import Check
 
 INSIDE = "invariants"  # the check that looks into the nodes
@@ -61,8 +56,5 @@ def passes(checks: Sequence[Check], name: str, answers: int) -> bool:
 
 def _checks_of(plan: Plan) -> tuple[Sequence[Check], int]:
     """All checks of a simulated run, which repeats itself, and how many answers clients got."""
-    system = system_of(plan.config)
-    cluster = make_cluster(plan, system)
-    recorder = MemoryRecorder(cluster.now_ns)
-    record = runner.run(plan, cluster, system, recorder, QuietProgress())
-    return judge.judge(recorder.ops, plan.config, recorder, record), recorder.count("ok")
+    run = run_in_memory(plan)
+    return run.checks(), run.recorder.count("ok")

@@ -51,6 +51,7 @@ class RunRecord:
     Attributes:
         faults: one record for each planned fault, in order of their start, then one for each that was set off.
         problems: sentences about what the harness could not do.
+        crashes: those of the problems that report a node that ended by itself.
         skipped: operations that were planned but not started before the time limit.
         performed: what a live generator has asked for, as operations of a plan.
         interrupted: the user ended the run early.
@@ -68,6 +69,7 @@ class RunRecord:
 
     faults: list[FaultRecord] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
+    crashes: list[str] = field(default_factory=list)
     skipped: int = 0
     performed: list[PlannedOp] = field(default_factory=list)
     interrupted: bool = False

@@ -10,12 +10,12 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers import model_by_name
 from splitbrain.checkers.linear.online import Online
-from splitbrain.checkers.models import Register
-from splitbrain.harness import clusters, page, workloads
+from splitbrain.checkers.models import Model, Register
+from splitbrain.harness import clusters, page
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import compose, make_cluster
+from splitbrain.harness.components import Components, resolve
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, DisagreementError
 from splitbrain.harness.interrupts import interruptible
@@ -24,7 +24,6 @@ from splitbrain.harness.record import store
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.run import runner, trace
 from splitbrain.harness.run.runner import Progress
-from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict import judge, plot, report
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.nemesis.plan.composition import kinds_in, parse
@@ -59,17 +58,15 @@ def execute(plan: Plan, run_dir: Path, progress: Progress, *, live: Any = None) 
 
 def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execution:
     started_s = time.monotonic()
-    system = system_of(plan.config)
-    workload = workloads.by_name(plan.config.workload)
-    if plan.config.bug is not None and plan.config.bug not in system.bugs:
-        raise ConfigError(unknown_bug(plan.config.bug, system.bugs))
+    components = resolve(plan.config)
+    system = components.system
     cluster = make_cluster(plan, system, run_dir)
     recorder = Recorder(
         run_dir / store.HISTORY,
-        model=workload.model,
-        checkers=judge.checkers_of(plan.config),
+        model=components.workload.model,
+        checkers=components.checkers,
         now_ns=cluster.now_ns,
-        online=online_check(plan, workload.model) if plan.config.online else None,
+        online=online_check(plan, components.model) if plan.config.online else None,
     )
     try:
         with interruptible(cluster.interrupt):
@@ -84,7 +81,7 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execut
         store.save_log(run_dir, log)
     if plan.config.cluster == "sim":  # real clusters have saved what their nodes logged
         store.save_events(run_dir, record.events)
-    checks = judge.judge(recorder.ops, plan.config, recorder, record, confirm="all")
+    checks = judge.judge(components, recorder, record, confirm="all")
     result = report.results(plan, recorder, record, checks, run_dir, time.monotonic() - started_s)
     text = report.text(result, checks)
     store.seal(run_dir, result, text)
@@ -112,23 +109,20 @@ def checked(config: Config) -> Config:
     Raises:
         ConfigError: an unknown workload, option, cluster, system or bug, or what does not go together.
     """
-    workloads.checkers_of(config)
-    if config.with_log and not workloads.by_name(config.workload).model:
+    components = resolve(config)
+    if config.with_log and components.model is None:
         raise ConfigError(
             f"with log bounds what a model allows, and the workload {config.workload} has none; leave it out"
         )
     clusters.require(config.cluster)
-    _refuse_idle_faults(config)
-    system = system_of(config)
-    if config.bug is not None and config.bug not in system.bugs:
-        raise ConfigError(unknown_bug(config.bug, system.bugs))
+    _refuse_idle_faults(components)
     return compose.with_nodes(config)
 
 
-def _refuse_idle_faults(config: Config) -> None:
+def _refuse_idle_faults(components: Components) -> None:
     """A fault that nothing in the run can set off would be a quiet run."""
     try:
-        kinds = (*kinds_in(map(parse, config.faults)), *workloads.by_name(config.workload).faults)
+        kinds = (*kinds_in(map(parse, components.config.faults)), *components.workload.faults)
         wanted = {name: kind(name).only_with for name in kinds}
     except FaultError as error:
         raise ConfigError(str(error)) from None
@@ -139,13 +133,12 @@ def _refuse_idle_faults(config: Config) -> None:
             )
 
 
-def online_check(plan: Plan, model_name: str) -> Online:
+def online_check(plan: Plan, model: Model | None) -> Online:
     """What checks the plan's history while it is recorded.
 
     Raises:
         ConfigError: it is no history of a register that is only read and written.
     """
-    model = model_by_name(model_name) if model_name else None
     if not isinstance(model, Register):
         raise ConfigError(
             f"online checks registers, and the workload {plan.config.workload} has none; leave it out"
@@ -156,8 +149,3 @@ def online_check(plan: Plan, model_name: str) -> Online:
             f"online checks reads and writes only, and the plan has {other}; add --option cas=false, or leave it out"
         )
     return Online(model.start, silent_nil=not model.strict_nil, model=model.name)
-
-
-def unknown_bug(name: str, known: Any) -> str:
-    """The sentence for a bug that the system does not have."""
-    return f"unknown bug {name!r}; `splitbrain bugs` lists them: {', '.join(known)}"

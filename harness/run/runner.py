@@ -96,7 +96,8 @@ def run(
         runner.result.problems += cluster.left()
     runner.injector.close()
     runner.result.problems += runner.injector.problems
-    runner.result.problems += cluster.deaths()
+    runner.result.crashes = list(cluster.deaths())
+    runner.result.problems += runner.result.crashes
     runner.result.violations = cluster.violations()
     runner.result.violated_ns = cluster.violated_ns() if isinstance(cluster, Insight) else None
     runner.result.replicas = cluster.replicas() if isinstance(cluster, Replicated) else None

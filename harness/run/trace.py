@@ -24,6 +24,7 @@ from splitbrain.checkers import Op, encode_op, read_history
 from splitbrain.checkers.formats.unpack import open_lines, stored
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.sim import SimCluster
+from splitbrain.harness.components import resolve
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files
@@ -31,7 +32,6 @@ from splitbrain.harness.record.older import same_line
 from splitbrain.harness.record.recorder import MemoryRecorder
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.progress import QuietProgress
-from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict import judge, report
 from splitbrain.harness.verdict.effect import spans_of
 
@@ -166,7 +166,7 @@ def trace(plan: Plan, history: Path, wrong_s: float | None, seconds: float = SEC
     if plan.config.cluster != "sim":
         return Trace()
     try:
-        system = system_of(plan.config)
+        system = resolve(plan.config).system
         cluster = make_cluster(plan, system)
         if not isinstance(cluster, SimCluster):
             return Trace()
@@ -227,7 +227,7 @@ def save_again(run_dir: Path, plan: Plan, result: Mapping[str, Any]) -> None:
         save(run_dir, plan, result)
         return
     ops = read_history(stored(run_dir / files.HISTORY)).lines
-    checks = [check for check in judge.check_workload(ops, plan.config) if check.valid == "invalid"]
+    checks = [check for check in judge.check_workload(ops, resolve(plan.config)) if check.valid == "invalid"]
     wrong_s = report.wrong_s(ops, spans_of(ops), checks, None)
     found = trace(plan, run_dir / files.HISTORY, wrong_s)
     found.wrong_s = found.wrong_s if wrong_s is None else wrong_s

@@ -16,7 +16,7 @@ import traceback
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from splitbrain.checkers.history import Op
 from splitbrain.harness.errors import ConfigError, InternalError, Interrupted, SplitbrainError, Valid
@@ -32,6 +32,9 @@ from splitbrain.harness.sim.kernel.delay_bounding import DelaySchedule
 from splitbrain.harness.sim.kernel.loop import SimDeadlock
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.world import World
+
+if TYPE_CHECKING:
+    from splitbrain.checkers.models import Model
 
 LINES_MAX = 30
 TEST_LIMIT_FACTOR = 20.0  # how much longer than the faults a test may take before it counts as stuck
@@ -188,10 +191,9 @@ def _run(scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float, *, i
         valid = "invalid" if valid == "invalid" else "unknown"
     if sim.model is not None:
         Tripwire.disarm()  # the checker uses numpy and numba
-        _check_name(sim.model)
         from splitbrain.harness.verdict.linearizable import check_model  # noqa: PLC0415 - most tests have no model
 
-        check = check_model(sim.ops, sim.model, of_user=True)
+        check = check_model(sim.ops, _model_of(sim.model), of_user=True)
         if check.valid != "valid":
             lines += check.lines
             valid = "invalid" if "invalid" in (valid, check.valid) else "unknown"
@@ -230,7 +232,7 @@ def _test_of(scenario: Any, sim: Sim) -> Test:
     if not callable(test):
         raise ConfigError("the scenario returned no test; let it return an async function without arguments")
     if sim.model is not None:
-        _check_name(sim.model)
+        _model_of(sim.model)
     return test  # type: ignore[no-any-return]
 
 
@@ -243,13 +245,13 @@ async def _whole_test(scenario: Any, sim: Sim) -> None:
         )
 
 
-def _check_name(model: Any) -> None:
+def _model_of(model: object) -> Model:
     if not isinstance(model, str):
         raise ConfigError(f"sim.model is {model!r}; give the name of a model, see docs/models.md")
     from splitbrain.checkers.models import model_by_name  # noqa: PLC0415 - most tests have no model
 
     try:
-        model_by_name(model)
+        return model_by_name(model)
     except ValueError as error:
         raise ConfigError(f"sim.model: {error}") from None
 

@@ -17,13 +17,13 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from splitbrain.checkers import History, Model, Op, model_by_name
+from splitbrain.checkers import History, Model, Op
 from splitbrain.checkers.catalogue import run_checker
 from splitbrain.checkers.linear.first import first_violations
-from splitbrain.harness import workloads
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.base import Cluster, Insight
 from splitbrain.harness.clusters.sim import SimCluster
+from splitbrain.harness.components import resolve
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record.facts import RunRecord
@@ -32,7 +32,6 @@ from splitbrain.harness.run import runner
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.sim.messages.host import Observer, SimHost
 from splitbrain.harness.systems.tuning import system_of
-from splitbrain.harness.verdict import judge
 
 __all__ = ["Attempt", "MemoryRecorder", "Violation", "attempt", "find_violations", "violations_of"]
 
@@ -168,12 +167,11 @@ def violations_of(
     ops: Sequence[Op], config: Config, *, configurations: int = CONFIGURATIONS_MAX
 ) -> tuple[Violation, ...]:
     """Where the history goes wrong by its workload's model and checkers, in order of time."""
-    workload = workloads.by_name(config.workload)
+    components = resolve(config)
     found: list[Violation] = []
-    if workload.model:
-        model = model_by_name(workload.model)
-        found += find_violations(ops, model, configurations=configurations)
-    for call in judge.checkers_of(config):
+    if components.model is not None:
+        found += find_violations(ops, components.model, configurations=configurations)
+    for call in components.checkers:
         verdict = run_checker(call, History.of(ops))
         found += [Violation(ops[index].key, index, ops[index].time_ns, call.name) for index in verdict.at]
         if verdict.valid == "invalid" and not verdict.at and ops:  # a checker need not say where it is

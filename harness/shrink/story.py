@@ -36,6 +36,7 @@ from splitbrain.checkers import Op
 from splitbrain.checkers.words import counted
 from splitbrain.harness import systems
 from splitbrain.harness.clusters.maelstrom.journal import between_nodes
+from splitbrain.harness.components import resolve
 from splitbrain.harness.config import Config
 from splitbrain.harness.own_code import short as short_name
 from splitbrain.harness.plan import Plan
@@ -81,7 +82,7 @@ def tell(plan: Plan, wanted: str = "") -> str:
         return tell(plan, told.violations[0].what)  # with what there is to say of logs
     said = [
         line
-        for check in judge.check_workload(told.ops, plan.config)
+        for check in judge.check_workload(told.ops, resolve(plan.config))
         if check.valid == "invalid"
         for line in check.lines
     ]

@@ -18,26 +18,22 @@ import msgspec
 
 from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
-from splitbrain.harness.clusters import make_cluster
-from splitbrain.harness.clusters.base import Insight
+from splitbrain.harness.clusters.base import Cluster, Insight
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import JSON_VALID, DisagreementError, InternalError, SetupError, Valid
-from splitbrain.harness.interrupts import interrupted_after
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.search import varied
 from splitbrain.harness.plan.swarm import swarmed
 from splitbrain.harness.record import store
 from splitbrain.harness.record.facts import RunRecord
-from splitbrain.harness.run import runner
 from splitbrain.harness.run.execute import execute, present
+from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.run.progress import QuietProgress
-from splitbrain.harness.shrink.attempt import DIED, MemoryRecorder
+from splitbrain.harness.shrink.attempt import DIED
 from splitbrain.harness.sweep.pool import UNBROKEN
 from splitbrain.harness.sweep.reached import Observer
-from splitbrain.harness.systems.tuning import system_of
-from splitbrain.harness.verdict import judge
-from splitbrain.harness.verdict.checks import Check
-from splitbrain.harness.verdict.signature import general, signature
+from splitbrain.harness.verdict.checks import Check, merged
+from splitbrain.harness.verdict.signature import normalize, signature
 from splitbrain.nemesis.plan.composition import kinds_in, parse
 
 LINES_KEPT = {"invalid": 23, "unknown": 3}  # of a check
@@ -124,7 +120,7 @@ def run_one(task: Task) -> Result:
 
 def failed(task: Task, why: str) -> Result:
     """The result of a task that could not be run."""
-    said = general(f"crashed: {why}")
+    said = normalize(f"crashed: {why}")
     return Result(task.seed, "unknown", signature=said, evidence=(why,), suite=task.suite)
 
 
@@ -147,18 +143,17 @@ def _run(task: Task) -> Result:
     config = plan.config
     if not config.repeats_itself:
         return _run_real(plan, keep=task.keep)
-    system = system_of(config)
-    cluster = make_cluster(plan, system)
     observer = Observer()
-    if not task.looks_inside and isinstance(cluster, Insight):
-        cluster.watch_nothing()
-    else:
-        observer.attach(cluster)
-    recorder = MemoryRecorder(cluster.now_ns)
-    with interrupted_after(task.most_s, cluster.interrupt):
-        record = runner.run(plan, cluster, system, recorder, QuietProgress())
-    checks = judge.judge(recorder.ops, config, recorder, record)
-    verdict = judge.merged(checks)
+
+    def prepare(cluster: Cluster) -> None:
+        if not task.looks_inside and isinstance(cluster, Insight):
+            cluster.watch_nothing()
+        else:
+            observer.attach(cluster)
+
+    run = run_in_memory(plan, prepare=prepare, cpu_limit_s=task.most_s)
+    cluster, recorder, record, checks = run.cluster, run.recorder, run.record, run.checks()
+    verdict = merged(checks)
     if disputed := next((check for check in checks if check.is_disagreement), None):
         # Storing the run raises the same error, with the run directory.
         _, trouble = store_failure(plan, verdict)
@@ -170,7 +165,7 @@ def _run(task: Task) -> Result:
     return Result(
         task.seed,
         verdict,
-        signature=signature(bad, verdict),
+        signature=signature(checks, config.system),
         evidence=(*_evidence(bad), *trouble),
         run_dir=run_dir,
         ops=sum(1 for op in recorder.ops if op.type == "invoke" and isinstance(op.process, int)),
@@ -193,7 +188,7 @@ def _run_real(plan: Plan, *, keep: bool) -> Result:
 def _stored_real(plan: Plan, *, keep: bool) -> Result:
     run_dir = store.create(Path(plan.config.store), plan)
     execution = execute(plan, run_dir, QuietProgress())
-    verdict = judge.merged(execution.checks)
+    verdict = merged(execution.checks)
     bad = [check for check in execution.checks if check.valid != "valid"]
     is_kept = verdict != "valid" and keep
     if is_kept:
@@ -203,7 +198,7 @@ def _stored_real(plan: Plan, *, keep: bool) -> Result:
     return Result(
         plan.seed,
         verdict,
-        signature=signature(bad, verdict),
+        signature=signature(execution.checks, plan.config.system),
         evidence=_evidence(bad),
         run_dir=str(run_dir) if is_kept else None,
         ops=execution.result["ops"],

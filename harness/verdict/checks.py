@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -21,3 +22,11 @@ class Check:
     def is_disagreement(self) -> bool:
         """Whether the graph checker contradicted a fast checker, which is an internal error."""
         return bool(self.details.get("confirmation", {}).get("is_disagreement"))
+
+
+def merged(checks: Sequence[Check]) -> Valid:
+    """Return the worst verdict of the checks: invalid, else unknown, else valid."""
+    for worst in ("invalid", "unknown"):
+        if any(check.valid == worst for check in checks):
+            return worst
+    return "valid"

@@ -31,85 +31,70 @@ from splitbrain.checkers import (
     History,
     Op,
     check_stats,
-    model_by_name,
 )
 from splitbrain.checkers.catalogue import CheckerCall, run_checker
 from splitbrain.checkers.linear.committed import CHECKER, LoggedRequest, check_with_log
 from splitbrain.checkers.verdict import ConfirmationScope
-from splitbrain.harness import systems, workloads
+from splitbrain.harness.components import Components
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.plan import liveness
 from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
-from splitbrain.harness.systems.base import RevisionDriver
 from splitbrain.harness.verdict import availability, effect
-from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.linearizable import check_model, crashed, details
+from splitbrain.harness.verdict.signature import crash_anomaly
 from splitbrain.nemesis.plan.composition import kinds_in, parse
 
 PROBLEMS_SHOWN = 10
 
 
 def judge(
-    ops: Sequence[Op],
-    config: Config,
+    components: Components,
     recorder: Recorder,
     record: RunRecord,
     *,
     confirm: ConfirmationScope = "counterexample",
 ) -> tuple[Check, ...]:
-    """All checks of a run; `confirm` is what the graph checker decides a second time."""
-    checks = (
-        *check_workload(ops, config, confirm=confirm),
+    """Run all checks of a run; `confirm` is what the graph checker decides a second time."""
+    ops, config = recorder.ops, components.config
+    spans = effect.spans_of(ops)
+    checks = [
+        *check_workload(ops, components, confirm=confirm),
         *check_invariants(record),
         *check_replicas(record),
         check_operations(ops),
         check_harness(record),
-    )
-    checks = (*checks, *check_online(recorder, config), *check_log(ops, config, record, confirm=confirm))
-    spans = effect.spans_of(ops)
-    checks = (*checks, check_availability(spans, config, record))
+        *check_online(recorder, config),
+        *check_log(ops, components, record, confirm=confirm),
+        check_availability(spans, config, record),
+    ]
     if config.faults or record.faults:
-        checks = (*checks, check_effect(spans, config, record))
-    return (*checks, check_liveness(record.liveness)) if record.liveness is not None else checks
-
-
-def check_workload(
-    ops: Sequence[Op], config: Config, *, confirm: ConfirmationScope = "none"
-) -> tuple[Check, ...]:
-    """What the workload's model and its checkers say of the history."""
-    workload = workloads.by_name(config.workload)
-    checks = [check_model(ops, workload.model, confirm=confirm)] if workload.model else []
-    own = {call.name for call in workloads.checkers_of(config)}
-    for call in checkers_of(config):
-        if call.name not in own and all(op.revision is None for op in ops):
-            continue  # as where every read found nothing
-        check = check_with(ops, call, confirm=confirm)
-        is_told = call.name in own or (check.valid != "valid" and merged(checks) != "invalid")
-        checks.append(check if is_told else replace(check, lines=()))
+        checks.append(check_effect(spans, config, record))
+    if record.liveness is not None:
+        checks.append(check_liveness(record.liveness))
     return tuple(checks)
 
 
-def checkers_of(config: Config) -> tuple[CheckerCall, ...]:
-    """What decides about a history of this configuration, beside the workload's model.
-
-    Raises:
-        ConfigError: nothing would, or there is no such checker.
-    """
-    calls = workloads.checkers_of(config)
-    system = systems.by_name(config.system)
-    reads = (
-        system.numbers(workloads.contract_of(config.workload)) if isinstance(system, RevisionDriver) else None
-    )
-    if reads is None:
-        return calls
-    plain, beside = CheckerCall("revisions"), CheckerCall("revisions", {"reads": reads})
-    if any(call.name == plain.name for call in calls):
-        return tuple(beside if call == plain else call for call in calls)
-    return (*calls, beside)
+def check_workload(
+    ops: Sequence[Op], components: Components, *, confirm: ConfirmationScope = "none"
+) -> tuple[Check, ...]:
+    """Check the history against the workload's model and checkers."""
+    checks = []
+    if components.model is not None:
+        load_end_ns = int(components.config.time_limit_s * 1e9)
+        checks.append(check_model(ops, components.model, confirm=confirm, load_end_ns=load_end_ns))
+    for call in components.checkers:
+        is_requested = call.name in components.requested
+        if not is_requested and all(op.revision is None for op in ops):
+            continue  # as where every read found nothing
+        check = check_with(ops, call, confirm=confirm)
+        is_shown = is_requested or (check.valid != "valid" and merged(checks) != "invalid")
+        checks.append(check if is_shown else replace(check, lines=()))
+    return tuple(checks)
 
 
 def check_with(ops: Sequence[Op], call: CheckerCall, *, confirm: ConfirmationScope = "none") -> Check:
@@ -121,14 +106,6 @@ def check_with(ops: Sequence[Op], call: CheckerCall, *, confirm: ConfirmationSco
     return Check(call.name, verdict.valid, tuple(verdict.lines()), details(verdict))
 
 
-def merged(checks: Sequence[Check]) -> Valid:
-    """The worst of them."""
-    for worst in ("invalid", "unknown"):
-        if any(check.valid == worst for check in checks):
-            return worst
-    return "valid"
-
-
 def log_of(record: RunRecord) -> tuple[LoggedRequest, ...] | str:
     """Every request that needed an entry of the log, with its place there; or why that is not known."""
     if isinstance(record.log, str):
@@ -138,15 +115,15 @@ def log_of(record: RunRecord) -> tuple[LoggedRequest, ...] | str:
 
 
 def check_log(
-    ops: Sequence[Op], config: Config, record: RunRecord, *, confirm: ConfirmationScope = "none"
+    ops: Sequence[Op], components: Components, record: RunRecord, *, confirm: ConfirmationScope = "none"
 ) -> tuple[Check, ...]:
     """Is the history linearizable if the system's log is believed? Nothing where that was not asked for."""
-    if not config.with_log:
+    model = components.model
+    if not components.config.with_log or model is None:
         return ()
     log = log_of(record)
     if isinstance(log, str):
         return (Check(CHECKER, "unknown", (f"there is no complete log: {log}",)),)
-    model = model_by_name(workloads.by_name(config.workload).model)
     try:
         verdict = check_with_log(History.of(ops), model, log, budget=Budget(), confirm=confirm)
     except Exception as error:  # noqa: BLE001 - whatever a checker dies of, the answer is unknown
@@ -230,4 +207,5 @@ def check_harness(record: RunRecord) -> Check:
         problems.insert(
             0, f"interrupted at {record.end_ns / 1e9:.1f} s; what was recorded up to there was checked"
         )
-    return Check("harness", "unknown" if problems else "valid", tuple(problems))
+    crash = {"anomaly": crash_anomaly(record.crashes[0])} if record.crashes else {}
+    return Check("harness", "unknown" if problems else "valid", tuple(problems), crash)

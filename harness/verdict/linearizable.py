@@ -9,10 +9,14 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers import Budget, History, HistoryError, Op, Verdict, check_linearizable, model_by_name
+from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict, check_linearizable
 from splitbrain.checkers.drawing import abridged
 from splitbrain.checkers.verdict import ConfirmationScope
+from splitbrain.harness.verdict.anomalies import find_anomalies
 from splitbrain.harness.verdict.checks import Check
+
+CLASSIFIED_KEYS_MAX = 100
+CONFIGURATIONS_MAX = 50_000  # for each key, to classify its violation
 
 
 def details(verdict: Verdict) -> dict[str, Any]:
@@ -28,23 +32,34 @@ def crashed(name: str, error: Exception) -> Check:
 
 
 def check_model(
-    ops: Sequence[Op], model: str, *, of_user: bool = False, confirm: ConfirmationScope = "counterexample"
+    ops: Sequence[Op],
+    model: Model,
+    *,
+    of_user: bool = False,
+    confirm: ConfirmationScope = "counterexample",
+    load_end_ns: int | None = None,
 ) -> Check:
-    """Is the history linearizable?
+    """Check that the history is linearizable, and name the anomaly if it is not; see `find_anomalies`.
 
     Raises:
         HistoryError: it is none of this model's, and was recorded by a user's own test.
     """
     try:
-        verdict: Verdict = check_linearizable(ops, model_by_name(model), budget=Budget(), confirm=confirm)
+        verdict: Verdict = check_linearizable(ops, model, budget=Budget(), confirm=confirm)
     except HistoryError as error:
         if of_user:
             raise
         return crashed("linearizable", error)
     except Exception as error:  # noqa: BLE001 - whatever a checker dies of, the answer is unknown
         return crashed("linearizable", error)
-    if verdict.valid == "invalid":
-        from splitbrain.checkers.hints import hints  # noqa: PLC0415 - slow to load
+    if verdict.valid != "invalid":
+        return Check("linearizable", verdict.valid, tuple(verdict.lines()), details(verdict))
+    from splitbrain.checkers.hints import hints  # noqa: PLC0415 - slow to load
 
-        verdict = replace(verdict, notes=(*verdict.notes, *hints(History.of(ops), None)))
-    return Check("linearizable", verdict.valid, tuple(verdict.lines()), details(verdict))
+    verdict = replace(verdict, notes=(*verdict.notes, *hints(History.of(ops), None)))
+    keys = verdict.failing_keys[:CLASSIFIED_KEYS_MAX] if verdict.keys > 1 else None
+    anomalies = find_anomalies(
+        ops, model, configurations=CONFIGURATIONS_MAX, load_end_ns=load_end_ns, keys=keys
+    )
+    named = {"anomaly": anomalies[0].name} if anomalies else {}
+    return Check("linearizable", "invalid", tuple(verdict.lines()), details(verdict) | named)

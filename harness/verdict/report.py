@@ -10,20 +10,21 @@ from typing import Any
 from splitbrain.checkers import Op
 from splitbrain.checkers.text import one_message
 from splitbrain.checkers.words import BEFORE
-from splitbrain.harness.errors import JSON_VALID, Valid
+from splitbrain.harness.errors import JSON_VALID, VALID_OF_JSON, Valid
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
-from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import NEVER_NS, Overlaps, Span, spans_of, to_json
-from splitbrain.harness.verdict.judge import merged
+from splitbrain.harness.verdict.signature import signature
 
 FAULTS_LISTED = 60
 _SHAPERS = {"netem": "tc netem", "nfqueue": "NFQUEUE (this kernel has no netem)"}
 
 SUMMARY_FIELDS = (
     "valid", "seed", "ops", "ok", "fail", "info", "faults", "run_dir", "sim_seconds", "wall_seconds", "history_sha256",
+    "signature",
 )  # fmt: skip
 
 
@@ -36,6 +37,7 @@ def results(
     return {
         "valid": JSON_VALID[merged(checks)],
         "seed": plan.seed,
+        "signature": signature(checks, plan.config.system),
         "ops": len(spans),
         "ok": recorder.count("ok"),
         "fail": recorder.count("fail"),
@@ -82,11 +84,7 @@ def wrong_s(
 
 def exit_verdict(result: dict[str, Any]) -> Valid:
     """The verdict in a result value."""
-    return next(
-        valid
-        for valid, shown in JSON_VALID.items()
-        if shown == result["valid"] and type(shown) is type(result["valid"])
-    )
+    return VALID_OF_JSON[result["valid"]]
 
 
 def _by_f(recorder: Recorder) -> dict[str, dict[str, int]]:
@@ -153,7 +151,9 @@ def _steps(line: str) -> list[str]:
 
 def text(result: dict[str, Any], checks: Sequence[Check]) -> str:
     """The report for people."""
-    lines = [f"verdict: {_word(result['valid'])}", ""]
+    lines = [f"verdict: {exit_verdict(result).upper()}", ""]
+    if result["valid"] is False:
+        lines.insert(1, f"failure: {result['signature']}")
     for check in checks:
         if check.lines:
             shown = (line for one in check.lines for line in _steps(one))
@@ -225,7 +225,3 @@ def _fault_lines(events: Sequence[dict[str, Any]]) -> list[str]:
 
 def _in_brackets(lines: Sequence[str]) -> str:
     return f" ({lines[0]})" if lines else ""
-
-
-def _word(valid: bool | str) -> str:  # noqa: FBT001 - a value of JSON
-    return {True: "VALID", False: "INVALID"}.get(valid, "UNKNOWN") if isinstance(valid, bool) else "UNKNOWN"

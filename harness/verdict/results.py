@@ -17,11 +17,9 @@ import msgspec
 
 from splitbrain.checkers import History, read_history
 from splitbrain.harness import plan as plans
-from splitbrain.harness.errors import JSON_VALID, ConfigError, Valid
+from splitbrain.harness.errors import VALID_OF_JSON, ConfigError, Valid
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
-
-_VALID: Mapping[bool | str, Valid] = {shown: valid for valid, shown in JSON_VALID.items()}
 
 
 class CheckResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -76,6 +74,7 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
         wall_seconds: how long running and checking took.
         history_sha256: digest of the history; equal for equal runs of the simulator.
         bug: the seeded bug that the system had, or None.
+        signature: identifies the kind of failure; empty for a valid run, and for one of an earlier release.
     """
 
     valid: Valid
@@ -95,6 +94,7 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
     cluster: str = ""
     bug: str | None = None
     interrupted: bool = False
+    signature: str = ""
 
     @property
     def history(self) -> History:
@@ -130,11 +130,11 @@ def read_run(directory: str | Path) -> Run:
 def run_of(results: Mapping[str, Any], directory: Path) -> Run:
     """The typed form of results."""
     checks = [
-        {"name": name, "valid": _VALID[check["valid"]], "lines": check["lines"]}
+        {"name": name, "valid": VALID_OF_JSON[check["valid"]], "lines": check["lines"]}
         for name, check in results["checks"].items()
     ]
     known = {
-        "valid": _VALID[results["valid"]],
+        "valid": VALID_OF_JSON[results["valid"]],
         "directory": directory,
         "faults": results["fault_events"],
         "checks": checks,

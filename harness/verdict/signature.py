@@ -1,27 +1,107 @@
-"""What failures of one kind have in common: the check, and what it said without figures and names."""
+"""Failure signatures: the one definition of "the same failure".
+
+    linearizable: stale read (raft)
+    list-append: G-single (postgresql)
+    invariants: Leader Completeness (raft)
+    property: at most one leader (test_election)
+    harness: crash: assertion failed: log is corrupt (MyDb)
+
+A signature names the check, the kind of anomaly and the system. Campaigns group seeds by it, the regression corpus
+recognizes known failures by it, and shrinking preserves it. It is the same on every machine: it holds no path, address,
+time or count.
+"""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from splitbrain.checkers.words import BEFORE
-from splitbrain.harness.errors import Valid
-from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.own_code import short
+from splitbrain.harness.verdict.checks import Check, merged
 
-SIGNATURE_CHARS = 120
+ANOMALY_CHARS = 160
+#: Of a linearizability violation that could not be classified within the bound of the search.
+UNCLASSIFIED = "not linearizable"
+
+_FOLDERS = re.compile(r"(?<![\w/])(?:[A-Za-z]:\\|~?/)(?:[^\s/\\'\"]+[/\\])+")
+_NUMBERS = re.compile(r"\b0x[0-9a-f]+\b|\b(?=[0-9a-f-]*\d)[0-9a-f][0-9a-f-]{7,}\b|\d+(?:\.\d+)*")
 
 
-def signature(bad: Sequence[Check], verdict: Valid) -> str:
-    """Of a run with that verdict, by the checks that were not valid; "" where there are none."""
-    worst = next((check for check in bad if check.valid == verdict), None)
-    if worst is None:
+class Signature(NamedTuple):
+    """The identity of a failure; `str` gives the form that is printed and stored."""
+
+    check: str
+    anomaly: str
+    system: str
+
+    def __str__(self) -> str:
+        return f"{self.check}: {self.anomaly[:ANOMALY_CHARS]} ({self.system})"
+
+
+def signature(checks: Sequence[Check], system: str) -> str:
+    """Return the signature of a run, or "" if it is valid.
+
+    It is that of the first check with the run's verdict. Among unknown checks a crash comes first, since it usually
+    causes the others.
+    """
+    verdict = merged(checks)
+    if verdict == "valid":
         return ""
-    model = worst.details.get("model")
-    said = f"by {model}" if verdict == "invalid" and model else (worst.lines[0] if worst.lines else verdict)
-    return f"{worst.name}: {general(said.partition(BEFORE)[0])}"
+    deciding = [check for check in checks if check.valid == verdict]
+    crashes = [check for check in deciding if verdict == "unknown" and "anomaly" in check.details]
+    check = (crashes or deciding)[0]
+    return str(Signature(short(check.name), anomaly_of(check), short(system)))
 
 
-def general(text: str) -> str:
-    """Without its figures."""
-    return re.sub(r"\d+(\.\d+)?", "#", text)[:SIGNATURE_CHARS]
+def anomaly_of(check: Check) -> str:
+    """Name what a check that is not valid has found.
+
+    >>> anomaly_of(Check("invariants", "invalid", ("Log Matching: n1 and n2 differ at 7",)))
+    'Log Matching'
+    >>> anomaly_of(Check("set", "invalid", (), {"anomalies": {"lost": 2}, "evidence": ["lost (2): 4, 9"]}))
+    'lost'
+    """
+    details = check.details
+    if "anomaly" in details:
+        return str(details["anomaly"])
+    evidence: Sequence[str] = details.get("evidence", ())
+    for (
+        line
+    ) in evidence:  # `anomalies` also counts those that are allowed; the evidence shows only the others
+        for name in details.get("anomalies", ()):
+            if line.startswith((f"{name}: ", f"{name} (")):
+                return str(name)
+    if check.valid == "invalid" and details.get("model"):
+        return UNCLASSIFIED
+    reason = next(filter(None, (details.get("cause"), *evidence, *check.lines)), check.valid)
+    reason = reason.partition(BEFORE)[0]
+    if check.name == "invariants":
+        name, colon, _ = reason.partition(":")
+        return name if colon else normalize(reason.partition(",")[0])
+    return normalize(reason)
+
+
+def crash_anomaly(message: str) -> str:
+    """Name the crash of a node by its exception, or else by the last line of its log.
+
+    >>> crash_anomaly("n2 died of KeyError(7) at 1.500 s in apply, line 80 of kv.py")
+    'crash: KeyError(#) in apply'
+    >>> crash_anomaly("n1 ended with exit code 3, its last words: 12:00:01 started / panic: /srv/db/wal is corrupt")
+    'crash: panic: wal is corrupt'
+    """
+    if exception := re.search(r" died of (.*) at [\d.]+ s (in \S+),", message):
+        return f"crash: {normalize(exception[1])} {exception[2]}"
+    last_line = re.split(r" / |\n|its last words: ", message.strip())[-1]
+    return f"crash: {normalize(last_line)}"
+
+
+def normalize(text: str) -> str:
+    """Reduce a message to its first line, without folders, numbers, addresses and identifiers.
+
+    >>> normalize("cannot open /tmp/run-1/data/wal.log: <Log at 0x7f3a> took 1.5 s")
+    'cannot open wal.log: <Log at #> took # s'
+    """
+    line = text.strip().partition("\n")[0][: 10 * ANOMALY_CHARS]
+    return _NUMBERS.sub("#", _FOLDERS.sub("", line))[:ANOMALY_CHARS]

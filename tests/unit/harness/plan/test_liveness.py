@@ -6,6 +6,7 @@ import pytest
 from splitbrain.harness import plan as plans
 from splitbrain.harness import systems
 from splitbrain.harness.clusters import make_cluster
+from splitbrain.harness.components import resolve
 from splitbrain.harness.config import Config, load
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import liveness
@@ -26,7 +27,7 @@ def run(plan):
     cluster = make_cluster(plan, system)
     recorder = MemoryRecorder(cluster.now_ns)
     record = runner.run(plan, cluster, system, recorder, QuietProgress())
-    return record, judge.judge(recorder.ops, plan.config, recorder, record)
+    return record, judge.judge(resolve(plan.config), recorder, record)
 
 
 class NeedsEverybody(Core):

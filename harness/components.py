@@ -1,0 +1,63 @@
+"""The system, workload and checkers that a configuration names, resolved once for a run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from splitbrain.checkers.catalogue import CheckerCall
+from splitbrain.checkers.models import Model, model_by_name
+from splitbrain.harness import workloads
+from splitbrain.harness.config import Config
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.systems.base import Driver, RevisionDriver
+from splitbrain.harness.systems.tuning import system_of
+from splitbrain.harness.workloads.base import Workload
+
+REVISIONS = CheckerCall("revisions")
+
+
+@dataclass(frozen=True, slots=True)
+class Components:
+    """A configuration together with the objects that its names stand for.
+
+    Attributes:
+        system: with the configuration's system options applied.
+        model: the workload's model; None if only checkers decide.
+        checkers: those of the workload and the user, and `revisions` if the system reports revisions.
+        requested: the names of the checkers that the workload or the user asked for.
+    """
+
+    config: Config
+    system: Driver
+    workload: Workload
+    model: Model | None
+    checkers: tuple[CheckerCall, ...]
+    requested: frozenset[str]
+
+
+def resolve(config: Config) -> Components:
+    """Look up everything that the configuration names.
+
+    Raises:
+        ConfigError: an unknown workload, option, checker, system or bug.
+    """
+    workload = workloads.by_name(config.workload)
+    requested = workloads.checkers_of(config)
+    system = system_of(config)
+    if config.bug is not None and config.bug not in system.bugs:
+        raise ConfigError(unknown_bug(config.bug, system.bugs))
+    checkers = requested
+    contract = workloads.contract_of(config.workload)
+    if isinstance(system, RevisionDriver) and (reads := system.numbers(contract)) is not None:
+        revisions = CheckerCall(REVISIONS.name, {"reads": reads})
+        checkers = tuple(revisions if call == REVISIONS else call for call in requested)
+        if all(call.name != REVISIONS.name for call in requested):
+            checkers += (revisions,)
+    model = model_by_name(workload.model) if workload.model else None
+    return Components(config, system, workload, model, checkers, frozenset(call.name for call in requested))
+
+
+def unknown_bug(name: str, known: Iterable[str]) -> str:
+    """Return the error message for a seeded bug that the system does not have."""
+    return f"unknown bug {name!r}; `splitbrain bugs` lists them: {', '.join(known)}"

@@ -1,0 +1,52 @@
+"""A simulated run that writes no files: for campaigns and shrinking, which make thousands."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from splitbrain.harness.clusters import make_cluster
+from splitbrain.harness.clusters.base import Cluster
+from splitbrain.harness.components import Components, resolve
+from splitbrain.harness.interrupts import interrupted_after
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.record.recorder import MemoryRecorder
+from splitbrain.harness.run import runner
+from splitbrain.harness.run.progress import QuietProgress
+from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.judge import judge
+
+
+@dataclass(frozen=True, slots=True)
+class MemoryRun:
+    """A finished run that has not been checked yet."""
+
+    components: Components
+    cluster: Cluster
+    recorder: MemoryRecorder
+    record: RunRecord
+
+    def checks(self) -> tuple[Check, ...]:
+        """Run all checks."""
+        return judge(self.components, self.recorder, self.record)
+
+
+def run_in_memory(
+    plan: Plan, *, prepare: Callable[[Cluster], None] | None = None, cpu_limit_s: float | None = None
+) -> MemoryRun:
+    """Run a plan in the simulator.
+
+    Args:
+        plan: what to run.
+        prepare: called with the cluster before it starts, to attach observers.
+        cpu_limit_s: CPU time after which the run is interrupted.
+    """
+    components = resolve(plan.config)
+    cluster = make_cluster(plan, components.system)
+    if prepare is not None:
+        prepare(cluster)
+    recorder = MemoryRecorder(cluster.now_ns)
+    with interrupted_after(cpu_limit_s, cluster.interrupt):
+        record = runner.run(plan, cluster, components.system, recorder, QuietProgress())
+    return MemoryRun(components, cluster, recorder, record)

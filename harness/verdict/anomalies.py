@@ -1,0 +1,111 @@
+"""Classification of linearizability violations: stale read, lost write, value never written.
+
+A violation is classified by the operation whose completion made the history of its key impossible:
+
+    write 1 ok;  read -> 7                     value never written
+    write 7 fail;  read -> 7                   read of a failed write
+    write 1 ok;  write 2 ok;  cas 1 -> 3 ok    lost write: the cas overwrote 2 as if it had never been written
+    write 1 ok;  write 2 ok;  final read -> 1  lost write: 2 is still missing after all faults were healed
+    write 1 ok;  write 2 ok;  read -> 1        stale read
+
+A client cannot distinguish a stale read from the first sign of a lost write, so "lost write" needs proof, and "stale
+read" is the default. Models other than registers get the name of the operation: "impossible dequeue".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from splitbrain.checkers.history import History, Op, Operation
+from splitbrain.checkers.linear.first import first_violations
+from splitbrain.checkers.models import Model, Register
+from splitbrain.checkers.values import freeze
+
+NEVER_WRITTEN = "value never written"
+FAILED_WRITE = "read of a failed write"
+LOST_WRITE = "lost write"
+STALE_READ = "stale read"
+#: A history with several anomalies is named after the first of these.
+_BY_SEVERITY = (NEVER_WRITTEN, FAILED_WRITE, LOST_WRITE, STALE_READ)
+
+
+@dataclass(frozen=True, slots=True)
+class Anomaly:
+    """The first violation of one key.
+
+    Attributes:
+        name: the kind of anomaly.
+        key: None if the model has a single object.
+        index: `Op.index` of the completion that made the key's history impossible.
+    """
+
+    name: str
+    key: Any
+    index: int
+
+
+def find_anomalies(
+    ops: Sequence[Op],
+    model: Model,
+    *,
+    configurations: int,
+    load_end_ns: int | None = None,
+    keys: Collection[str] | None = None,
+) -> list[Anomaly]:
+    """Classify the first violation of each key; the most severe kind comes first, then the earliest violation.
+
+    Args:
+        ops: the history.
+        model: the model that it must fit.
+        configurations: the bound of the search for each key; a key that needs more is left out.
+        load_end_ns: reads invoked after this time are final reads. If None, a key's last operation is a final read
+            when it finds the initial value.
+        keys: search only these keys, written as in `Verdict.failing_keys`.
+    """
+    history = History.of(ops)
+    first = first_violations(history, model, configurations=configurations, keys=keys)
+    by_completion = {operation.complete_index: operation for operation in history.operations} if first else {}
+    anomalies = []
+    for key, index in first.items():
+        failing = by_completion[index]
+        if isinstance(model, Register):
+            name = _register_anomaly(failing, history, model, load_end_ns)
+        else:
+            name = f"impossible {failing.f}"
+        anomalies.append(Anomaly(name, key, index))
+    return sorted(anomalies, key=lambda anomaly: (_severity(anomaly.name), anomaly.index))
+
+
+def _severity(name: str) -> int:
+    return _BY_SEVERITY.index(name) if name in _BY_SEVERITY else len(_BY_SEVERITY)
+
+
+def _register_anomaly(failing: Operation, history: History, model: Register, load_end_ns: int | None) -> str:
+    if failing.f == "cas":
+        return LOST_WRITE if failing.status == "ok" else STALE_READ
+    assert failing.ret is not None, "a history becomes impossible at a completion"
+    same_key = [operation for operation in history.operations if operation.key == failing.key]
+    written = {model.start}
+    for operation in same_key:
+        code = model.register_code(operation)
+        if code is not None and code[0] in ("write", "cas") and operation.call < failing.ret:
+            written.add(code[-1])
+    if failing.result not in written:
+        return FAILED_WRITE if _has_failed_write(history, failing) else NEVER_WRITTEN
+    if load_end_ns is None:
+        is_final = failing is same_key[-1] and failing.result == model.start
+    else:
+        is_final = failing.call_ns is not None and failing.call_ns > load_end_ns
+    return LOST_WRITE if is_final else STALE_READ
+
+
+def _has_failed_write(history: History, read: Operation) -> bool:
+    """Whether a write or cas of the value that was read had been reported as failed."""
+    for op in history.lines[: read.complete_index]:
+        if op.type == "fail" and freeze(op.key) == read.key:
+            value = freeze(op.value)
+            if read.result == (value[-1] if op.f == "cas" and isinstance(value, tuple) else value):
+                return True
+    return False

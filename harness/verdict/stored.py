@@ -1,0 +1,44 @@
+"""The signature of a stored run, also of one from a release that stored no signatures."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from pathlib import Path
+
+from splitbrain.checkers import model_by_name, read_history
+from splitbrain.harness.errors import VALID_OF_JSON, ConfigError
+from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
+from splitbrain.harness.record import files
+from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.linearizable import check_model
+from splitbrain.harness.verdict.signature import signature
+
+
+def signature_of(run_dir: Path) -> str:
+    """Return the run's signature. The violation of an older run is classified from its history; no user code runs.
+
+    Raises:
+        OSError, ValueError, KeyError: the results are missing or damaged.
+    """
+    results = json.loads((run_dir / files.RESULTS).read_bytes())
+    if "signature" in results:
+        return str(results["signature"])
+    checks = {
+        name: Check(name, VALID_OF_JSON[check["valid"]], tuple(check.get("lines", ())), check)
+        for name, check in results["checks"].items()
+    }
+    linearizable = checks.get("linearizable")
+    if linearizable is not None and linearizable.valid == "invalid":
+        # With a user's model or a damaged file the violation stays unclassified.
+        with contextlib.suppress(OSError, ValueError, KeyError, ConfigError):
+            config = json.loads(read_json(run_dir / files.PLAN, "plan", PLAN_BYTES_MAX))["config"]
+            rechecked = check_model(
+                read_history(run_dir / files.HISTORY).lines,
+                model_by_name(linearizable.details["model"]),
+                confirm="none",
+                load_end_ns=int(config["time_limit_s"] * 1e9),
+            )
+            if rechecked.valid == "invalid":
+                checks["linearizable"] = rechecked
+    return signature(list(checks.values()), results.get("system", ""))
