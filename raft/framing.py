@@ -82,6 +82,11 @@ class Unframer:
         self._later_bytes_max = bytes_max
         self._buffer = bytearray()
 
+    @property
+    def unfinished_bytes(self) -> int:
+        """How much of the next frame has arrived."""
+        return len(self._buffer)
+
     def feed(self, data: bytes) -> list[bytes]:
         """The frames that these bytes complete."""
         buffer = self._buffer

@@ -38,8 +38,9 @@ from splitbrain.raft.settings import Address
 
 _FRAME_BYTES_MAX = 64 << 20
 _HELLO_BYTES_MAX = 64 << 10
+_UNFINISHED_BYTES_MAX = 128 << 20  # of the frames that all peers are still sending
 _FRAME_BYTES_USUAL_MAX = 8 << 20  # more than that to send becomes several frames
-_QUEUE_MESSAGES_MAX = 4_096
+_QUEUE_MESSAGES_MAX = 4_096  # and so of a frame
 _DIAL_AGAIN_S_MIN = 0.02
 _DIAL_AGAIN_S_MAX = 1.0
 _WELCOME_S_MIN = 0.1  # who ends a connection sooner does not want it
@@ -200,6 +201,15 @@ def _frames(messages: list[bytes]) -> bytes:
     return _frames(messages[:half]) + _frames(messages[half:])
 
 
+def _messages(body: bytes) -> list[Message]:
+    """Decode a frame. Its messages are counted first: small ones take ten times their size in memory."""
+    if len(body) > _QUEUE_MESSAGES_MAX:
+        count_bytes = {0xDC: 2, 0xDD: 4}.get(body[0], 0)  # the heads of long lists in msgpack
+        if (count := int.from_bytes(body[1 : 1 + count_bytes])) > _QUEUE_MESSAGES_MAX:
+            raise BadFrame(f"a frame of {count} messages; at most {_QUEUE_MESSAGES_MAX} are taken")
+    return _decode(body)
+
+
 class Guests:
     """The connections that others have dialled, of which there are never too many.
 
@@ -231,6 +241,14 @@ class Guests:
             former.end()
         if len(self._named) > self._max:
             next(iter(self._named.values())).end()
+
+    def limit_unfinished(self) -> None:
+        """Close the oldest connections with a large unfinished frame until the rest fit `_UNFINISHED_BYTES_MAX`."""
+        large = [inbound for inbound in self._named.values() if inbound.unfinished_bytes > _HELLO_BYTES_MAX]
+        while sum(inbound.unfinished_bytes for inbound in large) > _UNFINISHED_BYTES_MAX:
+            reason = f"unfinished frames of more than {_UNFINISHED_BYTES_MAX} bytes"
+            logs.event("peer's connection ended", level=logging.WARNING, reason=reason)
+            large.pop(0).end()
 
     def went(self, inbound: Inbound, name: str | None) -> None:
         """It is gone."""
@@ -272,6 +290,11 @@ class Inbound(asyncio.Protocol):
         del exc
         self._guests.went(self, self._name)
 
+    @property
+    def unfinished_bytes(self) -> int:
+        """How much of the next frame has arrived."""
+        return self._unframer.unfinished_bytes
+
     def end(self) -> None:
         """Ends the connection."""
         self._guests.went(self, self._name)
@@ -282,12 +305,14 @@ class Inbound(asyncio.Protocol):
         try:
             for body in self._unframer.feed(data):
                 if self._name is not None:
-                    self._take(self._own(_decode(body)))
+                    self._take(self._own(_messages(body)))
                 else:
                     self._greet(_decode_hello(body))
         except (BadFrame, msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             logs.event("peer's connection ended", level=logging.WARNING, reason=str(error))
             self._transport.close()
+        if self.unfinished_bytes > _HELLO_BYTES_MAX:
+            self._guests.limit_unfinished()
 
     def _greet(self, hello: Hello) -> None:
         if hello.cluster != self._cluster or hello.version != _VERSION:

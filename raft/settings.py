@@ -164,6 +164,7 @@ def load(argv: Sequence[str], environment: Mapping[str, str] = os.environ) -> Se
     return _build(values)
 
 
+MESSAGE_BYTES_MAX = 32 << 20  # half a frame: a peer never accepts a longer frame, however often it is sent
 SETTINGS_BYTES_MAX = 64 << 10
 _LONG_DOTTED_KEY = re.compile(rb"""(?:\.[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+){100}""")
 
@@ -304,6 +305,9 @@ def options_of(values: Mapping[str, Any], base: Options = DEFAULTS) -> Options:
             kind = type(getattr(Options(), name))
             convert = {bool: _boolean, int: _integer}.get(kind, _number)
             given[name] = convert(name, values[name])
+    for name in ("snapshot_chunk_bytes", "bytes_per_append_max"):
+        if name in given:
+            given[name] = min(given[name], MESSAGE_BYTES_MAX)
     try:
         return replace(base, **given)
     except ValueError as error:

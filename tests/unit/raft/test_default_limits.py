@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from splitbrain.raft import framing, keys, kv, limits, peers, sessions
+from splitbrain.raft import framing, http1, keys, kv, limits, peers, sessions
 from splitbrain.raft.api import (
     Compacted,
     Done,
@@ -21,6 +21,7 @@ from splitbrain.raft.api import (
 )
 from splitbrain.raft.core import Options, VoteReply
 from splitbrain.raft.kv import KeyValue, encode_command
+from splitbrain.raft.settings import options_of
 from splitbrain.raft.testing import World
 from splitbrain.raft.testing.in_memory import MemoryTransport
 
@@ -132,6 +133,14 @@ def test_waiting_requests(limit, command):
     assert [type(answer) for answer in answers] == [Refused]
 
 
+def connect(guests, taken, name=None):
+    inbound, transport = peers.Inbound("c", taken.extend, lambda _: None, guests, me="a"), MemoryTransport()
+    inbound.connection_made(transport)
+    if name:
+        inbound.data_received(framing.frame(msgspec.msgpack.encode(peers.Hello("c", name))))
+    return inbound, transport
+
+
 def padded_frame(size, wrap):
     """Fields after the known ones are ignored, so one of them can make a frame as long as needed."""
     spare = size - len(msgspec.msgpack.encode(wrap(bytes(size // 2)))) + size // 2
@@ -143,13 +152,60 @@ def padded_frame(size, wrap):
 @pytest.mark.parametrize("extra", [0, 1])
 @pytest.mark.parametrize("is_first", [True, pytest.param(False, marks=pytest.mark.long)])
 def test_frames_from_a_peer(is_first, extra):
-    vote, taken, transport = VoteReply("b", "a", 1, granted=True), [], MemoryTransport()
+    vote, taken = VoteReply("b", "a", 1, granted=True), []
     hello = peers.Hello("c", "b")
-    inbound = peers.Inbound("c", taken.extend, lambda _: None, peers.Guests(), me="a")
-    inbound.connection_made(transport)
+    inbound, transport = connect(peers.Guests(), taken)
     sizes = (peers._HELLO_BYTES_MAX + extra, 1_000) if is_first else (1_000, peers._FRAME_BYTES_MAX + extra)
     stream = padded_frame(sizes[0], lambda padding: [*msgspec.to_builtins(hello), padding])
     inbound.data_received(
         stream + padded_frame(sizes[1], lambda padding: [[*msgspec.to_builtins(vote), padding]])
     )
     assert (taken, transport.closed) == (([], True) if extra else ([vote], False))
+
+
+def test_messages_in_a_frame():
+    taken, votes = [], [VoteReply("b", "a", 1, granted=True)] * peers._QUEUE_MESSAGES_MAX
+    inbound, transport = connect(peers.Guests(), taken, "b")
+    for messages, closed in ((votes, False), (votes + votes[:1], True), (votes * 16, True)):
+        transport.closed = False
+        inbound.data_received(framing.frame(msgspec.msgpack.encode(messages)))
+        assert (taken, transport.closed) == (votes, closed)
+
+
+@pytest.mark.long
+def test_unfinished_frames_of_all_peers():
+    guests = peers.Guests()
+    unfinished = peers._FRAME_BYTES_MAX.to_bytes(4, "little").ljust(peers._UNFINISHED_BYTES_MAX // 4, b"\0")
+    connections = [connect(guests, [], name) for name in ("idle", "b", "c", "d", "e")]
+    for inbound, _ in connections[1:]:
+        inbound.data_received(unfinished)
+    assert not any(transport.closed for _, transport in connections)
+    connections[-1][0].data_received(b"\0")
+    assert [transport.closed for _, transport in connections] == [False, True, False, False, False]
+
+
+@pytest.mark.parametrize("name", ["snapshot_chunk_bytes", "bytes_per_append_max"])
+def test_no_setting_makes_a_message_too_long_for_a_frame(name):
+    limit = peers._FRAME_BYTES_MAX // 2
+    assert [getattr(options_of({name: size}), name) for size in (limit - 1, limit + 1)] == [limit - 1, limit]
+
+
+def test_unanswered_requests_of_all_connections():
+    server = http1.Http1(lambda *_: None, lambda refusal: http1.Answer(refusal.status, b""))
+    head = b"PUT / HTTP/1.1\r\nContent-Length: %d\r\n\r\n"
+    body_bytes = MIB - len(head % MIB)
+    request, statuses = head % body_bytes + bytes(body_bytes), []
+    for _ in range(http1.REQUESTS_BYTES_MAX // MIB + 1):
+        connection, transport = server.connection(), MemoryTransport()
+        connection.connection_made(transport)
+        connection.data_received(request)
+        statuses.append(bytes(transport.written[9:12]))
+    assert statuses == [b""] * (http1.REQUESTS_BYTES_MAX // MIB) + [b"503"]
+
+
+def test_unsent_responses_of_all_connections():
+    server, first, second = http1.Http1(print, print), MemoryTransport(), MemoryTransport()
+    server.note_unsent(first, http1.RESPONSES_BYTES_MAX - 1)
+    for size, closed in ((1, False), (2, True)):
+        server.note_unsent(second, size)
+        assert (first.closed, second.closed) == (closed, False)
