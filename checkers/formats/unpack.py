@@ -312,14 +312,14 @@ def _decoded_lines(stream: io.BufferedReader, source: str) -> Iterator[bytes]:
     stream.read(len(mark))
     if name in {"", "utf-8"}:
         while line := stream.readline(LINE_BYTES_MAX + 1):
-            if len(line) > LINE_BYTES_MAX:
+            if len(line) > LINE_BYTES_MAX and not line.endswith(b"\n"):
                 raise _long_line(source)
             yield line
         return
     text = io.TextIOWrapper(stream, name, newline="\n")
     try:
         while said := text.readline(LINE_BYTES_MAX + 1):
-            if len(said) > LINE_BYTES_MAX:
+            if len(said) > LINE_BYTES_MAX and not said.endswith("\n"):
                 raise _long_line(source)
             yield said.encode()
     finally:

@@ -60,6 +60,7 @@ def test_the_longest_line(tmp_path):
     for extra, code in ((0, 0), (1, 254)):
         file.write_bytes(first.ljust(unpack.LINE_BYTES_MAX + extra) + b"\n" + second + b"\n")
         assert splitbrain("check", file, "--model", "register")[0] == code
+        assert splitbrain("check", file, "--model", "register", "--online")[0] == code
 
 
 @pytest.mark.long
