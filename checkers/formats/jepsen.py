@@ -16,6 +16,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
+from operator import itemgetter
 from typing import Any
 
 from splitbrain.checkers.formats import nesting
@@ -124,14 +125,14 @@ def read_jepsen_log(data: bytes, source: str) -> Reading:
     """
     text = text_of(data, source)
     whole = text if text.endswith("\n") else _without_cut_line(text)
-    found = [(*match.group(2, 3, 4), (match[5] or "").rstrip()) for match in _log_lines(whole)]
+    found = list(_log_lines(whole))
     where = partial(_where_in_log, text)
     unknown = next((place for place, one in enumerate(found) if one[1][1:] not in TYPES), None)
     if unknown is not None:
         raise HistoryError(
             f"{source}: {where(unknown)} has the type {found[unknown][1]!r}: use one of {', '.join(TYPES)}"
         )
-    processes, kinds, fs, rests = ([one[part] for one in found] for part in range(4))
+    processes, kinds, fs, rests = (list(map(itemgetter(part), found)) for part in range(4))
     try:
         values = column(rests, _value_and_error)
     except EdnDepthError:
@@ -183,13 +184,16 @@ def _ends_whole(rest: str, before: str) -> bool:
     return last in known and not any(word != last and word.startswith(last) for word in known)
 
 
-def _log_lines(text: str) -> Iterator[re.Match[str]]:
-    """The lines of operations; the groups are the logger, process, type, f and the rest."""
-    return (match for match in _LOG_LINE.finditer(text) if match[1] is not None or match[3][1:] in TYPES)
+def _log_lines(text: str) -> Iterator[tuple[str, str, str, str, int]]:
+    """Process, type, f, the rest and the offset of each line that is of an operation."""
+    for match in _LOG_LINE.finditer(text):
+        logger, process, kind, f, rest = match.groups()
+        if logger is not None or kind[1:] in TYPES:
+            yield process, kind, f, (rest or "").rstrip(), match.start()
 
 
 def _where_in_log(text: str, place: int) -> str:
-    return line_of_record(text, (text.rfind("\n", 0, match.start()) + 1 for match in _log_lines(text)), place)
+    return line_of_record(text, (text.rfind("\n", 0, at) + 1 for *_, at in _log_lines(text)), place)
 
 
 def _is_too_deep(rest: str) -> bool:
