@@ -15,27 +15,21 @@ Rules of this module
 
 from __future__ import annotations
 
-import builtins
 import contextlib
 import errno
 import io
 import os
 import posixpath
 import stat
-import sys
 import weakref
-from _io import FileIO as _RealRaw  # this one is never replaced
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any, NoReturn, Self
+from typing import Any, NoReturn, Self
 
-from splitbrain.harness.sim.fs import locks
 from splitbrain.harness.sim.fs.tree import NAME_BYTES_MAX, REAL, Tree, missing
+from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.failures import Crashed
+from splitbrain.harness.sim.kernel.protocols import BaseProcess
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
-from splitbrain.harness.sim.net.sockets import FIRST_FD
-
-if TYPE_CHECKING:
-    from splitbrain.harness.sim.world.host import SimProcess
 
 FILES_MAX = 10_000  # open at once in one process
 DIRECTORY = getattr(os, "O_DIRECTORY", 0)
@@ -202,7 +196,7 @@ class RawFile(io.RawIOBase):
     def fileno(self) -> int:
         if self.closed:
             raise ValueError("I/O operation on closed file")
-        if sys._getframe(1).f_code.co_name == "isfileobj":  # noqa: SLF001 - NumPy would let C read that number
+        if cpython.is_numpy_probe():
             raise io.UnsupportedOperation("fileno")
         return self._number
 
@@ -244,7 +238,8 @@ class RawFile(io.RawIOBase):
 class Files:
     """The open files of one process, and what it asks `os` for; methods are named as there."""
 
-    def __init__(self, process: SimProcess, tree: Tree) -> None:
+    def __init__(self, process: BaseProcess, tree: Tree, next_fd: Callable[[], int]) -> None:
+        self._next_fd = next_fd
         self.process = process
         self.tree = tree
         self.cwd = tree.home
@@ -293,7 +288,7 @@ class Files:
     def _add(self, opened: Opened) -> int:
         if len(self._opened) >= FILES_MAX:
             raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
-        number = self.process.host.world.next_number()
+        number = self._next_fd()
         self._opened[number] = opened
         return number
 
@@ -428,8 +423,8 @@ class Files:
     def ftruncate(self, number: int, length: int) -> None:
         self.at(number).cut(length)
 
-    def fsync(self, number: Any) -> None:
-        self.at(number if isinstance(number, int) else number.fileno()).sync()
+    def fsync(self, number: int) -> None:
+        self.at(number).sync()
 
     fdatasync = fsync
 
@@ -750,143 +745,3 @@ def _buffered(raw: Any, mode: str, buffering: int, encoding: Any, errors: Any, n
     wrapped = io.TextIOWrapper(buffered, encoding, errors, newline, line_buffering=buffering == 1)
     wrapped.mode = mode  # type: ignore[misc]
     return wrapped
-
-
-# -- what takes the place of the real functions --------------------------------------------------------------------
-
-OF_PATHS = (
-    "open", "stat", "lstat", "access", "listdir", "scandir", "mkdir", "rmdir", "unlink", "remove", "rename", "replace",
-    "link", "truncate", "chmod", "chown", "utime", "chdir", "symlink", "mkfifo", "mknod", "sync", "getcwd", "getcwdb",
-    "umask", "listxattr", "getxattr", "setxattr", "statvfs", "readlink", "lchown",
-)  # fmt: skip
-OF_NUMBERS = (
-    "dup", "read", "pread", "write", "pwrite", "writev", "lseek", "ftruncate", "fsync", "fdatasync", "fstat",
-    "fchmod", "posix_fallocate", "posix_fadvise", "isatty", "get_blocking", "fchdir",
-    "set_blocking", "pwritev", "readv", "preadv", "sendfile", "copy_file_range", "dup2", "get_inheritable",
-    "set_inheritable", "fchown", "fstatvfs", "readinto",
-)  # fmt: skip
-
-
-def replaced() -> Iterator[tuple[Any, str, Callable[..., Any]]]:
-    """Owner, name, and what is there during a run: a function of the source, see `entropy`."""
-    for owner in (builtins, io):
-        yield owner, "open", _open
-    yield os, "pipe", _pipe
-    if hasattr(os, "pipe2"):
-        yield os, "pipe2", _pipe
-    for name in OF_PATHS:
-        if hasattr(os, name):
-            yield os, name, _of_process(getattr(Files, name), getattr(os, name))
-    for name in OF_NUMBERS:
-        if hasattr(os, name):
-            yield os, name, _of_number(name, getattr(os, name))
-    yield os, "close", _closing(os.close)
-    yield from locks.replaced()
-
-
-def replaced_map(module: Any, files: Callable[[], Files | None]) -> type:
-    """What stands in the place of `mmap.mmap`."""
-
-    class Map(module.mmap):  # type: ignore[misc]
-        def __new__(cls, fileno: int, *args: Any, **options: Any) -> Any:
-            here = files()
-            if here is not None and here.knows(fileno):
-                raise NotSimulated(
-                    "a file of a simulated disk cannot be mapped into memory; read and write it instead"
-                )
-            return super().__new__(cls, fileno, *args, **options)
-
-    return Map
-
-
-def replaced_raw(files: Callable[[], Files | None]) -> Any:
-    """What takes the place of `io.FileIO`."""
-
-    class Kind(type(_RealRaw)):  # type: ignore[misc]
-        def __instancecheck__(cls, one: Any) -> bool:
-            return isinstance(one, _RealRaw | RawFile)
-
-    class FileIO(_RealRaw, metaclass=Kind):
-        def __new__(cls, file: Any, mode: str = "r", *args: Any, **options: Any) -> Any:
-            here = files()
-            if here is None or (isinstance(file, int) and not here.knows(file)):
-                return super().__new__(cls, file, mode, *args, **options)  # type: ignore[call-arg]
-            names = dict(zip(("closefd", "opener"), args, strict=False))
-            return open_file(here, file, mode.replace("b", "") + "b", 0, **names, **options)
-
-    return FileIO
-
-
-OF_SOCKETS: dict[str, Callable[..., Any]] = {
-    "read": lambda sock, size: sock.recv(size),
-    "readinto": lambda sock, buffer: sock.recv_into(buffer),
-    "write": lambda sock, data: sock.send(data),
-    "close": lambda sock: sock.close(),
-    "dup": lambda sock: sock.dup().fileno(),
-    "isatty": lambda _sock: False,
-    "get_blocking": lambda sock: sock.getblocking(),
-    "set_blocking": lambda sock, blocking: sock.setblocking(blocking),
-    "fstat": lambda _sock: os.stat_result((stat.S_IFIFO | 0o600, *(0,) * 9)),
-}
-
-
-def _pipe(source: Any, *_flags: int) -> tuple[int, int]:
-    """As `os.pipe`."""
-    reader, writer = source.socketpair()
-    return reader.fileno(), writer.fileno()
-
-
-def _open(source: Any, file: Any, mode: str = "r", buffering: int = -1, *args: Any, **options: Any) -> Any:
-    """As `open`, also for the number of a pipe or socket."""
-    sock = source.sockets.get(source.standard(file)) if isinstance(file, int) else None
-    if sock is None:
-        return _of_process(open_file, _open_real)(source, file, mode, buffering, *args, **options)
-    made = sock.makefile(mode, buffering, **options)
-    sock.close()  # with the file
-    return made
-
-
-def _of_process(new: Callable[..., Any], real: Callable[..., Any]) -> Callable[..., Any]:
-    def call(source: Any, *args: Any, **kwargs: Any) -> Any:
-        files = source.files()
-        is_number = bool(args) and isinstance(args[0], int) and new is not Files.umask
-        if files is None or (is_number and not files.knows(args[0])):
-            return real(*args, **kwargs)
-        try:
-            return new(files, *args, **kwargs)
-        except OSError as error:  # names the files as the program does
-            if error.filename is not None and args and "opener" not in kwargs:
-                error.filename = os.fspath(args[0])
-                if new in (Files.rename, Files.link) and len(args) > 1:
-                    error.filename2 = os.fspath(args[1])
-            raise
-
-    return call
-
-
-def _closing(real: Callable[[int], None]) -> Callable[..., Any]:
-    call: Any = _of_number("close", real)
-
-    def outside(number: int) -> None:
-        """What Python frees after a run was closed with it."""
-        if number < FIRST_FD:
-            real(number)
-
-    call.outside = outside
-    return call  # type: ignore[no-any-return]
-
-
-def _of_number(name: str, real: Callable[..., Any]) -> Callable[..., Any]:
-    new, of_socket = getattr(Files, name, real), OF_SOCKETS.get(name)
-
-    def call(source: Any, number: Any, *args: Any, **kwargs: Any) -> Any:
-        number = source.standard(number)
-        if of_socket is not None and number in source.sockets:
-            return of_socket(source.sockets[number], *args, **kwargs)
-        files = source.files()
-        plain = number if isinstance(number, int) or files is None else number.fileno()
-        if files is None or not files.knows(plain):
-            return real(number, *args, **kwargs)
-        return new(files, plain, *args, **kwargs)
-
-    return call

@@ -15,35 +15,31 @@ Rules of this module
     3. When Python ends, it frees the functions below, and closes connections that are still open after that. So a
        function of the library that only reports an error takes their place before (`_let_go`).
     4. Whoever connects past `sqlite3.connect` gets the library's default layer, which would write to the real disk. For
-       a simulated program it opens nothing (`_guard`).
+       a simulated program it opens nothing (`guard_default_vfs`).
 """
 
 from __future__ import annotations
 
 import atexit
 import ctypes
-import importlib.util
 import itertools
 import os
 import posixpath
 import random
-import sys
 import time
 import urllib.parse
 import weakref
 from collections.abc import Callable
 from ctypes import CFUNCTYPE, POINTER, Structure, c_char_p, c_double, c_int, c_int64, c_void_p
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from splitbrain.harness.sim.fs.open_files import Files, Opened
+from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
-from splitbrain.harness.sim.process import threads
-
-if TYPE_CHECKING:
-    from splitbrain.harness.sim.fs.open_files import Files, Opened
 
 OK, BUSY, IOERR, CANTOPEN, NOTFOUND = 0, 5, 10, 14, 12
 SHORT_READ, DELETE_NOENT, FULL = IOERR | 2 << 8, IOERR | 23 << 8, 13
-READONLY, READWRITE, CREATE, DELETE_ON_CLOSE, EXCLUSIVE = 1, 2, 4, 8, 16
+READWRITE, CREATE, DELETE_ON_CLOSE, EXCLUSIVE = 2, 4, 8, 16
 JOURNALS = 0x800 | 0x4000 | 0x80000  # whose first sync makes their names durable, as SQLite's own layer does
 SHARED_LOCK, RESERVED_LOCK, PENDING_LOCK, EXCLUSIVE_LOCK = 1, 2, 3, 4
 UNLOCK, SHARED = 1, 4  # flags of the locks of shared memory
@@ -426,7 +422,7 @@ def layer_of(files: Files) -> str:
     return files.sqlite
 
 
-def _guard() -> None:
+def guard_default_vfs(has_simulated_disk: Callable[[], bool]) -> None:
     """Stand before the default layer, for ever: for whatever runs outside of simulated programs it stays as it is."""
     find = _function("sqlite3_vfs_find", c_void_p, c_char_p)
     register = _function("sqlite3_vfs_register", c_int, c_void_p, c_int)
@@ -438,8 +434,7 @@ def _guard() -> None:
     open_real = signature(layer.common.f0)
 
     def open_guarded(_layer: int, name: int, file: int, flags: int, flags_out: int) -> int:
-        simulation = threads.simulated()
-        if simulation is None or simulation.world.current().files is None:
+        if not has_simulated_disk():
             return int(open_real(real, name, file, flags, flags_out))
         ctypes.cast(file, POINTER(_File)).contents.methods = None
         NotSimulated(  # it cannot pass through C; the world remembers it
@@ -468,7 +463,7 @@ def _let_go() -> None:
         layer, _, open_real = _made["guard"]
         layer.common.f0 = ctypes.cast(open_real, c_void_p)
     for one in (_Layer.kept, _Layer.files, _made):  # C looks at what these hold
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(one))
+        cpython.leak(one)
 
 
 def connect(files: Files, real: Callable[..., Any], database: Any, *args: Any, **options: Any) -> Any:
@@ -483,37 +478,3 @@ def connect(files: Files, real: Callable[..., Any], database: Any, *args: Any, *
     if len(args) > place:
         return real(text, *args[:place], True, *args[place + 1 :], **options)
     return real(text, *args, uri=True, **options)
-
-
-def wrapped(real: Callable[..., Any]) -> Callable[..., Any]:
-    """What stands in the place of `sqlite3.connect` during a run, for `entropy`."""
-    _guard()
-
-    def call(source: Any, *args: Any, **options: Any) -> Any:
-        files = source.files()
-        return real(*args, **options) if files is None else connect(files, real, *args, **options)
-
-    return call
-
-
-class Finder:
-    """Wraps `connect` where `sqlite3` is imported in the middle of a run."""
-
-    def __init__(self, wrap: Callable[[Any], None]) -> None:
-        self._wrap = wrap
-
-    def find_spec(self, name: str, _path: Any = None, _target: Any = None) -> Any:
-        """As all finders of `sys.meta_path`."""
-        if name != "_sqlite3" or self not in sys.meta_path:
-            return None
-        sys.meta_path.remove(self)
-        spec = importlib.util.find_spec(name)
-        if spec is not None and spec.loader is not None:
-            run, wrap = spec.loader.exec_module, self._wrap
-
-            def execute(module: Any) -> None:
-                run(module)
-                wrap(module)
-
-            spec.loader.exec_module = execute  # type: ignore[method-assign]
-        return spec

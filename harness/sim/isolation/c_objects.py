@@ -11,7 +11,6 @@ from __future__ import annotations
 import array
 import collections
 import functools
-import gc
 import io
 import itertools
 import queue
@@ -21,6 +20,7 @@ from collections.abc import Callable
 from typing import Any
 
 from splitbrain.harness.sim.isolation.stdlib_state import Setting
+from splitbrain.harness.sim.kernel import cpython
 
 _SimpleQueue = queue.SimpleQueue  # not the virtual one
 _PLAIN_ITERATORS = tuple(map(type, (iter([]), iter(()), iter(range(0)), iter(""), iter(b""), reversed([]))))
@@ -114,11 +114,10 @@ def progress(one: Any) -> Any:
         return frame.f_lasti, [v if isinstance(v, _NUMBERS_AND_TEXTS) else id(v) for v in values]
     if type(one) is not itertools.cycle:
         return one.__reduce__()
-    # Since Python 3.14 a cycle cannot be pickled, but the collector sees its source and the items that it has saved.
-    *source, saved = (part for part in gc.get_referents(one) if part is not itertools.cycle)
-    if not source:  # it is exhausted, and a whole round changes nothing
+    source, saved = cpython.cycle_state(one)  # since Python 3.14 it cannot be pickled
+    if source is None:  # it is exhausted, and a whole round changes nothing
         return (iter, ((),)), [*itertools.islice(one, len(saved))]
-    return (progress(source[0]) if type(source[0]) in _PLAIN_ITERATORS else id(source[0])), [*saved]
+    return (progress(source) if type(source) in _PLAIN_ITERATORS else id(source)), [*saved]
 
 
 def restored(one: Any, state: Any) -> Callable[[], Any] | None:

@@ -16,22 +16,23 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from splitbrain.harness.sim.isolation.memory import Memory
+from splitbrain.harness.sim.kernel import cpython
 
 LOGGER = ("level", "propagate", "disabled")
 STANDARD = ("stdin", "stdout", "stderr")
 
 
-class Surroundings:
+class Environment:
     """See the module."""
 
     def __init__(
-        self, like: Surroundings | None, argv: Sequence[str] | None = None, standard: Sequence[Any] = (),
+        self, like: Environment | None, argv: Sequence[str] | None = None, standard: Sequence[Any] = (),
         env: Mapping[Any, Any] | None = None,
     ) -> None:  # fmt: skip
         if env is not None:
             self.environ = {os.fsencode(name): os.fsencode(value) for name, value in env.items()}
         else:
-            self.environ = dict(like.environ if like is not None else _environ())
+            self.environ = dict(like.environ if like is not None else cpython.environ_data())
         # Of the root logger: handlers and level. A child sets up its own.
         self._logs: tuple[list[logging.Handler], int] = ([], logging.WARNING)
         if like is not None and argv is None:
@@ -51,11 +52,11 @@ class Surroundings:
             self._main = main
 
     @classmethod
-    def outside(cls, memory: Memory) -> Surroundings:
+    def outside(cls, memory: Memory) -> Environment:
         """Those of the test, which stay the real ones."""
         made = cls(None)
         made._memory, made._kept = memory, memory.of_test()
-        made.environ = _environ()
+        made.environ = cpython.environ_data()
         made._logs = logging.root.handlers, logging.root.level
         made.first_logs = [*logging.root.handlers], logging.root.level
         return made
@@ -88,7 +89,7 @@ class Surroundings:
         logging.root.handlers = handlers
         if logging.root.level != level:
             logging.root.setLevel(level)
-        os.environ._data = os.environb._data = self.environ  # type: ignore[attr-defined]  # noqa: SLF001 - no other way
+        cpython.set_environ_data(self.environ)
         sys.stdout, sys.stderr = self._shown
         if self._own is not None:
             self._before = {name: getattr(sys, name) for name in ("argv", "path", *STANDARD)}
@@ -128,7 +129,7 @@ def kept() -> Iterator[None]:
         for name, one in manager.loggerDict.items():
             if isinstance(one, logging.Logger):
                 one.__dict__.update(before.get(name) or _fresh())
-        manager._clear_cache()  # type: ignore[attr-defined]  # noqa: SLF001 - as `setLevel` does
+        cpython.clear_log_level_cache()
 
 
 def _state(logger: logging.Logger) -> dict[str, Any]:
@@ -142,8 +143,3 @@ def _state(logger: logging.Logger) -> dict[str, Any]:
 
 def _fresh() -> dict[str, Any]:
     return {"level": logging.NOTSET, "propagate": True, "disabled": False, "handlers": [], "filters": []}
-
-
-def _environ() -> dict[bytes, bytes]:
-    found: dict[bytes, bytes] = os.environ._data  # type: ignore[attr-defined]  # noqa: SLF001 - as above
-    return found

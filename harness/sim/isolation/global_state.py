@@ -27,8 +27,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from splitbrain.harness.sim.isolation.c_objects import ITERATORS, content, order_of, progress
-from splitbrain.harness.sim.isolation.modules import variables_of_module
 from splitbrain.harness.sim.isolation.stdlib_state import Registries, is_passive
+from splitbrain.harness.sim.kernel import cpython
 
 # Of this tool and of test runners: they work for all processes at once.
 TOOLS = frozenset((
@@ -41,7 +41,6 @@ PLACES_MAX = 2_000_000
 AT_ONCE = 64
 MISSING: Any = type("Missing", (), {"__repr__": lambda _self: "nothing"})()
 
-Cache: Any = functools._lru_cache_wrapper  # noqa: SLF001 - it has no other name
 PLAIN = frozenset((
     object, str, int, float, complex, bytes, bool, type(None), type(Ellipsis), type(NotImplemented), range, slice,
     types.CodeType, types.GetSetDescriptorType, types.MemberDescriptorType, types.WrapperDescriptorType,
@@ -72,7 +71,6 @@ _CONSTANT = frozenset(
     ("datetime", "decimal", "enum", "fractions", "inspect", "ipaddress", "pathlib", "typing", "uuid")
 )
 _SEQUENCES = (list, collections.deque, set)
-_MADE_IN_PYTHON = 1 << 9  # of the flags of a class
 _CONTENTS: Any = types.CellType.cell_contents
 
 
@@ -310,9 +308,9 @@ class Places:
         if kind is types.FunctionType:
             return self._in_function(one)
         if issubclass(kind, types.ModuleType):
-            return self._put(variables_of_module(one), one)
+            return self._put(cpython.module_dict(one), one)
         if issubclass(kind, type):
-            return self._put(gc.get_referents(vars(one))[0], one)
+            return self._put(cpython.class_dict(one), one)
         if kind in _PARTS:
             return _PARTS[kind](one)
         opaque = one if kind in ITERATORS or kind is types.GeneratorType else content(one, kind)
@@ -350,14 +348,16 @@ class Places:
             self.containers.append(one)
             self.sequences.append(one)
             yield from items_of(one)
-        elif kind is Cache:
+        elif kind is cpython.LruCache:
             yield one.__wrapped__
             yield from self._in_cache(one)
             return
         elif kind is itertools.count or (issubclass(kind, random.Random) and kind is not random.SystemRandom):
             self.opaque.append(one)
         if issubclass(kind, threading.local):
-            for here in [one.__dict__] if threading.get_ident() == self._thread else _of_all_threads(one):
+            for here in (
+                [one.__dict__] if threading.get_ident() == self._thread else cpython.thread_local_dicts(one)
+            ):
                 yield from self._put(here)
         elif kind.__dictoffset__ and type(here := _variables_of(one)) is dict:
             yield from self._put(here)
@@ -371,9 +371,7 @@ class Places:
             self.opaque.append(one)
             yield from results_kept(one)
             return
-        results = next(
-            found for found in gc.get_referents(one) if type(found) is dict and found is not one.__dict__
-        )
+        results = cpython.unbounded_cache_dict(one)
         self.caches.add(id(results))
         yield from self._put(results)
 
@@ -452,12 +450,6 @@ def is_other(name: str) -> bool:
 def is_cython_function(kind: type) -> bool:
     """Whether it is the class of compiled functions, which all Cython modules share."""
     return kind.__name__ in ("cython_function_or_method", "fused_cython_function")
-
-
-def _of_all_threads(local: Any) -> list[dict[str, Any]]:
-    """Return the attributes that each thread has in a `threading.local`; it shows a thread only its own."""
-    tables = (table for table in gc.get_referents(local) if type(table) is dict)
-    return [here for table in tables for here in table.values() if type(here) is dict]
 
 
 def _things_in(values: list[Any]) -> list[int]:
@@ -548,7 +540,7 @@ def _slots(kind: type) -> tuple[Any, ...]:
     return tuple(
         slot
         for base in kind.__mro__
-        if base.__flags__ & _MADE_IN_PYTHON and "__slots__" in vars(base)
+        if cpython.is_heap_type(base) and "__slots__" in vars(base)
         for slot in vars(base).values()
         if type(slot) is types.MemberDescriptorType
     )
@@ -566,21 +558,14 @@ def state_of(opaque: Any) -> Any:
     """Something that differs when it has changed."""
     if type(opaque) is itertools.count:
         return repr(opaque)
-    if type(opaque) is Cache:
+    if type(opaque) is cpython.LruCache:
         return frozenset(map(id, results_kept(opaque))) if opaque.cache_info().currsize else frozenset()
     return opaque.getstate() if hasattr(opaque, "getstate") else progress(opaque)
 
 
 def results_kept(cache: Any) -> list[Any]:
     """Results of a cache with a bound that a program can change; others are the same for everybody."""
-    found = gc.get_referents(cache)  # for each result its key, the result, and the class of what holds both
-    results = (
-        result for result, after in itertools.pairwise(found) if getattr(after, "__name__", "") == _LINK
-    )
-    return [result for result in results if not is_result(result)]
-
-
-_LINK = "_lru_list_elem"
+    return [result for result in cpython.bounded_cache_results(cache) if not is_result(result)]
 
 
 def is_result(one: Any) -> bool:

@@ -35,7 +35,6 @@ from typing import Any
 from splitbrain.harness.sim.isolation.global_state import (
     CODE,
     MISSING,
-    Cache,
     Difference,
     Picture,
     Places,
@@ -45,6 +44,7 @@ from splitbrain.harness.sim.isolation.modules import Bookmark, is_installed_file
 from splitbrain.harness.sim.isolation.stdlib_state import LOGGER, SETTINGS, VARIABLES
 from splitbrain.harness.sim.isolation.swap import Generator, Page, Single, Variable, Whole, holders
 from splitbrain.harness.sim.isolation.usage import Loaded, Tripwire, packages_behind
+from splitbrain.harness.sim.kernel import cpython
 
 PAGES_MAX = 10_000  # that are remembered for later scenarios
 FIRST_LOOK = 2  # at how many turns to look for changes
@@ -411,7 +411,7 @@ class Memory:
             if one.kind != "opaque" or hasattr(one.place, "getstate"):
                 for page in pages:
                     page.put(page.part(one.was))
-            elif isinstance(one.place, Cache) and not one.was:
+            elif isinstance(one.place, cpython.LruCache) and not one.was:
                 one.place.cache_clear()
             else:  # nobody can put it back; the next run has another one
                 before.opaque[one.number] = one.now

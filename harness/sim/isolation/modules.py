@@ -29,16 +29,16 @@ from importlib.machinery import ModuleSpec, SourceFileLoader
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.sim.kernel import cpython
+from splitbrain.harness.sim.kernel.unsupported import OWN_PACKAGE
+
 Modules = dict[str, types.ModuleType]
-OWN = "splitbrain"
 _INSTALLED = re.compile(r"[/\\](?:site|dist)-packages[/\\]")
 _others: set[str] = set()  # modules that are no program's, by their whole names
 _codes: dict[
     str, tuple[int, types.CodeType]
 ] = {}  # of files that are run again and again, and of when they are
 _known: dict[str, tuple[str | None, bool]] = {}  # by name, with the file that it was when we looked
-#: As `vars`, but runs no code of the module's class, which may load a lazy module or report an access.
-variables_of_module: Callable[[Any], dict[str, Any]] = vars(types.ModuleType)["__dict__"].__get__
 
 
 class Bookmark:
@@ -127,7 +127,7 @@ def _is_program(top: str) -> bool:
 def _is_own(top: str, module: types.ModuleType) -> bool:
     if is_installed_file(file_of(module)):
         return False
-    if getattr(module, "__spec__", None) is None or module.__name__.partition(".")[0] == OWN:
+    if getattr(module, "__spec__", None) is None or module.__name__.partition(".")[0] == OWN_PACKAGE:
         return False
     parts = [one for name, one in list(sys.modules.items()) if name == top or name.startswith(f"{top}.")]
     files = [file for one in parts if (file := file_of(one))]
@@ -244,7 +244,7 @@ def _compile(loader: Any, name: str, path: str) -> types.CodeType:
 def file_of(module: Any) -> str | None:
     """Return the path of a module's file, if it has one."""
     is_module = issubclass(type(module), types.ModuleType)
-    file = variables_of_module(module).get("__file__") if is_module else getattr(module, "__file__", None)
+    file = cpython.module_dict(module).get("__file__") if is_module else getattr(module, "__file__", None)
     return file if isinstance(file, str) else None
 
 

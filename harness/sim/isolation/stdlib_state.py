@@ -16,6 +16,7 @@ from collections.abc import Callable
 from typing import Any
 
 from splitbrain.harness.sim.isolation.modules import file_of, is_installed_file
+from splitbrain.harness.sim.kernel import cpython
 
 VARIABLES = {
     "sys": ("path", "argv", "excepthook", "displayhook", "unraisablehook", "path_hooks", "dont_write_bytecode"),
@@ -61,7 +62,7 @@ class Attribute:
         """Set it."""
         setattr(holder, self.name, value)
         if self.name == "level":
-            logging.Logger.manager._clear_cache()  # type: ignore[attr-defined]  # noqa: SLF001 - as `setLevel` does
+            cpython.clear_log_level_cache()
 
     def __delete__(self, holder: Any) -> None:
         """Delete it."""

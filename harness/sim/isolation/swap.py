@@ -11,8 +11,9 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from splitbrain.harness.sim.isolation.c_objects import restored
-from splitbrain.harness.sim.isolation.global_state import MISSING, Cache, Places, base_of, read
+from splitbrain.harness.sim.isolation.global_state import MISSING, Places, base_of, read
 from splitbrain.harness.sim.isolation.stdlib_state import Setting
+from splitbrain.harness.sim.kernel import cpython
 
 _TAKE: dict[Any, Callable[[Any], Any]] = {
     dict: dict.copy,
@@ -190,7 +191,7 @@ def _copy_of(opaque: Any, state: Any) -> Callable[[], Any] | None:
     if type(opaque) is itertools.count:
         numbers = state[len("count(") : -1].split(", ")
         return lambda: itertools.count(*map(_number, numbers))
-    if type(opaque) is not Cache:
+    if type(opaque) is not cpython.LruCache:
         return restored(opaque, state)
     cached: Any = opaque
 

@@ -34,15 +34,14 @@ from splitbrain.harness.sim.isolation.global_state import (
     is_cython_function,
     is_other,
 )
-from splitbrain.harness.sim.isolation.modules import Bookmark, file_of, is_installed_file, variables_of_module
+from splitbrain.harness.sim.isolation.modules import Bookmark, file_of, is_installed_file
+from splitbrain.harness.sim.kernel import cpython
 
 _SIMULATOR = "splitbrain.harness.sim."
-_set_class = vars(object)["__class__"].__set__
 #: Attributes that the import system, `inspect` and `warnings` read from modules that they do not use.
 _METADATA = frozenset((
     "__class__", "__file__", "__loader__", "__name__", "__package__", "__path__", "__spec__", "__warningregistry__",
 ))  # fmt: skip
-_PROBE = {0: object()}  # an object with one reference
 _OWNER_DEPTH = 3  # references from a variable of a module: a class, its dictionary, an attribute
 
 
@@ -108,7 +107,7 @@ class Loaded:
                 value
                 for module in self.modules[package].values()
                 if issubclass(type(module), types.ModuleType)
-                for name, value in variables_of_module(module).items()
+                for name, value in cpython.module_dict(module).items()
                 if type(value) not in _WITHOUT_STATE and name[:2] != "__"
             ]
             for _ in range(_OWNER_DEPTH):
@@ -124,7 +123,7 @@ _WITHOUT_STATE = PLAIN | (frozenset(CODE) - {type})
 
 def _is_alias(name: str, module: types.ModuleType) -> bool:
     """Whether the module also has another name, as `requests.packages.urllib3` does."""
-    own = variables_of_module(module).get("__name__", name)
+    own = cpython.module_dict(module).get("__name__", name)
     return own != name and isinstance(own, str) and sys.modules.get(own) is module
 
 
@@ -166,7 +165,7 @@ class Tripwire:
         Tripwire._armed, self._has_released = self, False
         _set_classes(self._plain, _guarded(types.ModuleType))
         for module in self._special:
-            _set_class(module, _guarded(type(module)) or type(module))
+            cpython.set_class(module, _guarded(type(module)) or type(module))
 
     def is_current(self, loaded: Loaded, used: Collection[str], *, is_known: bool) -> bool:
         """Whether it can be armed again; `is_known` says that only the simulator has run since the last time."""
@@ -215,19 +214,19 @@ class Tripwire:
         wire = cls._armed
         if wire is None or wire._on_access is None or id(module) not in wire._package_of:
             return
-        caller = sys._getframe(1).f_back
+        caller = cpython.get_frame(1).f_back
         if caller is None or not str(caller.f_globals.get("__name__")).startswith(_SIMULATOR):
             wire._on_access(wire._package_of[id(module)])
 
 
 def _set_classes(modules: list[types.ModuleType], cls: type | None) -> None:
-    collections.deque(map(_set_class, modules, itertools.repeat(cls)), maxlen=0)
+    collections.deque(map(cpython.set_class, modules, itertools.repeat(cls)), maxlen=0)
 
 
 def _restore(modules: Iterable[Any]) -> None:
     for module in modules:
         if type(module) in _original_of:
-            _set_class(module, _original_of[type(module)])
+            cpython.set_class(module, _original_of[type(module)])
 
 
 _original_of: dict[type, type] = {}
@@ -253,7 +252,7 @@ def _subclass(base: Any) -> type | None:
         Tripwire.report(module)
         base.__delattr__(module, name)
 
-    if base is not types.ModuleType and not base.__flags__ & _HEAP_TYPE:
+    if base is not types.ModuleType and not cpython.is_heap_type(base):
         return None
     methods = {"__getattribute__": get, "__setattr__": put, "__delattr__": delete, "__slots__": ()}
     try:
@@ -262,9 +261,6 @@ def _subclass(base: Any) -> type | None:
         return None
     _original_of[guarded] = base
     return guarded  # type: ignore[no-any-return]
-
-
-_HEAP_TYPE = 1 << 9
 
 
 def packages_behind(roots: Iterable[Any], loaded: Loaded, seen: dict[int, Any]) -> set[str]:
@@ -290,7 +286,7 @@ def packages_behind(roots: Iterable[Any], loaded: Loaded, seen: dict[int, Any]) 
         packages |= loaded.installed.intersection(homes)
         stack += _references(one, homes[0], loaded)
         # Beside its holder, `seen` and `one` refer to it. If nothing else does, no package has it.
-        is_shared = sys.getrefcount(seen[id(one)]) > sys.getrefcount(_PROBE[0]) + 2
+        is_shared = cpython.reference_count(seen, id(one)) > 3
         if is_shared and _is_anonymous(one, homes[0]) and id(one) in loaded.owners:
             packages.add(loaded.owners[id(one)])
     return packages
@@ -329,9 +325,9 @@ def _references(one: Any, home: str, loaded: Loaded) -> Iterable[Any]:
     if issubclass(kind, type):
         return [*one.__mro__, kind, *_public(vars(one), keep=CODE)] if is_users else ()
     if issubclass(kind, types.ModuleType):
-        name = str(variables_of_module(one).get("__name__"))
+        name = str(cpython.module_dict(one).get("__name__"))
         is_users = name.partition(".")[0] not in loaded.installed and not is_other(name)
-        return _public(variables_of_module(one)) if is_users else ()
+        return _public(cpython.module_dict(one)) if is_users else ()
     if kind is functools.partial:
         return [one.func, *one.args, *one.keywords.values()]
     is_tool = is_other(home) and home not in sys.stdlib_module_names and home != "splitbrain"

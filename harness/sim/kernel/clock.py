@@ -26,6 +26,7 @@ import math
 from splitbrain.harness.seeds import HasTime
 from splitbrain.nemesis.target import RIGHT_CLOCK, ClockRule
 
+EPOCH_S = 1_700_000_000  # `time.time()` at the start of a simulation
 RATE_MIN, RATE_MAX = 0.01, 100.0
 
 
@@ -59,6 +60,10 @@ class SimClock:
         if self._rule != RIGHT_CLOCK:
             ahead_us += round(1000 * self._rule.offset_at_ms((self._true.now_us - self._set_us) / 1000))
         return self._true.now_us + ahead_us
+
+    def unix_ns(self) -> int:
+        """Return the wall clock in nanoseconds since 1970."""
+        return EPOCH_S * 10**9 + self.wall_us() * 1000
 
     def true_delay_us(self, delay_us: int) -> int:
         """How long it takes in truth until this much has passed on the node's own clock."""

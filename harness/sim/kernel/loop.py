@@ -31,18 +31,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
-import ctypes
 import gc
 import hashlib
 import inspect
 from array import array
-from asyncio import events
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from heapq import heappop, heappush
 from typing import Any, NoReturn, TypeVar
 
 from splitbrain.harness.errors import InternalError, Interrupted, SplitbrainError
+from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.gc_control import kept_back
 from splitbrain.harness.sim.kernel.watchdog import ended_if_stuck
 
@@ -99,8 +98,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._ready: deque[tuple[Callable[..., Any], tuple[Any, ...]]] = deque()
         self._running = False
         self._closed = False
-        self._halted = False  # somebody wants the loop to end: one of the next three
-        self._stopping = False
+        self._halted = False  # by `stop`, `interrupt` or `fail`
         self._interrupted = False
         self._failure: BaseException | None = None
         self._tasks: list[asyncio.Task[Any]] = []
@@ -155,19 +153,18 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._run(None)
 
     def _run(self, main: asyncio.Future[Any] | None) -> None:
-        if self._running or events._get_running_loop() is not None:  # noqa: SLF001 - asyncio offers no public question
+        if self._running or cpython.get_running_loop() is not None:
             raise RuntimeError("a simulation cannot be started from inside a running event loop")
         self._running = True
-        self._stopping = False
         self._halted = self._interrupted or self._failure is not None
         with kept_back():
-            events._set_running_loop(self)  # noqa: SLF001 - how every loop makes itself the running one
+            cpython.set_running_loop(self)
             try:
                 with ended_if_stuck(SimLoop._turn.__code__, "count", self.patience_s):
                     self._turn(main)
             finally:
                 self._running = False
-                events._set_running_loop(None)  # noqa: SLF001
+                cpython.set_running_loop(None)
 
     def _turn(self, main: asyncio.Future[Any] | None) -> None:
         heap, ready, pop = self._heap, self._ready, self.pop
@@ -247,19 +244,19 @@ class SimLoop(asyncio.AbstractEventLoop):
 
     def stop(self) -> None:
         """Leave `run_forever` after the callbacks that are ready."""
-        self._stopping = self._halted = True
+        self._halted = True
 
     def close(self) -> None:
         """Drop everything that is scheduled; tasks that are not done are cancelled without being run."""
         self._closed = True
         self._heap.clear()
         self._ready.clear()
-        events._set_running_loop(self)  # noqa: SLF001 - a `finally` block may ask which task it is in
+        cpython.set_running_loop(self)  # a `finally` block may ask for the current task
         try:
             for task in self._tasks:
                 self._close_task(task)
         finally:
-            events._set_running_loop(None)  # noqa: SLF001
+            cpython.set_running_loop(None)
             self._ready.clear()
         self._tasks.clear()
 
@@ -268,25 +265,20 @@ class SimLoop(asyncio.AbstractEventLoop):
         """Run the `finally` blocks of a task now, and keep asyncio from complaining later."""
         if task.done():
             return
-        task._log_destroy_pending = False  # type: ignore[attr-defined]  # noqa: SLF001
-        coro = task.get_coro()
-        for _ in range(
-            CLOSES_MAX
-        ):  # a `finally` block that awaits makes the coroutine wait there: close it again
-            open_ones = [
-                one for one in _awaited(coro) if inspect.getcoroutinestate(one) != inspect.CORO_CLOSED
-            ]
-            if not open_ones:
-                break
-            for one in reversed(open_ones):
+        cpython.silence_pending(task)
+        # A `finally` block that awaits suspends the coroutine again, so closing may take several rounds.
+        for _ in range(CLOSES_MAX):
+            suspended = [coro for coro in _await_chain(task.get_coro()) if not _is_closed(coro)]
+            if not suspended:
+                return
+            for coro in reversed(suspended):
                 with contextlib.suppress(Exception):
-                    one.close()
-                if inspect.getcoroutinestate(one) != inspect.CORO_CLOSED:
-                    break  # it awaits something new; what is around it would leave it open
-        else:
-            # It catches its own end, as with a bare `except:` in a loop. Python would close it again when it frees it,
-            # and with no loop running what it waits for raises at once, for ever: so it is never freed.
-            ctypes.pythonapi.Py_IncRef(ctypes.py_object(coro))
+                    coro.close()
+                if not _is_closed(coro):
+                    break  # it awaits something new; closing its callers would leave it open
+        # It catches its own end, as with a bare `except:` in a loop. Python would close it again when it frees it,
+        # and without a running loop it would spin for ever. So it is never freed.
+        cpython.leak(task.get_coro())
 
     def is_running(self) -> bool:
         """Whether the loop is inside `run_until_complete` or `run_forever`."""
@@ -391,15 +383,15 @@ class SimLoop(asyncio.AbstractEventLoop):
             self.fail(error if error is not None else InternalError(str(context.get("message"))))
 
 
-def _awaited(coro: Any) -> Iterator[Any]:
-    """The coroutine, what it awaits, and so on."""
-    while True:
-        if type(coro).__name__ == "coroutine_wrapper":  # what `__await__` of a coroutine gives hides it
-            (coro,) = gc.get_referents(coro)
-        if not inspect.iscoroutine(coro):
-            return
+def _await_chain(coro: Any) -> Iterator[Any]:
+    """Yield the coroutine, the one that it awaits, and so on."""
+    while inspect.iscoroutine(coro := cpython.unwrap_coroutine(coro)):
         yield coro
         coro = coro.cr_await
+
+
+def _is_closed(coro: Any) -> bool:
+    return inspect.getcoroutinestate(coro) == inspect.CORO_CLOSED
 
 
 def where(task: asyncio.Task[Any]) -> str:
@@ -407,7 +399,7 @@ def where(task: asyncio.Task[Any]) -> str:
     coro: Any = task.get_coro()
     name = getattr(coro, "__qualname__", str(coro)).replace("<locals>.", "")
     place = "its start"
-    for frame in filter(None, (one.cr_frame for one in _awaited(coro))):
+    for frame in filter(None, (one.cr_frame for one in _await_chain(coro))):
         code = frame.f_code
         if not code.co_filename.startswith(ASYNCIO):
             place = f"{code.co_filename.rsplit('/', 1)[-1]}:{frame.f_lineno} in {code.co_name}"

@@ -1,4 +1,4 @@
-"""What a simulated program asked for and cannot have."""
+"""The error for an operation that the simulator does not support."""
 
 from __future__ import annotations
 
@@ -7,32 +7,33 @@ from collections.abc import Callable
 from types import FrameType
 
 from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.sim.kernel import cpython
 
-OWN = ("splitbrain",)
+OWN_PACKAGE = "splitbrain"
 
 
 class NotSimulated(ConfigError):
-    """The simulated program asked for something real.
+    """A simulated program tried something that would act on the real machine, or block the simulator.
 
-    The message names the line that asked. The world remembers it: a program that catches it goes on otherwise than on a
-    real machine, and what comes of that run says nothing.
+    The message names the program's line. The world records the error when it is created: a program that catches it
+    behaves differently from a real one, so the verdict of that run is unknown.
     """
 
-    told: Callable[[NotSimulated], None] | None = None  # the world that runs now
+    listener: Callable[[NotSimulated], None] | None = None  # set by the running world
 
     def __init__(self, message: str) -> None:
-        place = _asker()
-        super().__init__(f"{message} (asked for at {place})" if place else message)
-        if NotSimulated.told is not None:
-            NotSimulated.told(self)
+        location = _user_location()
+        super().__init__(f"{message} (asked for at {location})" if location else message)
+        if NotSimulated.listener is not None:
+            NotSimulated.listener(self)
 
 
-def _asker() -> str | None:
-    """The innermost line that is neither ours nor the standard library's."""
-    frame: FrameType | None = sys._getframe(2)  # noqa: SLF001 - as `warnings` does
+def _user_location() -> str | None:
+    """Return the innermost source location outside this package and the standard library."""
+    frame: FrameType | None = cpython.get_frame(2)
     while frame is not None:
         top = str(frame.f_globals.get("__name__", "")).partition(".")[0]
-        if top not in OWN and (top == "__main__" or top not in sys.stdlib_module_names):
+        if top != OWN_PACKAGE and (top == "__main__" or top not in sys.stdlib_module_names):
             return f"{frame.f_code.co_filename}:{frame.f_lineno}"
         frame = frame.f_back
     return None

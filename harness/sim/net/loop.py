@@ -1,4 +1,4 @@
-"""The part of a `World`'s loop that has to do with the network: names, servers, connections and datagrams.
+"""The part of a `NetWorld`'s loop that has to do with the network: names, servers, connections and datagrams.
 
 Theory of operation
     A host has an IPv4 address, an IPv6 address, 127.0.0.0/8 and ::1 (`harness.sim.net.ports`). Its name resolves to the
@@ -15,23 +15,22 @@ import errno
 import functools
 import os
 import socket
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.loop import US_PER_S, SimLoop
 from splitbrain.harness.sim.kernel.network import RETRANSMIT_US
+from splitbrain.harness.sim.net import resolver
 from splitbrain.harness.sim.net.ports import (
     ANY,
     ANY6,
-    LOOPBACK,
-    LOOPBACK6,
-    MAPPED,
-    address6,
     family_of,
     is_address,
-    is_loopback,
     plain,
     seen,
+    source_address,
 )
+from splitbrain.harness.sim.net.protocols import NetHost, NetProcess, NetWorld
 from splitbrain.harness.sim.net.sockets import SimSocket, file_part, grouped_errors
 from splitbrain.harness.sim.net.transports import (
     CONNECT_TIMEOUT_US,
@@ -44,19 +43,15 @@ from splitbrain.harness.sim.net.transports import (
     connected,
 )
 
-if TYPE_CHECKING:
-    from splitbrain.harness.sim.world import World
-    from splitbrain.harness.sim.world.host import Host, SimProcess
-
 
 class NetLoop(SimLoop):
     """See the module."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: NetWorld) -> None:
         super().__init__()
         self._world = world
         self._unreachable: set[tuple[str, str, Any]] = set()  # of which the story knows
-        self._debugged: set[SimProcess] = set()
+        self._debugged: set[NetProcess] = set()
 
     def get_debug(self) -> bool:
         """Whether the program that runs now has asked for asyncio's debug mode."""
@@ -70,85 +65,11 @@ class NetLoop(SimLoop):
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
         """The address of a host of this world."""
-        return self.look_up(host, port, **options)
-
-    def look_up(
-        self, host: Any, port: Any = None, family: int = 0, type: int = 0, proto: int = 0, flags: int = 0,  # noqa: A002
-    ) -> list[Any]:  # fmt: skip
-        """As `socket.getaddrinfo`, for the hosts of this world."""
-        try:
-            number = int(port or 0)
-        except ValueError:
-            number = socket.getservbyname(port.decode() if isinstance(port, bytes) else port)
-        address = self._address(host, family, flags)
-        found = socket.AF_INET6 if ":" in address else socket.AF_INET
-        kinds = ((socket.SOCK_STREAM, 6), (socket.SOCK_DGRAM, 17), (socket.SOCK_RAW, 0))
-        return [
-            (found, kind, number_of, "", seen(address, number, found))
-            for kind, number_of in kinds
-            if type in (0, kind) and proto in (0, number_of)
-        ]
-
-    def _address(self, host: Any, family: int = 0, flags: int = 0) -> str:
-        """The one that the name means for a program on the host that runs now."""
-        text = host.decode() if isinstance(host, bytes) else host
-        wants_6 = family == socket.AF_INET6
-        if text in (None, ""):
-            any_or_own = (ANY, ANY6) if flags & socket.AI_PASSIVE else (LOOPBACK, LOOPBACK6)
-            return any_or_own[wants_6]
-        if text == "localhost":
-            return LOOPBACK6 if wants_6 else LOOPBACK
-        if is_address(text.partition("%")[0]):
-            if family in (0, family_of(text)):
-                return text if text.startswith(MAPPED) else plain(text)
-            if wants_6 and flags & socket.AI_V4MAPPED:
-                return MAPPED + text
-            raise socket.gaierror(socket.EAI_ADDRFAMILY, f"Address family for hostname not supported: {text}")
-        if flags and flags & socket.AI_NUMERICHOST:
-            raise socket.gaierror(socket.EAI_NONAME, f"Name or service not known: {text!r} is no address")
-        address = self._resolve(text).address
-        return address6(address) if wants_6 else address
+        return resolver.getaddrinfo(self._world, host, port, **options)
 
     async def getnameinfo(self, sockaddr: Any, flags: int = 0) -> Any:
         """As `socket.getnameinfo`."""
-        return self.name_of(sockaddr, flags)
-
-    def name_of(self, sockaddr: Any, flags: int = 0) -> tuple[str, str]:
-        """The name of the host with an address, or the address where it has none; and the port."""
-        address = plain(str(sockaddr[0]))
-        found = self._world.host_at(address, self._world.current().host)
-        if flags & socket.NI_NUMERICHOST or found is None:
-            return address, str(sockaddr[1])
-        return "localhost" if is_loopback(address) else found.name, str(sockaddr[1])
-
-    def _resolve(self, name: Any) -> Host:
-        text = name.decode() if isinstance(name, bytes) else name
-        found = self._world.host_at(text, self._world.current().host)
-        if found is None:
-            known = ", ".join(self._world.hosts)
-            raise socket.gaierror(
-                socket.EAI_NONAME,
-                f"Name or service not known: {text!r}; the hosts of this world are {known}",
-            )
-        return found
-
-    def own_address(self, name: Any, port: Any, family: int = 0) -> str:
-        """The address that a program listens on.
-
-        Raises:
-            OSError: it belongs to another host.
-        """
-        here = self._world.current().host
-        text = name.decode() if isinstance(name, bytes) else name
-        if self._world.host_at(text, here) is here:
-            return plain(self._address(text, family, socket.AI_PASSIVE | socket.AI_V4MAPPED))
-        if is_address(text):
-            where = (
-                f"error while attempting to bind on address {(text, port)}: cannot assign requested address"
-            )
-            raise OSError(errno.EADDRNOTAVAIL, f"{where}; {here.name} has the address {here.address}")
-        self._resolve(text)
-        raise OSError(errno.EADDRNOTAVAIL, f"{text} is another host than {here.name}; listen on 0.0.0.0")
+        return resolver.getnameinfo(self._world, sockaddr, flags)
 
     # -- servers ----------------------------------------------------------------------------------------------
 
@@ -167,7 +88,9 @@ class NetLoop(SimLoop):
             names: list[Any] = [host] if host is None or isinstance(host, str | bytes) else list(host)
             names = [ANY, ANY6] if names in ([None], [""]) else names
             number = port or here.free_port()
-            addresses = [(self.own_address(name, number), number) for name in dict.fromkeys(names)]
+            addresses = [
+                (resolver.bind_address(self._world, name, number), number) for name in dict.fromkeys(names)
+            ]
             is_shared, only_ipv6 = bool(reuse_port), (ANY, number) in addresses
         return await self._serve(
             protocol_factory, addresses, ssl, start_serving=start_serving, is_shared=is_shared, only_ipv6=only_ipv6
@@ -179,7 +102,7 @@ class NetLoop(SimLoop):
     ) -> Server:  # fmt: skip
         factory = protocol_factory
         if ssl is not None:
-            factory = functools.partial(self._encrypted, protocol_factory, ssl, None, server_side=True)
+            factory = functools.partial(self._tls_server, protocol_factory, ssl)
         server = Server(self._world, addresses, factory, is_shared=is_shared, only_ipv6=only_ipv6)
         server.check()
         if start_serving:
@@ -210,10 +133,10 @@ class NetLoop(SimLoop):
         elif host is None and port is None:
             raise ValueError("host and port was not specified and no sock specified")
         else:
-            addresses = [self._address(host, family)]
-            if not family and not is_address(addresses[0] if host is None else _text(host)):
-                addresses.append(self._address(host, socket.AF_INET6))  # a name has both
-            there = self._resolve(host)
+            addresses = [resolver.address_of(self._world, host, family)]
+            if not family and not is_address(addresses[0] if host is None else resolver.as_text(host)):
+                addresses.append(resolver.address_of(self._world, host, socket.AF_INET6))  # a name has both
+            there = resolver.host_of(self._world, host)
             with grouped_errors(is_grouped=all_errors):
                 endpoint = await self._connect(there, int(port), addresses, local_addr)
         return await self._speak(endpoint, protocol_factory, ssl, server_hostname or host)
@@ -238,40 +161,23 @@ class NetLoop(SimLoop):
             endpoint.attach(protocol)
             return endpoint, protocol
         waiter = self.create_future()
-        encrypted = self._encrypted(
-            protocol_factory, ssl, waiter, server_side=server_side, server_hostname=server_hostname
-        )
-        endpoint.attach(encrypted)
+        protocol = protocol_factory()
+        options = {"server_side": server_side, "server_hostname": server_hostname}
+        layer, transport = cpython.tls_layer(self, protocol, _tls_context(ssl), waiter, **options)
+        endpoint.attach(layer)
         await waiter
-        return encrypted._app_transport, encrypted._app_protocol  # noqa: SLF001 - as asyncio's own loops
+        return transport, protocol
 
-    def _encrypted(
-        self, protocol_factory: Any, context: Any, waiter: Any, *, server_side: bool = False,
-        server_hostname: str | None = None,
-    ) -> Any:  # fmt: skip
-        """The program's protocol behind asyncio's own TLS, which needs no socket."""
-        import ssl  # noqa: PLC0415 - few programs need it, and it is slow to load
-        from asyncio import sslproto  # noqa: PLC0415 - as above
-
-        context = ssl.create_default_context() if context is True else context
-        return sslproto.SSLProtocol(
-            self,
-            protocol_factory(),
-            context,
-            waiter,
-            server_side=server_side,
-            server_hostname=server_hostname,
-        )
+    def _tls_server(self, protocol_factory: Any, ssl: Any) -> Any:
+        return cpython.tls_layer(self, protocol_factory(), _tls_context(ssl), None, server_side=True)[0]
 
     async def start_tls(
         self, transport: Any, protocol: Any, sslcontext: Any, *, server_side: bool = False,
         server_hostname: str | None = None, **_options: Any,
     ) -> Any:  # fmt: skip
         """Go on encrypted."""
-        from asyncio import sslproto  # noqa: PLC0415 - as above
-
         waiter = self.create_future()
-        encrypted: Any = sslproto.SSLProtocol(
+        encrypted, app_transport = cpython.tls_layer(
             self, protocol, sslcontext, waiter, server_side=server_side, server_hostname=server_hostname,
             call_connection_made=False,
         )  # fmt: skip
@@ -282,7 +188,7 @@ class NetLoop(SimLoop):
         except BaseException:
             transport.close()
             raise
-        return encrypted._app_transport  # noqa: SLF001 - as asyncio's own loops
+        return app_transport
 
     async def create_unix_connection(
         self, protocol_factory: Any, path: Any = None, *, ssl: Any = None, sock: Any = None,
@@ -308,7 +214,10 @@ class NetLoop(SimLoop):
         elif sock.type == socket.SOCK_DGRAM:
             sock.connect_datagrams(address)
         else:
-            there, meant = self._resolve(address[0]), self._address(address[0], sock.family)
+            there, meant = (
+                resolver.host_of(self._world, address[0]),
+                resolver.address_of(self._world, address[0], sock.family),
+            )
             sock.endpoint = await self._connect(there, int(address[1]), [meant], sock.bound, sock.family)
 
     async def sock_accept(self, sock: Any) -> Any:
@@ -360,7 +269,7 @@ class NetLoop(SimLoop):
         return len(data)
 
     async def _connect(
-        self, there: Host, port: Any, addresses: list[str], local_addr: Any, family: int = 0
+        self, there: NetHost, port: Any, addresses: list[str], local_addr: Any, family: int = 0
     ) -> Endpoint:
         """A handshake with whoever listens on the first of these addresses."""
         world, here = self._world, self._world.current().host
@@ -371,7 +280,7 @@ class NetLoop(SimLoop):
         number = (local_addr[1] if local_addr else 0) or here.free_port()
         for meant in addresses:
             address = plain(meant)
-            own = source_of(here, address)
+            own = source_address(here.address, address)
             bound = there.ports.find(port, address, (own, number))
             if bound is not None:
                 break
@@ -391,7 +300,7 @@ class NetLoop(SimLoop):
         await self._pass(there, here)
         return end
 
-    def _why_refused(self, here: Host, there: Host, port: Any) -> str:
+    def _why_refused(self, here: NetHost, there: NetHost, port: Any) -> str:
         """The message of an error, which the story has too, once."""
         why = f"nobody listens on port {port} of {there.name}"
         if port in there.ports:
@@ -402,7 +311,7 @@ class NetLoop(SimLoop):
                 self._world.emit(here.name, f"cannot connect: {why}")
         return why
 
-    async def _pass(self, src: Host, dst: Host) -> None:
+    async def _pass(self, src: NetHost, dst: NetHost) -> None:
         """One packet of a handshake, which is sent again while the link loses it or is blocked."""
         network, started_us, again_us = self._world.network, self.now_us, RETRANSMIT_US
         flight_us, is_lost = LOCAL_US, False
@@ -422,7 +331,7 @@ class NetLoop(SimLoop):
         while blocked(self._world, src.name, dst.name):
             await self._wait_again(src, dst, started_us, RETRY_US_MIN)
 
-    async def _wait_again(self, src: Host, dst: Host, started_us: int, wait_us: int) -> None:
+    async def _wait_again(self, src: NetHost, dst: NetHost, started_us: int, wait_us: int) -> None:
         if self.now_us - started_us > CONNECT_TIMEOUT_US:
             raise TimeoutError(errno.ETIMEDOUT, f"connecting {src.name} and {dst.name} timed out")
         await asyncio.sleep(wait_us / US_PER_S)
@@ -434,7 +343,12 @@ class NetLoop(SimLoop):
         """A socket for datagrams on the host that runs now."""
         if sock is None:
             known = next(
-                (_text(address[0]) for address in (local_addr, remote_addr) if address and address[0]), ANY
+                (
+                    resolver.as_text(address[0])
+                    for address in (local_addr, remote_addr)
+                    if address and address[0]
+                ),
+                ANY,
             )
             sock = SimSocket(family or family_of(known), socket.SOCK_DGRAM)
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, int(bool(reuse_port)))
@@ -449,21 +363,19 @@ class NetLoop(SimLoop):
         here = self._world.current().host
         remote = None
         if remote_addr:
-            remote = (plain(self._address(remote_addr[0], sock.family, socket.AI_V4MAPPED)), remote_addr[1])
+            remote = (
+                plain(resolver.address_of(self._world, remote_addr[0], sock.family, socket.AI_V4MAPPED)),
+                remote_addr[1],
+            )
         if sock.bound is None:
             any_address = ANY6 if sock.family == socket.AF_INET6 else ANY
-            sock.bind((source_of(here, remote[0]) if remote is not None else any_address, 0))
+            sock.bind((source_address(here.address, remote[0]) if remote is not None else any_address, 0))
         endpoint = DatagramEndpoint(self._world, sock, remote, protocol)
         protocol.connection_made(endpoint)
         return endpoint
 
 
-def _text(name: Any) -> str:
-    return name.decode() if isinstance(name, bytes) else str(name)
+def _tls_context(context: Any) -> Any:
+    import ssl  # noqa: PLC0415 - Python can be built without it
 
-
-def source_of(here: Host, address: str) -> str:
-    """From which of its addresses a host sends to that one."""
-    if is_loopback(address):
-        return LOOPBACK6 if ":" in address else LOOPBACK
-    return address6(here.address) if ":" in address else here.address
+    return ssl.create_default_context() if context is True else context

@@ -27,7 +27,6 @@ from typing import Any, NamedTuple
 
 LOOPBACK, LOOPBACK6 = "127.0.0.1", "::1"
 ANY, ANY6 = "0.0.0.0", "::"  # noqa: S104 - names, not a bind
-BROADCAST = "255.255.255.255"
 MAPPED = "::ffff:"  # an IPv4 address on an IPv6 socket
 
 
@@ -78,6 +77,13 @@ def is_group(address: str) -> bool:
 def family_of(address: str) -> socket.AddressFamily:
     """IPv4 or IPv6."""
     return socket.AF_INET6 if ":" in address else socket.AF_INET
+
+
+def source_address(own: str, destination: str) -> str:
+    """Return the address from which a host with the IPv4 address `own` sends to the destination."""
+    if is_loopback(destination):
+        return LOOPBACK6 if ":" in destination else LOOPBACK
+    return address6(own) if ":" in destination else own
 
 
 def seen(address: str, port: int, family: int) -> Any:

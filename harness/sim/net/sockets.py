@@ -25,19 +25,19 @@ import struct
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any, NoReturn, Self
+from typing import Any, NoReturn, Self, cast
 
+from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
+from splitbrain.harness.sim.net import resolver
 from splitbrain.harness.sim.net.ports import ANY, ANY6, family_of, plain, seen
+from splitbrain.harness.sim.net.protocols import NetWorld
 from splitbrain.harness.sim.process import threads
 
 if sys.platform != "win32":
     import fcntl
 
-if TYPE_CHECKING:
-    from splitbrain.harness.sim.world import World
 
-FIRST_FD = 1_000_000  # of no real file
 LOOK_S = 1.0  # the longest that a thread selects without a look, should nobody tell it of a change
 ROOM_BYTES = 1024 * 1024  # that a kernel takes before `send` would block
 JOINS = {  # which options join a group, and which leave it
@@ -74,7 +74,9 @@ class SimSocket:
         self.bound = bound
         self.groups: set[str] = set()
         self._options: dict[Any, Any] = {}
-        self._timeout: float | None = _default_timeout()
+        self._timeout: float | None = (
+            None if threads.simulated() is None else _world().current().socket_timeout
+        )
         self._fd = 0
         self._inheritable = False
         self._closed = False
@@ -180,7 +182,7 @@ class SimSocket:
             return -1
         if not self._fd:
             world = _world()
-            self._fd = world.next_number()
+            self._fd = world.next_fd()
             world.sockets[self._fd] = self
         return self._fd
 
@@ -193,7 +195,7 @@ class SimSocket:
             return
         world = _world()
         here = world.current().host
-        text = world.loop.own_address(address[0], address[1], self.family)
+        text = resolver.bind_address(world, address[0], address[1], self.family)
         port = address[1] or here.free_port()
         ports = here.datagram_ports if self.type == socket.SOCK_DGRAM else here.ports
         ports.check(port, text, is_shared=self.is_shared, only_ipv6=self.only_ipv6)
@@ -236,7 +238,9 @@ class SimSocket:
             return
         if self._connecting is None:
             loop = _world().loop
-            self._connecting = _in_loop(lambda: loop.create_task(loop.sock_connect(self, address)))
+            self._connecting = _in_loop(
+                lambda: loop.create_task(loop.sock_connect(cast("Any", self), address))
+            )
             self._connecting.add_done_callback(self._connected)
             if self._timeout == 0.0:
                 raise BlockingIOError(errno.EINPROGRESS, "Operation now in progress")
@@ -249,7 +253,7 @@ class SimSocket:
     def connect_datagrams(self, address: Any) -> None:
         """Send to that address only, and hear of it if nobody is there."""
         self._taken = _Taken(self)
-        _world().loop.open_datagrams(self._taken, self, address)
+        _world().open_datagrams(self._taken, self, address)
 
     def connect_ex(self, address: Any) -> int:
         """As `connect`; the number of the error."""
@@ -294,7 +298,7 @@ class SimSocket:
                 raise OSError(errno.ENOTCONN, "Transport endpoint is not connected")
             self._taken = _Taken(self)
             if self.endpoint is None:
-                _world().loop.open_datagrams(self._taken, self, None)
+                _world().open_datagrams(self._taken, self, None)
             else:
                 self.endpoint.attach(self._taken)
         return self._taken
@@ -454,7 +458,7 @@ class SimSocket:
         while not ready():
             if 0.0 in (self._timeout, timeout):
                 raise BlockingIOError(errno.EAGAIN, "Resource temporarily unavailable")
-            if _world().threads.current() is None:
+            if not threads.in_thread():
                 raise NotSimulated(
                     "a blocking socket would stop the event loop until the network answers; use "
                     "asyncio.open_connection, or a thread"
@@ -500,12 +504,11 @@ class SimSocket:
     def _call_back(self, what: str) -> None:
         handle = self._callbacks.get(what)
         if handle is not None and self._is(what):
-            context = handle._context  # type: ignore[attr-defined]  # noqa: SLF001 - handles have no other way
-            _world().loop.call_soon(self._run, what, handle, context=context)
+            _world().loop.call_soon(self._run, what, handle, context=cpython.context_of(handle))
 
     def _run(self, what: str, handle: asyncio.Handle) -> None:
         if self._callbacks.get(what) is handle and self._is(what):
-            handle._callback(*handle._args)  # type: ignore[attr-defined]  # noqa: SLF001 - as above
+            cpython.call_directly(handle)
             self._call_back(what)
 
     def is_ready(self, what: str) -> bool:
@@ -528,6 +531,11 @@ class SimSocket:
         if self._taken is None:
             return self._connecting is not None
         return self._taken.readable if what == "readable" else self._taken.room > 0
+
+
+def descriptor_of(file: Any) -> int:
+    """Return the file descriptor of a file or socket; a descriptor is returned unchanged."""
+    return file if isinstance(file, int) else file.fileno()
 
 
 def file_part(file: Any, offset: int, count: int | None) -> bytes:
@@ -556,13 +564,13 @@ class SimPoll:
 
     def register(self, file: Any, events: int = POLLIN | POLLOUT) -> None:
         """Watch a socket for these events."""
-        self._asked[file if isinstance(file, int) else file.fileno()] = events
+        self._asked[descriptor_of(file)] = events
 
     modify = register
 
     def unregister(self, file: Any) -> None:
         """Watch it no more."""
-        del self._asked[file if isinstance(file, int) else file.fileno()]
+        del self._asked[descriptor_of(file)]
 
     def poll(self, timeout: float | None = None) -> list[tuple[int, int]]:
         """What has happened, within so many milliseconds."""
@@ -594,7 +602,7 @@ def ready_of(asked: list[tuple[Any, str]], timeout_s: float | None) -> list[int]
         NotSimulated: one is a real file, or the loop's own thread would have to wait.
     """
     world = _world()
-    numbers = [file if isinstance(file, int) else file.fileno() for file, _ in asked]
+    numbers = [descriptor_of(file) for file, _ in asked]
     for number in numbers:
         if number not in world.sockets:
             raise NotSimulated(
@@ -608,7 +616,7 @@ def ready_of(asked: list[tuple[Any, str]], timeout_s: float | None) -> list[int]
         left_s = LOOK_S if end_us is None else (end_us - world.loop.now_us) / 1e6
         if ready or left_s <= 0:
             return ready
-        if world.threads.current() is None:
+        if not threads.in_thread():
             raise NotSimulated(
                 "select would stop the event loop until something happens; use asyncio's streams, add_reader, or a "
                 "thread"
@@ -722,7 +730,7 @@ class _Taken(ByHand, asyncio.Protocol, asyncio.DatagramProtocol):
 class _Listener:
     """A port whose connections wait for `accept`."""
 
-    def __init__(self, world: World, owner: SimSocket) -> None:
+    def __init__(self, world: NetWorld, owner: SimSocket) -> None:
         self.context = contextvars.copy_context()
         self.process = world.current()
         self.waiting: deque[Any] = deque()
@@ -741,24 +749,19 @@ class _Listener:
         self._ports.remove(self)
 
 
-def _world() -> World:
+def _world() -> NetWorld:
     simulation = threads.simulated()
     if simulation is None:
         raise OSError(errno.EBADF, "Bad file descriptor: the simulation of this socket is over")
-    return simulation.world
-
-
-def _default_timeout() -> float | None:
-    simulation = threads.simulated()
-    return None if simulation is None else simulation.world.current().socket_timeout
+    return cast("NetWorld", simulation.world)
 
 
 def _in_loop(call: Callable[[], Any]) -> Any:
     """What transports and tasks do needs a running loop, which a thread does not have."""
     loop = _world().loop
-    before = asyncio._get_running_loop()  # noqa: SLF001 - how every loop makes itself the running one
-    asyncio._set_running_loop(loop)  # noqa: SLF001 - as above
+    before = cpython.get_running_loop()
+    cpython.set_running_loop(loop)
     try:
         return call()
     finally:
-        asyncio._set_running_loop(before)  # noqa: SLF001 - as above
+        cpython.set_running_loop(before)

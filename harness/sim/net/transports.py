@@ -20,7 +20,6 @@ Rules of this module
 from __future__ import annotations
 
 import asyncio
-import asyncio.selector_events
 import contextvars
 import errno
 import functools
@@ -28,10 +27,11 @@ import socket
 import sys
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
+from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.failures import Crashed
 from splitbrain.harness.sim.kernel.loop import SimTimer
 from splitbrain.harness.sim.kernel.network import RETRANSMIT_US
@@ -39,8 +39,6 @@ from splitbrain.harness.sim.net.ports import (
     ANY,
     ANY6,
     LOOPBACK,
-    LOOPBACK6,
-    address6,
     family_of,
     is_address,
     is_broadcast,
@@ -48,12 +46,10 @@ from splitbrain.harness.sim.net.ports import (
     is_loopback,
     plain,
     seen,
+    source_address,
 )
+from splitbrain.harness.sim.net.protocols import NetProcess, NetWorld
 from splitbrain.harness.sim.net.sockets import ByHand, SimSocket
-
-if TYPE_CHECKING:
-    from splitbrain.harness.sim.world import World
-    from splitbrain.harness.sim.world.host import SimProcess
 
 TIMEOUT_US = 60_000_000  # of data that is not acknowledged; Linux gives up after minutes
 CONNECT_TIMEOUT_US = 20_000_000
@@ -64,7 +60,6 @@ CHUNK_BYTES = 256 * 1024  # the most that asyncio reads at once
 KERNEL_BYTES = (
     1024 * 1024
 )  # what the kernels at both ends take, so that a program need not care for it any more
-_SELECTOR_TRANSPORT: Any = vars(asyncio.selector_events)["_SelectorSocketTransport"]
 HELD_DATAGRAMS_MAX = 256  # while reading is paused; a kernel drops the rest, too
 DATAGRAM_BYTES_MAX = 65_507
 LOCAL_US = 20
@@ -87,7 +82,7 @@ class _Segment(msgspec.Struct, gc=False):
 class Pipe:
     """One direction of a connection."""
 
-    def __init__(self, world: World, sender: Endpoint, receiver: Endpoint) -> None:
+    def __init__(self, world: NetWorld, sender: Endpoint, receiver: Endpoint) -> None:
         self._world = world
         self._sender = sender
         self._receiver = receiver
@@ -211,12 +206,12 @@ class Pipe:
         self._sender.reset(TimeoutError(errno.ETIMEDOUT, "Connection timed out"))
 
 
-def blocked(world: World, src: str, dst: str) -> bool:
+def blocked(world: NetWorld, src: str, dst: str) -> bool:
     """Whether nothing passes now; a host always reaches itself."""
     return src != dst and world.network.blocked(src, dst)
 
 
-def transit_us(world: World, src: str, dst: str, size_bytes: int = 0) -> int:
+def transit_us(world: NetWorld, src: str, dst: str, size_bytes: int = 0) -> int:
     """How long a segment takes."""
     return LOCAL_US if src == dst else world.network.transit_us(src, dst, size_bytes)
 
@@ -224,7 +219,7 @@ def transit_us(world: World, src: str, dst: str, size_bytes: int = 0) -> int:
 class Endpoint(asyncio.Transport):
     """One end of a connection, as its process sees it."""
 
-    def __init__(self, world: World, host: str, local: Any, remote: Any) -> None:
+    def __init__(self, world: NetWorld, host: str, local: Any, remote: Any) -> None:
         family = socket.AF_UNIX if isinstance(local, str) else family_of(local[0])
         sock = SimSocket(family, endpoint=self)
         super().__init__({"sockname": local, "peername": remote, "socket": sock})
@@ -256,7 +251,7 @@ class Endpoint(asyncio.Transport):
         """How long its kernel waits for an acknowledgement."""
         return self._sock.patience_us or TIMEOUT_US
 
-    def belongs_to(self, process: SimProcess) -> None:
+    def belongs_to(self, process: NetProcess) -> None:
         """Its kernel has accepted the connection. If the process ends before it gets to it, the other end is told."""
         self._process = process
         process.endpoints[self] = None
@@ -389,7 +384,7 @@ class Endpoint(asyncio.Transport):
     def write(self, data: Any) -> None:
         """Send bytes; on a broken connection they go nowhere, as with asyncio."""
         if not isinstance(data, (bytes, bytearray, memoryview)):
-            _SELECTOR_TRANSPORT.write(self, data)  # raises TypeError, in the words of this Python
+            cpython.SocketTransport.write(self, data)  # raises TypeError, in the words of this Python
         if self._open and self._eof_sent:
             raise RuntimeError("Cannot call write() after write_eof()")
         if not self._open or not data or not self._process.alive:
@@ -406,7 +401,7 @@ class Endpoint(asyncio.Transport):
             self._protocol.pause_writing()
 
     def _push(self, item: bytes | None) -> None:
-        self._process.host.after_disk(self._process, self.out.push, item)
+        self._process.after_disk(self.out.push, item)
 
     def write_eof(self) -> None:
         """Close this direction."""
@@ -490,7 +485,7 @@ def _fill(protocol: asyncio.BufferedProtocol, data: bytes) -> None:
         data = data[count:]
 
 
-def connected(world: World, a: tuple[str, Any, Any], b: tuple[str, Any, Any]) -> tuple[Endpoint, Endpoint]:
+def connected(world: NetWorld, a: tuple[str, Any, Any], b: tuple[str, Any, Any]) -> tuple[Endpoint, Endpoint]:
     """Both ends of a new connection; for each its host, its own address and the other's as it sees them."""
     left, right = Endpoint(world, *a), Endpoint(world, *b)
     left.peer, right.peer = right, left
@@ -502,7 +497,7 @@ class Server(asyncio.AbstractServer):
     """A listening port of one process, or a path that stands for one."""
 
     def __init__(
-        self, world: World, addresses: Sequence[tuple[str, Any]], accept: Callable[[], asyncio.BaseProtocol], *,
+        self, world: NetWorld, addresses: Sequence[tuple[str, Any]], accept: Callable[[], asyncio.BaseProtocol], *,
         is_shared: bool = False, only_ipv6: bool = False,
     ) -> None:  # fmt: skip
         self.world = world
@@ -608,7 +603,7 @@ class DatagramEndpoint(asyncio.DatagramTransport):
     """A socket for datagrams: each arrives once, twice or never."""
 
     def __init__(
-        self, world: World, sock: SimSocket, remote: Address | None, protocol: asyncio.DatagramProtocol
+        self, world: NetWorld, sock: SimSocket, remote: Address | None, protocol: asyncio.DatagramProtocol
     ) -> None:
         self._peer = seen(*remote, sock.family) if remote is not None else None
         super().__init__({"sockname": sock.bound, "peername": self._peer, "socket": sock})
@@ -660,7 +655,7 @@ class DatagramEndpoint(asyncio.DatagramTransport):
                 host for host in self._world.hosts.values() if host is not here or self._sock.hears_itself
             ]
         else:
-            found = self._world.host_at(address, here)
+            found = here.find_host(address)
             if found is None and not is_address(address):
                 raise socket.gaierror(socket.EAI_NONAME, f"Name or service not known: {address!r}")
             there = [found] if found is not None else []
@@ -670,12 +665,10 @@ class DatagramEndpoint(asyncio.DatagramTransport):
         if is_loopback(own) and there != [here]:
             raise OSError(errno.EINVAL, f"Invalid argument: {own} reaches its own host only")
         if own in (ANY, ANY6):
-            is_own = is_loopback(address)
-            own = (LOOPBACK6 if ":" in address else LOOPBACK) if is_own else here.address
-            own = address6(own) if ":" in address and not is_own else own
+            own = source_address(here.address, address)
         message = ((own, self._local[1]), (address, to[1]), data)
         for host in there:
-            here.after_disk(self.process, self._world.network.send, here.name, host.name, message)
+            self.process.after_disk(self._world.network.send, here.name, host.name, message)
 
     def receive(self, source: Address, data: bytes, address: str) -> None:
         """A datagram has arrived at this address."""

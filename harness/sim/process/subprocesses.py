@@ -16,29 +16,53 @@ Rules of this module
 from __future__ import annotations
 
 import contextlib
-import contextvars
 import io
 import os
 import posixpath
 import re
-import runpy
+import socket
 import subprocess
 import sys
 import threading
 import traceback
-from asyncio.base_subprocess import BaseSubprocessTransport
 from collections.abc import Callable, Sequence
-from typing import Any, NoReturn
+from typing import Any, Protocol, cast
 
-from splitbrain.harness.sim.isolation.environment import Surroundings
+from splitbrain.harness.sim.isolation.environment import Environment
+from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.failures import Crashed
+from splitbrain.harness.sim.kernel.protocols import BaseProcess
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.process import threads
 
 PYTHON = re.compile(r"(python|pypy)[0-9.]*")
 WITH_VALUE = ("-W", "-X")  # options of Python that take a value and change nothing here
-CHILDREN_MAX = 1000  # of one host at once
 _Popen = subprocess.Popen
+
+
+class OsProcess(BaseProcess, Protocol):
+    """The view that `Child` has of its parent and of the process that it starts.
+
+    Attributes:
+        pipes: its ends of the pipes to its parent.
+        standard_fds: the simulated descriptors that stand for 0, 1 and 2.
+    """
+
+    environment: Environment | None
+    pipes: list[Any]
+    standard_fds: dict[Any, int]
+
+    def spawn(self, child: Child, cwd: str | None) -> OsProcess:
+        """Create a child process on the same host."""
+
+    def send_signal(self, number: int) -> None:
+        """Deliver a signal to this process soon."""
+
+    def run_at_exit(self) -> None:
+        """Call the functions registered with `atexit`, and flush open files."""
+
+    def end(self, code: int) -> None:
+        """End this child process, and close its connections."""
 
 
 class Command:
@@ -82,7 +106,7 @@ class Command:
         """Run it as the main program of the process that runs now."""
         main = sys.modules["__main__"]
         if self.module is not None:
-            runpy._run_module_as_main(self.module)  # type: ignore[attr-defined]  # noqa: SLF001 - what ``-m`` does
+            cpython.run_module_as_main(self.module)
             return
         if self.code is None:
             main.__file__ = self.argv[0]
@@ -123,31 +147,20 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         command = Command([args] if isinstance(args, str | bytes | os.PathLike) else args, executable)
         simulated = threads.simulated()
         assert simulated is not None, "only simulated programs come here"
-        self.world = world = simulated.world
-        parent = world.current()
-        if parent.files is None or world.switch is None:
-            raise NotSimulated(
-                "the test cannot start processes; add a node whose program is that of the process"
-            )
-        if len(parent.host.children) >= CHILDREN_MAX:
-            raise BlockingIOError(11, "Resource temporarily unavailable")
-        self.process = child = parent.host.adopt(self)
+        parent = cast("OsProcess", simulated.world.current())
+        self.process = child = parent.spawn(self, None if cwd is None else os.fsdecode(cwd))
         self.pid = child.pid
         self._over = threading.Event()
         self._watchers: list[Callable[[], None]] = []
-        self._ours, theirs = self._pipes((stdin, stdout, stderr))
-        child.surroundings = Surroundings(parent.surroundings, command.argv, theirs, env)
-        if child.files is not None and parent.files is not None:
-            child.files.cwd = parent.files.cwd
-            if cwd is not None:
-                child.files.chdir(posixpath.join(parent.files.cwd, os.fsdecode(cwd)))
+        ours, theirs = self._pipes((stdin, stdout, stderr))
+        child.environment = Environment(parent.environment, command.argv, theirs, env)
         is_text = text or universal_newlines or encoding or errors
         self.stdin, self.stdout, self.stderr = (
             _file(sock, "wb" if at == 0 else "rb", bufsize, (encoding, errors) if is_text else None)
-            for at, sock in enumerate(self._ours)
+            for at, sock in enumerate(ours)
         )
         self._child_created = True
-        parent.host.context(child).run(world.threads.start, lambda: self._main(command))
+        child.context().run(simulated.start, lambda: self._main(command))
 
     def _pipes(self, asked: tuple[Any, ...]) -> tuple[list[Any], list[Any]]:
         ours: list[Any] = []
@@ -156,13 +169,13 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
             mine: Any = None
             given: Any
             if one == subprocess.PIPE:
-                mine, given = self.world.loop.socketpair()
+                mine, given = socket.socketpair()
                 self.process.pipes.append(given)
-                self.process.standard[at] = given.fileno()
+                self.process.standard_fds[at] = given.fileno()
             elif one == subprocess.STDOUT and at == 2:
                 given = theirs[1]
-                if 1 in self.process.standard:
-                    self.process.standard[2] = self.process.standard[1]
+                if 1 in self.process.standard_fds:
+                    self.process.standard_fds[2] = self.process.standard_fds[1]
             elif one == subprocess.DEVNULL:
                 given = open(os.devnull, "r" if at == 0 else "w", encoding="utf-8")  # noqa: PTH123, SIM115 - it stays open
             elif one is None:
@@ -180,9 +193,9 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
     # -- its life ---------------------------------------------------------------------------------------------
 
     def _main(self, command: Command) -> None:
-        surroundings = self.process.surroundings
-        assert surroundings is not None, "set before the thread begins"
-        surroundings.open_pipes()
+        environment = self.process.environment
+        assert environment is not None, "set before the thread begins"
+        environment.open_pipes()
         code: Any = 0
         try:
             command.run()
@@ -208,9 +221,9 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
             sys.stderr.write(f"{code}\n")
             code = 1
         self.process.run_at_exit()
-        if self.process.surroundings is not None:
-            self.process.surroundings.flush()
-        self.process.host.end_child(self.process, code or 0)
+        if self.process.environment is not None:
+            self.process.environment.flush()
+        self.process.end(code or 0)
 
     def ended(self, code: int) -> None:
         """For its host."""
@@ -220,7 +233,7 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         for watcher in watchers:
             watcher()
 
-    def when_over(self, callback: Callable[[], None]) -> None:
+    def add_done_callback(self, callback: Callable[[], None]) -> None:
         """Call back once it has ended."""
         self._watchers.append(callback)
 
@@ -261,7 +274,7 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
     def send_signal(self, sig: int) -> None:
         """As `os.kill`."""
         if self.returncode is None:
-            self.process.host.signal(sig, self.process)
+            self.process.send_signal(sig)
 
     def __exit__(self, *_error: object) -> None:
         for file in (self.stdout, self.stderr, self.stdin):
@@ -283,23 +296,6 @@ def _file(sock: Any, mode: str, bufsize: int, text: tuple[str | None, str | None
     return io.TextIOWrapper(file, *text, write_through=bufsize == 1, line_buffering=bufsize == 1)
 
 
-class Transport(BaseSubprocessTransport):
-    """What `asyncio.create_subprocess_exec` speaks to."""
-
-    def _start(
-        self, args: Any, shell: bool, stdin: Any, stdout: Any, stderr: Any, bufsize: int, **options: Any  # noqa: FBT001
-    ) -> None:  # fmt: skip
-        self._proc = child = Child(
-            args, bufsize, shell=shell, stdin=stdin, stdout=stdout, stderr=stderr, **options
-        )
-        context = contextvars.copy_context()
-        loop: Any = self._loop
-        child.when_over(lambda: loop.call_soon(self._process_exited, child.returncode, context=context))
-
-    def __del__(self) -> None:
-        """As that of `Child`."""
-
-
 async def start(
     loop: Any, protocol_factory: Any, args: Any, *, has_shell: bool, **options: Any
 ) -> tuple[Any, Any]:
@@ -307,17 +303,17 @@ async def start(
     protocol = protocol_factory()
     waiter = loop.create_future()
     given = {name: options.pop(name, subprocess.PIPE) for name in ("stdin", "stdout", "stderr")}
-    make: Any = Transport  # type checkers know nothing of its parameters
+    make: Any = cpython.SubprocessTransport  # type checkers know nothing of its parameters
     transport = make(
-        loop, protocol, args, has_shell, *given.values(), options.pop("bufsize", 0), waiter, **options
+        loop,
+        protocol,
+        args,
+        has_shell,
+        *given.values(),
+        options.pop("bufsize", 0),
+        waiter,
+        popen=Child,
+        **options,
     )
     await waiter
     return transport, protocol
-
-
-def refuse_other(*_args: Any, **_options: Any) -> NoReturn:
-    """For `os.fork` and what else makes a process."""
-    raise NotSimulated(
-        "a process was made by os.fork, os.system, multiprocessing or the like, which the simulator does not have; "
-        "start a Python program with subprocess, or use threads"
-    )

@@ -19,7 +19,7 @@ Rules of this module
 from __future__ import annotations
 
 import _thread
-import concurrent.futures.thread
+import asyncio
 import contextvars
 import functools
 import logging
@@ -27,22 +27,19 @@ import queue
 import sys
 import threading
 import types
-from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
+from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.failures import Crashed
+from splitbrain.harness.sim.kernel.protocols import BaseProcess, BaseWorld
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
-
-if TYPE_CHECKING:
-    from splitbrain.harness.sim.world import World
-    from splitbrain.harness.sim.world.host import SimProcess
 
 TURN_US = 1000  # within which a thread that can go on does so
 STUCK_S = 60.0  # of real time
 THREADS_MAX = 1000  # of one world at once
 UNWINDS_MAX = 20
 NEVER = -1.0
-_HAS_CONTEXT = sys.version_info >= (3, 14)
 
 _allocate, _start_new_thread, _get_ident = _thread.allocate_lock, _thread.start_new_thread, _thread.get_ident
 _start, _join, _is_alive = threading.Thread.start, threading.Thread.join, threading.Thread.is_alive
@@ -62,14 +59,14 @@ class SimThread:
         ready: what will let it go on, if something will.
     """
 
-    def __init__(self, world: World, process: SimProcess, body: Callable[[], Any]) -> None:
+    def __init__(self, threads: Threads, process: BaseProcess, body: Callable[[], Any]) -> None:
         self.process = process
         self.done = SimLock()
         self.done.acquire()
-        self.ready: Any = None
+        self.ready: asyncio.TimerHandle | None = None
         self.alive = True
         self.ending = 0
-        self.world = world
+        self._threads = threads
         self._body = body
         self._go = _allocate()
         self._go.acquire()
@@ -80,7 +77,7 @@ class SimThread:
         self.ident = _start_new_thread(self._main, ())
 
     def _main(self) -> None:
-        threads = self.world.threads
+        threads = self._threads
         self._go.acquire()
         try:
             if not self.ending:
@@ -92,21 +89,21 @@ class SimThread:
             threads.raised(self, error)
         finally:
             self.alive = False
-            threading._active.pop(_get_ident(), None)  # type: ignore[attr-defined]  # noqa: SLF001 - as `Thread` does
+            cpython.unregister_thread(_get_ident())
             threads.known.pop(_get_ident(), None)
             if not self.ending:
                 self.done.release()
             threads.back.release()
 
     def _in_context(self) -> None:
-        self.world.enter(self.process)
+        self.process.enter()
         if (trace := threading.gettrace()) is not None:
             sys.settrace(trace)  # as `Thread` does: for debuggers, coverage and recorders
         self._body()
 
     def go(self) -> None:
         """Let it run until it waits; for the loop's thread."""
-        back = self.world.threads.back
+        back = self._threads.back
         self.ready = None
         self._go.release()
         if not back.acquire(timeout=STUCK_S):
@@ -118,12 +115,12 @@ class SimThread:
     def wait(self) -> None:
         """Let the loop go on until somebody calls `Threads.wake`; for the thread itself."""
         if not self.ending:
-            self.world.threads.back.release()
+            self._threads.back.release()
             self._go.acquire()
         if self.ending:
             self.ending += 1
             if self.ending > UNWINDS_MAX:  # it catches its own end: it is left as it is
-                self.world.threads.back.release()
+                self._threads.back.release()
                 self._go.acquire()
             raise Ended
 
@@ -131,7 +128,7 @@ class SimThread:
 class Threads:
     """The threads of one world."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: BaseWorld) -> None:
         self.world = world
         self._rng = world.streams.stream("threads")
         self.back = _allocate()  # released by a thread that waits or ends
@@ -142,7 +139,7 @@ class Threads:
         """A thread of the process that runs now."""
         if len(self.known) >= THREADS_MAX:
             raise RuntimeError("can't start new thread")
-        thread = SimThread(self.world, self.world.current(), body)
+        thread = SimThread(self, self.world.current(), body)
         thread.begin()
         self.known[thread.ident] = thread
         self.wake(thread)
@@ -152,7 +149,7 @@ class Threads:
         """Let it go on soon, or then."""
         if thread.ready is None and thread.alive:
             turn_us = 1 + int(self._rng.random() * TURN_US) if delay_us is None else delay_us
-            thread.ready = self.world.loop.call_for(thread.process, turn_us, thread.go)
+            thread.ready = self.world.call_for(thread.process, turn_us, thread.go)
 
     def current(self) -> SimThread | None:
         """The one that runs now; None in the loop's thread."""
@@ -175,17 +172,19 @@ class Threads:
             thread.wait()
         return thread is not None or seconds == 0
 
-    def help(self) -> bool:
-        """Run a thread of the process whose loop waits; whether there was one that can go on."""
-        process = self.world.current()
-        able = [one for one in self.known.values() if one.process is process and one.ready is not None]
-        soon_s = (self.world.loop.now_us + TURN_US) / 1e6
-        able = [one for one in able if one.ready.when() <= soon_s]
-        if not able:
+    def run_one(self) -> bool:
+        """Run one runnable thread of the process whose event loop is blocked; return False if there is none."""
+        process, soon_s = self.world.current(), (self.world.loop.now_us + TURN_US) / 1e6
+        runnable = [
+            (thread, thread.ready)
+            for thread in self.known.values()
+            if thread.process is process and thread.ready is not None and thread.ready.when() <= soon_s
+        ]
+        if not runnable:
             return False
-        one = able[int(self._rng.random() * len(able))]
-        one.ready.cancel()
-        one.go()
+        thread, wakeup = runnable[int(self._rng.random() * len(runnable))]
+        wakeup.cancel()
+        thread.go()
         return True
 
     def raised(self, thread: SimThread, error: BaseException) -> None:
@@ -193,8 +192,8 @@ class Threads:
         context = {"message": f"Exception in thread {threading.current_thread().name}", "exception": error}
         contextvars.Context().run(self._report, thread.process, context)
 
-    def _report(self, process: SimProcess, context: dict[str, Any]) -> None:
-        self.world.enter(process)
+    def _report(self, process: BaseProcess, context: dict[str, Any]) -> None:
+        process.enter()
         self.world.loop.call_exception_handler(context)
 
     def close(self) -> None:
@@ -208,8 +207,8 @@ class Threads:
                 thread.ending = 1
                 thread.go()
         logger.disabled = disabled
-        queues: Any = concurrent.futures.thread._threads_queues  # noqa: SLF001 - see below
-        for one in list(queues):  # for which Python waits when it ends
+        queues = cpython.pool_threads()
+        for one in list(queues):
             if hasattr(one, "splitbrain_thread"):
                 queues.pop(one, None)
         self.known.clear()
@@ -220,6 +219,12 @@ class _Running:
 
     threads: Threads | None = None
     loop_thread = 0
+
+
+def in_thread() -> bool:
+    """Whether the caller is a simulated thread, which may block, and not the event loop."""
+    threads = simulated()
+    return threads is not None and threads.current() is not None
 
 
 def running(threads: Threads | None) -> Threads | None:
@@ -261,7 +266,7 @@ class SimLock:
         thread = threads.current()
         if thread is None:
             while not self._real.acquire(False):
-                if not threads.help():
+                if not threads.run_one():
                     if timeout == 0:
                         return False
                     raise NotSimulated(
@@ -269,7 +274,7 @@ class SimLock:
                         "go on before the loop does; use await and what asyncio has for it"
                     )
             return True
-        world = thread.process.host.world
+        world = threads.world
         end_us = None if timeout < 0 else world.loop.now_us + round(min(timeout, 1e9) * 1e6)
         while not self._real.acquire(False):
             if end_us is not None and world.loop.now_us >= end_us:
@@ -313,14 +318,6 @@ class SimLock:
 # -- what takes the place of the standard library's ------------------------------------------------------------------
 
 
-def replaced() -> Iterator[tuple[Any, str, Any]]:
-    """Owner, name, and what is there during a run."""
-    yield queue, "SimpleQueue", SimpleQueue
-    yield threading.Thread, "start", _start_thread
-    yield threading.Thread, "join", _join_thread
-    yield threading.Thread, "is_alive", _thread_is_alive
-
-
 def make_lock() -> Any:
     """A lock for who asks."""
     return _allocate() if simulated() is None else SimLock()
@@ -328,7 +325,7 @@ def make_lock() -> Any:
 
 def make_rlock() -> Any:
     """A lock that its owner can take again."""
-    return _RLock() if simulated() is None else threading._PyRLock()  # type: ignore[attr-defined]  # noqa: SLF001 - made of `make_lock`
+    return _RLock() if simulated() is None else cpython.PyRLock()
 
 
 class SimpleQueue:
@@ -336,36 +333,27 @@ class SimpleQueue:
 
     def __new__(cls) -> Any:
         """A queue for who asks."""
-        return REAL_SIMPLE_QUEUE() if simulated() is None else queue._PySimpleQueue()  # type: ignore[attr-defined]  # noqa: SLF001 - made of locks
+        return REAL_SIMPLE_QUEUE() if simulated() is None else cpython.PySimpleQueue()
 
     __class_getitem__: Any = classmethod(types.GenericAlias)
 
 
-def start_new_thread(function: Callable[..., Any], args: Any, kwargs: Any = None) -> int:
-    """As `_thread.start_new_thread`."""
-    threads = simulated()
-    if threads is None:
-        return _start_new_thread(function, args, kwargs or {})
-    return threads.start(lambda: function(*args, **(kwargs or {}))).ident
-
-
-def _start_thread(self: threading.Thread) -> None:
+def start_thread(self: threading.Thread) -> None:
+    """Simulate `Thread.start`."""
     threads = simulated()
     if threads is None:
         _start(self)
         return
-    if self._started.is_set():  # type: ignore[attr-defined]
+    if cpython.is_started(self):
         raise RuntimeError("threads can only be started once")
     thread = threads.start(_body_of(self, threads))
     self.splitbrain_thread = thread  # type: ignore[attr-defined]
-    self._ident = thread.ident  # type: ignore[attr-defined]
-    threading._active[thread.ident] = self  # type: ignore[attr-defined]  # noqa: SLF001 - as `Thread` does
-    self._started.set()  # type: ignore[attr-defined]
+    cpython.register_thread(self, thread.ident)
 
 
 def _body_of(thread: threading.Thread, threads: Threads) -> Callable[[], None]:
     """Return what runs the thread in the context that `Thread(context=...)` or Python's settings ask for."""
-    context = getattr(thread, "_context", None) if _HAS_CONTEXT else None
+    context = cpython.thread_context(thread)
     if context is None and getattr(sys.flags, "thread_inherit_context", False):
         context = contextvars.copy_context()
     if context is None:
@@ -373,13 +361,14 @@ def _body_of(thread: threading.Thread, threads: Threads) -> Callable[[], None]:
     process = threads.world.current()
 
     def run() -> None:
-        threads.world.enter(process)
+        process.enter()
         thread.run()
 
     return functools.partial(context.run, run)
 
 
-def _join_thread(self: threading.Thread, timeout: float | None = None) -> None:
+def join_thread(self: threading.Thread, timeout: float | None = None) -> None:
+    """Simulate `Thread.join`."""
     thread: SimThread | None = getattr(self, "splitbrain_thread", None)
     if thread is None:
         _join(self, timeout)
@@ -387,6 +376,7 @@ def _join_thread(self: threading.Thread, timeout: float | None = None) -> None:
         thread.done.release()
 
 
-def _thread_is_alive(self: threading.Thread) -> bool:
+def is_thread_alive(self: threading.Thread) -> bool:
+    """Simulate `Thread.is_alive`."""
     thread: SimThread | None = getattr(self, "splitbrain_thread", None)
     return _is_alive(self) if thread is None else thread.alive

@@ -35,45 +35,40 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import errno
 import io
 import itertools
 import logging
-import random
 import sys
 import warnings
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from typing import Any, TypeVar
 
-from splitbrain.harness.platforms import require_unix
 from splitbrain.harness.seeds import Streams
-from splitbrain.harness.sim.fs.open_files import Files
-from splitbrain.harness.sim.isolation.environment import Surroundings, kept
+from splitbrain.harness.sim.isolation.environment import Environment, kept
 from splitbrain.harness.sim.isolation.memory import Memory
 from splitbrain.harness.sim.isolation.modules import Switch
 from splitbrain.harness.sim.kernel.clock import SimClock
-from splitbrain.harness.sim.kernel.failures import Crashed
 from splitbrain.harness.sim.kernel.gc_control import collect_leftovers, kept_back
+from splitbrain.harness.sim.kernel.loop import US_PER_S
 from splitbrain.harness.sim.kernel.network import NetworkParams, SimNetwork
+from splitbrain.harness.sim.kernel.protocols import FIRST_FD, FIRST_PID, BaseProcess
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
-from splitbrain.harness.sim.net.ports import ANY6, address6, is_loopback, plain
-from splitbrain.harness.sim.net.sockets import FIRST_FD
+from splitbrain.harness.sim.net.ports import address6
 from splitbrain.harness.sim.net.transports import Endpoint
-from splitbrain.harness.sim.patches import install as patches
+from splitbrain.harness.sim.patches import install
 from splitbrain.harness.sim.process.threads import Threads, simulated
-from splitbrain.harness.sim.world.host import Host, Program, SimProcess, current_process
+from splitbrain.harness.sim.world.host import Host, HostWorld, Program, SimProcess, current_process
 from splitbrain.harness.sim.world.loop import WorldLoop
 from splitbrain.nemesis.target import ClockRule, CrashPoint, Damage, DiskRule, Ruleset
 
 T = TypeVar("T")
 
 UNCAUGHT_MAX = 1000
-LOOKS_MAX = 2_000_000  # at the clocks in one instant, of all programs
+CLOCK_READS_MAX = 2_000_000  # at the clocks in one instant, of all programs
 TEST = "test"
-OWN_NAMES = ("", "0.0.0.0", "::", "localhost", "::1")  # noqa: S104 - names, not a bind
 
 
-class World:
+class World(HostWorld):
     """See the module. Satisfies `nemesis.target.Target`.
 
     Attributes:
@@ -89,26 +84,28 @@ class World:
     def __init__(
         self, seed: int, params: NetworkParams | None = None, *, inline_executor: bool = True
     ) -> None:
-        require_unix("simulating an asyncio program")
+        install.check_platform()
         self.streams = Streams(seed)
         self.inline_executor = inline_executor
         self.threads = Threads(self)
         self.switch: Switch | None = None
         self.memory: Memory | None = None
         self.sockets: dict[int, Any] = {}  # that programs made themselves and asked for their number
-        self.next_pid = itertools.count(patches.FIRST_PID).__next__
-        self.next_number = itertools.count(FIRST_FD).__next__  # of sockets and open files
-        self.loop = WorldLoop(self)
+        self.next_pid = itertools.count(FIRST_PID).__next__
+        self.next_fd = itertools.count(FIRST_FD).__next__  # of sockets and open files
+        self.loop: WorldLoop = WorldLoop(self)
+        self.open_datagrams = self.loop.open_datagrams
         self.network = SimNetwork(self.loop, self.streams, params or NetworkParams())
         self.hosts: dict[str, Host] = {}
-        self._host_with: dict[str, Host] = {}  # by address
+        self.host_by_address: dict[str, Host] = {}  # by address
         self.uncaught: list[tuple[str, str]] = []
         self.unsupported: dict[tuple[str, str], None] = {}
         self.clocks_agree = True  # no monotonic clock has ever been wrong
         self.observer: Callable[[str, str], None] | None = None
         self.checks: tuple[Callable[[], None], ...] = ()
         self._runs = False
-        self._surroundings: Surroundings | None = None  # those that Python has now
+        self._clock_read_at_us = self._clock_reads = 0
+        self._environment: Environment | None = None  # those that Python has now
         self._test = self._add(TEST, None)
         self._outside = SimProcess(self._test)
 
@@ -124,7 +121,9 @@ class World:
     def _add(self, name: str, program: Program | None) -> Host:
         number = len(self.hosts)
         host = Host(self, name, f"10.0.{number // 250}.{number % 250 + 1}", program)
-        self.hosts[name] = self._host_with[host.address] = self._host_with[address6(host.address)] = host
+        self.hosts[name] = self.host_by_address[host.address] = self.host_by_address[
+            address6(host.address)
+        ] = host
         return host
 
     def run(self, test: Callable[[], Coroutine[Any, Any, T]], *, limit_s: float = 3600.0) -> T:
@@ -135,14 +134,14 @@ class World:
             NotSimulated: a program asked for something real.
         """
         process = self._test.process = SimProcess(self._test)
-        process.modules, process.surroundings = self._outside.modules, self._outside.surroundings
+        process.modules, process.environment = self._outside.modules, self._outside.environment
         with kept_back(), kept() if self.memory is None else contextlib.nullcontext(), self.patched():
             try:
                 for host in self.hosts.values():
                     host.start()
                 self._runs = True
                 self.loop.limit(limit_s)
-                return self._test.context(process).run(self.loop.run_until_complete, test())
+                return process.context().run(self.loop.run_until_complete, test())
             finally:
                 self._runs, self.observer = False, None
                 for host in self.hosts.values():
@@ -155,21 +154,11 @@ class World:
 
     def patched(self) -> contextlib.AbstractContextManager[None]:
         """Time and chance of this world, for what is done before it runs."""
-        return patches.virtual(_Source(self), self.memory.unchanged if self.memory is not None else None)
+        return install.installed(self, self.memory.unchanged if self.memory is not None else None)
 
     def current(self) -> SimProcess:
         """The process that runs now."""
         return current_process.get(self._outside)
-
-    def host_at(self, name: str | None, near: Host) -> Host | None:
-        """The host of that name or address, as seen from another."""
-        if name is None or name in OWN_NAMES or name.startswith("127."):
-            return near
-        found = self.hosts.get(name) or self._host_with.get(name)
-        if found is None and ":" in name:
-            address = plain(name)
-            return near if is_loopback(address) or address == ANY6 else self._host_with.get(address)
-        return found
 
     # -- the nemesis' side ------------------------------------------------------------------------------------
 
@@ -245,32 +234,44 @@ class World:
 
     # -- the loop's side --------------------------------------------------------------------------------------
 
-    def admit(self, handle: asyncio.Handle) -> bool:
-        """Whether a callback may run now; one of a paused or busy process is kept for later."""
-        process = handle._context.get(current_process)  # type: ignore[attr-defined]  # noqa: SLF001 - handles have no other way
-        if process is None:
-            return True
-        if not process.alive or (process.host.held and not process.host.admit(process, handle)):
-            return False
-        if self.switch is not None and self.switch.holds is not process.modules:
-            self.switch_to(process)
-        return True
+    def call_for(
+        self, process: BaseProcess, delay_us: int, callback: Callable[[], object]
+    ) -> asyncio.TimerHandle:
+        """Schedule a callback of that process: it waits while the process is paused, and dies with it."""
+        when_s = (self.loop.now_us + delay_us) / US_PER_S
+        handle = asyncio.TimerHandle(when_s, callback, (), self.loop, process.context())
+        self.loop.post(delay_us, self.loop.dispatch, handle)
+        return handle
+
+    def read_clock(self) -> SimClock:
+        """Return the current host's clock; raise `NotSimulated` if a program polls it in a busy loop."""
+        if self.loop.now_us != self._clock_read_at_us:
+            self._clock_read_at_us, self._clock_reads = self.loop.now_us, 0
+        self._clock_reads += 1
+        host = self.current().host
+        if self._clock_reads > CLOCK_READS_MAX:
+            raise NotSimulated(
+                f"{host.name} looked at its clock {CLOCK_READS_MAX} times in one instant, and no time "
+                "passes in the simulator while a program computes; use await asyncio.sleep to wait"
+            )
+        return host.clock
+
+    def on_unsupported(self, error: NotSimulated) -> None:
+        """Record that the running program has tried an unsupported operation."""
+        if len(self.unsupported) < UNCAUGHT_MAX:
+            self.unsupported[self.current().host.name, str(error)] = None
 
     def switch_to(self, process: SimProcess) -> None:
         """The process runs now."""
         if self.switch is None or self.switch.holds is process.modules:
             return
         self.switch.to(process.modules)
-        if self._surroundings is not None:
-            self._surroundings.leave()
-        if process.surroundings is None:
-            process.surroundings = Surroundings(self._outside.surroundings)
-        self._surroundings = process.surroundings
-        self._surroundings.enter()
-
-    def enter(self, process: SimProcess) -> None:
-        """What runs in this context is the process's."""
-        current_process.set(process)
+        if self._environment is not None:
+            self._environment.leave()
+        if process.environment is None:
+            process.environment = Environment(self._outside.environment)
+        self._environment = process.environment
+        self._environment.enter()
 
     @contextlib.contextmanager
     def isolated(self, scenario: Any = None) -> Iterator[None]:
@@ -287,22 +288,15 @@ class World:
             self._outside.modules,
             scenario,
             lambda: simulated() is self.threads,
-            patches.patched,
+            install.patched,
         )
-        self._outside.surroundings = self._surroundings = Surroundings.outside(self.memory)
+        self._outside.environment = self._environment = Environment.outside(self.memory)
         try:
             yield
         finally:
             self.switch_to(self._outside)
             self.memory.close()
             self.switch.back()
-
-    def exit(self, handle: asyncio.Handle, error: SystemExit) -> None:
-        """A callback has called `sys.exit`: its process ends; where that is the test's, it is what the test raised."""
-        process = handle._context.get(current_process)  # type: ignore[attr-defined]  # noqa: SLF001 - see above
-        if process is None or process.host is self._test:
-            raise error
-        process.host.exit(process, error.code)
 
     def log(self, message: str, host: str | None = None) -> None:
         """What asyncio would log, on the host that runs now unless another is named."""
@@ -334,75 +328,3 @@ def _unheard() -> Iterator[None]:
     finally:
         sys.unraisablehook = hook
         logging.disable(level)
-
-
-class _Source:
-    """Time and chance of the node that runs now."""
-
-    def __init__(self, world: World) -> None:
-        self._world = world
-        self.threads = world.threads
-        self.loop = world.loop
-        self.sockets = world.sockets
-        self.look_up = world.loop.look_up
-        self.socketpair = world.loop.socketpair
-        self._looked_at_us = 0
-        self._looks = 0
-
-    def monotonic_us(self) -> int:
-        return self._looked().mono_us()
-
-    def wall_us(self) -> int:
-        return self._looked().wall_us()
-
-    def _looked(self) -> SimClock:
-        """The clock that is looked at; who waits for it to move on without an `await` would wait for ever."""
-        now_us = self._world.loop.now_us
-        if now_us != self._looked_at_us:
-            self._looked_at_us, self._looks = now_us, 0
-        self._looks += 1
-        if self._looks > LOOKS_MAX:
-            raise NotSimulated(
-                f"{self._world.current().host.name} looked at its clock {LOOKS_MAX} times in one instant, and no time "
-                "passes in the simulator while a program computes; use await asyncio.sleep to wait"
-            )
-        return self._world.current().host.clock
-
-    def rng(self) -> random.Random:
-        return self._world.current().host.rng
-
-    def host_name(self) -> str:
-        return self._world.current().host.name
-
-    def handlers(self) -> dict[int, Any]:
-        return self._world.current().handlers
-
-    def files(self) -> Files | None:
-        return self._world.current().files if simulated() is not None else None
-
-    def process(self) -> SimProcess:
-        return self._world.current()
-
-    def standard(self, number: Any) -> Any:
-        process = self._world.current()
-        return process.standard.get(number, number) if process.standard else number
-
-    def pid(self) -> int | None:
-        process = self._world.current()
-        return None if process.files is None else process.pid
-
-    def signal(self, number: int, pid: int | None = None) -> None:
-        here = self._world.current()
-        process = here if pid is None else here.host.process_of(pid)
-        if process is None:
-            raise ProcessLookupError(errno.ESRCH, "No such process")
-        if number and process is here and here.files is not None and here.host.is_fatal(here, number):
-            here.host.take_signal(here, number)
-            raise Crashed("it has ended itself")
-        if number:
-            here.host.signal(number, process)
-
-    def refused(self, error: NotSimulated) -> None:
-        refusals = self._world.unsupported
-        if len(refusals) < UNCAUGHT_MAX:
-            refusals[self.host_name(), str(error)] = None

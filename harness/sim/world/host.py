@@ -1,4 +1,4 @@
-"""One machine of a `World`: a program that is killed, paused, slowed and crashed, on files that outlive it.
+"""One machine of a `HostWorld`: a program that is killed, paused, slowed and crashed, on files that outlive it.
 
 Theory of operation
     Every callback of a process passes `admit` while its host is `held`: paused, slow, or busy with a disk that its
@@ -16,30 +16,29 @@ import contextvars
 import errno
 import functools
 import itertools
+import posixpath
 import signal
 import sys
 from collections import deque
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from splitbrain.harness.errors import InternalError
 from splitbrain.harness.sim.fs.disk import SimFiles
 from splitbrain.harness.sim.fs.open_files import Files
 from splitbrain.harness.sim.fs.tree import Tree
-from splitbrain.harness.sim.isolation.modules import Modules
+from splitbrain.harness.sim.isolation.environment import Environment
+from splitbrain.harness.sim.isolation.modules import Modules, Switch
+from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.sim.kernel.failures import Crashed
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
-from splitbrain.harness.sim.net.ports import Ports, is_broadcast, is_group
+from splitbrain.harness.sim.net.ports import ANY6, Ports, is_broadcast, is_group, is_loopback, plain
+from splitbrain.harness.sim.net.protocols import NetHost
 from splitbrain.harness.sim.net.transports import Endpoint, blocked, transit_us
-from splitbrain.harness.sim.patches.install import EPOCH_S
+from splitbrain.harness.sim.patches.base import PatchedProcess, PatchedWorld
+from splitbrain.harness.sim.process.subprocesses import Child
 from splitbrain.nemesis.target import CrashPoint
-
-if TYPE_CHECKING:
-    from splitbrain.harness.sim.isolation.environment import Surroundings
-    from splitbrain.harness.sim.net.sockets import SimSocket
-    from splitbrain.harness.sim.process.subprocesses import Child
-    from splitbrain.harness.sim.world import World
 
 Program = Callable[[], Coroutine[Any, Any, Any]]
 INBOX_MAX = 100_000
@@ -47,6 +46,8 @@ EPHEMERAL_PORT, EPHEMERAL_PORTS = 49_152, 16_384
 EVENT_US = 100  # what a callback costs a process at its own pace; only counted on a slow host
 FOREVER_US = 1 << 62
 LOST_SHOWN = 4  # files
+CHILDREN_MAX = 1000  # of one host at once
+OWN_NAMES = ("", "0.0.0.0", "::", "localhost", "::1")  # noqa: S104 - names, not a bind
 
 HARMLESS = tuple(
     number for number in signal.Signals if number.name in ("SIGCHLD", "SIGURG", "SIGWINCH", "SIGCONT")
@@ -55,29 +56,125 @@ HARMLESS = tuple(
 current_process: contextvars.ContextVar[SimProcess] = contextvars.ContextVar("splitbrain_process")
 
 
-class SimProcess:
+class HostWorld(PatchedWorld, Protocol):
+    """The view that hosts and the event loop have of `harness.sim.world.World`, which explains the attributes."""
+
+    hosts: dict[str, Host]
+    host_by_address: dict[str, Host]
+    next_pid: Callable[[], int]
+    switch: Switch | None
+    checks: tuple[Callable[[], None], ...]
+    clocks_agree: bool
+    inline_executor: bool
+
+    def current(self) -> SimProcess:
+        """Return the running process."""
+
+    def switch_to(self, process: SimProcess) -> None:
+        """Swap in the modules and the global state of a process."""
+
+    def log(self, message: str, host: str | None = None) -> None:
+        """Record an error that asyncio would log."""
+
+
+def run_callback(handle: asyncio.Handle) -> None:
+    """Run a callback; `sys.exit` in it ends its process, unless that is the test's."""
+    try:
+        cpython.run_handle(handle)
+    except SystemExit as error:
+        process = cpython.context_of(handle).get(current_process)
+        if process is None or process.files is None:
+            raise
+        process.host.exit(process, error.code)
+
+
+class SimProcess(PatchedProcess):
     """One life of a host's program."""
 
     def __init__(self, host: Host) -> None:
-        self.host = host
+        self.host: Host = host
         self.alive = True
         self.pid: int = host.world.next_pid()
         self.child: Child | None = None  # what its parent knows of it
-        self.pipes: list[SimSocket] = []  # its standard files
-        self.standard: dict[Any, int] = {}  # and their numbers, by those that every program knows
-        self.surroundings: Surroundings | None = None
+        self.pipes = []
+        self.standard_fds = {}
+        self.environment: Environment | None = None
         self.endpoints: dict[Endpoint, None] = {}
         self.main: asyncio.Task[Any] | None = None
         self.executor: Any = None  # the default one
         self.modules: Modules = {}  # of the program, as this life has them
         self.handlers: dict[int, Any] = {}  # of signals
         self.loop_handlers: dict[int, asyncio.Handle] = {}  # those that the loop calls, which come first
-        self.files: Files | None = Files(self, host.tree) if host.tree is not None else None
-        self.at_exit: list[Callable[[], Any]] = []
+        self.files: Files | None = (
+            Files(self, host.tree, host.world.next_fd) if host.tree is not None else None
+        )
+        self.at_exit: list[Callable[[], object]] = []
         self.socket_timeout: float | None = None  # of new sockets
         self.uuid_state: dict[str, Any] = {}
         self.exception_handler: Callable[..., Any] | None = None
         self.task_factory: Callable[..., Any] | None = None
+
+    def enter(self) -> None:
+        current_process.set(self)
+
+    def context(self) -> contextvars.Context:
+        context = contextvars.copy_context()
+        context.run(current_process.set, self)
+        return context
+
+    def after_disk(self, callback: Callable[..., object], *args: Any) -> None:
+        if self.host.disk_busy_until_us <= self.host.world.loop.now_us or not self.alive:
+            callback(*args)
+        else:
+            self.host.defer(self, asyncio.Handle(callback, args, self.host.world.loop))
+
+    def spawn(self, child: Child, cwd: str | None) -> SimProcess:
+        if self.files is None or self.host.world.switch is None:
+            raise NotSimulated(
+                "the test cannot start processes; add a node whose program is that of the process"
+            )
+        if len(self.host.children) >= CHILDREN_MAX:
+            raise BlockingIOError(errno.EAGAIN, "Resource temporarily unavailable")
+        process = SimProcess(self.host)
+        assert process.files is not None, "it has the disk of its parent"
+        process.child, process.files.cwd = child, self.files.cwd
+        if cwd is not None:
+            process.files.chdir(posixpath.join(self.files.cwd, cwd))
+        self.host.children[process] = None
+        return process
+
+    def end(self, code: int) -> None:
+        if self.child is None or self not in self.host.children:
+            return
+        del self.host.children[self]
+        context = self.context()
+        for pipe in self.pipes:
+            context.run(pipe.end)
+        for endpoint in list(self.endpoints):
+            endpoint.abort()
+        self.host.ports.end(self)
+        self.host.datagram_ports.end(self)
+        self.alive = False
+        self.child.ended(code)
+
+    def kill(self, pid: int, number: int) -> None:
+        candidates = (self, self.host.process, *self.host.children)
+        target = next((process for process in candidates if process is not None and process.pid == pid), None)
+        if target is None:
+            raise ProcessLookupError(errno.ESRCH, "No such process")
+        if number and target is self and self.files is not None and self.is_fatal(number):
+            self.host.deliver_signal(self, number)
+            raise Crashed("it has ended itself")
+        if number:
+            target.send_signal(number)
+
+    def send_signal(self, number: int) -> None:
+        self.host.world.call_for(self, 1, functools.partial(self.host.deliver_signal, self, number))
+
+    def is_fatal(self, number: int) -> bool:
+        """Whether that signal would end the process."""
+        has_default = self.handlers.get(number, signal.SIG_DFL) == signal.SIG_DFL
+        return number not in HARMLESS and has_default and number not in self.loop_handlers
 
     def run_at_exit(self) -> None:
         """What the program has left with `atexit`, the last first, and in files that it has not closed."""
@@ -90,7 +187,7 @@ class SimProcess:
             self.files.flush()
 
 
-class Host:
+class Host(NetHost):
     """One machine.
 
     Attributes:
@@ -105,7 +202,7 @@ class Host:
         waited: how often a callback waited for a slow program.
     """
 
-    def __init__(self, world: World, name: str, address: str, program: Program | None) -> None:
+    def __init__(self, world: HostWorld, name: str, address: str, program: Program | None) -> None:
         self.name = name
         self.address = address
         self.storage: dict[str, Any] = {}
@@ -114,7 +211,7 @@ class Host:
         self.files.reached = self.reached
         self.clock = SimClock(world.loop)
         # The test has no program, and none of this.
-        self.tree = None if program is None else Tree(self.files, self._wall_ns)
+        self.tree = None if program is None else Tree(self.files, self.clock.unix_ns)
         self.exits: list[str] = []
         self.crash_point: CrashPoint | None = None
         self.held = False
@@ -127,17 +224,14 @@ class Host:
         self.inbox: deque[tuple[SimProcess, asyncio.Handle]] = deque()  # what waits while it is paused
         self.paused = False
         self.rng = world.streams.stream(f"node/{name}")
-        self.world = self._world = world
+        self.world = world
         self._program = program
         self._event_us = 0
         self._busy_until_us = 0
-        self._disk_until_us = 0  # the program itself waits for its disk
+        self.disk_busy_until_us = 0  # the program itself waits for its disk
         self._draining = False
         self._free_ports = itertools.cycle(range(EPHEMERAL_PORT, EPHEMERAL_PORT + EPHEMERAL_PORTS))
         world.network.attach(name, self._on_datagram)
-
-    def _wall_ns(self) -> int:
-        return EPOCH_S * 10**9 + self.clock.wall_us() * 1000
 
     def free_port(self) -> int:
         """A port that nobody listens on."""
@@ -145,6 +239,18 @@ class Host:
             if port not in self.ports and port not in self.datagram_ports:
                 return port
         raise OSError(errno.EADDRNOTAVAIL, f"Cannot assign requested address: no port of {self.name} is free")
+
+    def find_host(self, name: str | None) -> Host | None:
+        """Return the host that a name or an address means on this one."""
+        if name is None or name in OWN_NAMES or name.startswith("127."):
+            return self
+        host = self.world.hosts.get(name) or self.world.host_by_address.get(name)
+        if host is None and ":" in name:
+            address = plain(name)
+            return (
+                self if is_loopback(address) or address == ANY6 else self.world.host_by_address.get(address)
+            )
+        return host
 
     @property
     def skew_us(self) -> int:
@@ -159,14 +265,8 @@ class Host:
         """Start the program, unless it runs."""
         if self.process is None and self._program is not None:
             self.process = SimProcess(self)
-            self._world.emit(self.name, "starts")
-            self._world.loop.call_soon(self._main, context=self.context(self.process))
-
-    def context(self, process: SimProcess) -> contextvars.Context:
-        """A context in which everything belongs to the process."""
-        context = contextvars.copy_context()
-        context.run(current_process.set, process)
-        return context
+            self.world.emit(self.name, "starts")
+            self.world.loop.call_soon(self._main, context=self.process.context())
 
     def _main(self) -> None:
         process = self.process
@@ -188,7 +288,7 @@ class Host:
     def _exited(self, task: asyncio.Task[Any]) -> None:
         error = None if task.cancelled() else task.exception()
         if isinstance(error, NotSimulated):
-            self._world.loop.fail(error)
+            self.world.loop.fail(error)
         if self.process is not None:
             self.process.run_at_exit()
         self._end("exited" if error is None else f"raised {error!r}")
@@ -198,29 +298,7 @@ class Host:
         if process is self.process:
             self._end("exited" if code in (None, 0) else f"exited with {code!r}")
         elif process.child is not None:
-            self.context(process).run(process.child.exit, code)
-
-    def adopt(self, child: Child) -> SimProcess:
-        """A process that the program starts; it ends with the program."""
-        process = SimProcess(self)
-        process.child = child
-        self.children[process] = None
-        return process
-
-    def end_child(self, process: SimProcess, code: int) -> None:
-        """A process that the program started is over."""
-        if self.children.pop(process, process) is process:
-            return
-        context = self.context(process)
-        for pipe in process.pipes:
-            context.run(pipe.end)
-        for endpoint in list(process.endpoints):
-            endpoint.abort()
-        self.ports.end(process)
-        self.datagram_ports.end(process)
-        process.alive = False
-        assert process.child is not None, "adopted"
-        process.child.ended(code)
+            process.context().run(process.child.exit, code)
 
     def kill(self) -> None:
         """SIGKILL and power loss in one; only `storage` and what is durable of `files` is left."""
@@ -230,20 +308,9 @@ class Host:
         """Send the program a signal, or a process it has started; SIGTERM ends it if it has no handler for that."""
         process = process or self.process
         if process is not None:
-            self._world.loop.call_for(process, 1, functools.partial(self.take_signal, process, number))
+            process.send_signal(number)
 
-    def process_of(self, pid: int) -> SimProcess | None:
-        """The process of that number."""
-        return next(
-            (one for one in (self.process, *self.children) if one is not None and one.pid == pid), None
-        )
-
-    def is_fatal(self, process: SimProcess, number: int) -> bool:
-        """Whether that signal ends the process."""
-        has_default = process.handlers.get(number, signal.SIG_DFL) == signal.SIG_DFL
-        return number not in HARMLESS and has_default and number not in process.loop_handlers
-
-    def take_signal(self, process: SimProcess, number: int) -> None:
+    def deliver_signal(self, process: SimProcess, number: int) -> None:
         """Do what the signal does."""
         if number == signal.SIGKILL:
             process.loop_handlers.clear()
@@ -251,14 +318,14 @@ class Host:
         handle = process.loop_handlers.get(number)
         handler = process.handlers.get(number, signal.SIG_DFL)
         if handle is not None:
-            handle._callback(*handle._args)  # type: ignore[attr-defined]  # noqa: SLF001 - handles have no other way
+            cpython.call_directly(handle)
         elif callable(handler):
             handler(number, None)
-        elif self.is_fatal(process, number):
+        elif process.is_fatal(number):
             if process is self.process:
                 self._end(f"ended by {signal.Signals(number).name}")
             else:
-                self.end_child(process, -number)
+                process.end(-number)
 
     def reached(self, point: CrashPoint) -> None:
         """The program is at this point of what it does; it may be its last.
@@ -276,9 +343,9 @@ class Host:
         if process is None:
             return
         self.on_end(how)
-        self._world.emit(self.name, f"is {how}" if how == "killed" else how)
+        self.world.emit(self.name, f"is {how}" if how == "killed" else how)
         self.inbox.clear()
-        self._busy_until_us = self._disk_until_us = 0
+        self._busy_until_us = self.disk_busy_until_us = 0
         self.held = self._event_us > 0
         self.ports.clear()
         self.datagram_ports.clear()
@@ -290,7 +357,7 @@ class Host:
         self.children.clear()
         if lost := self.files.crash(at_us):
             more = f" and {len(lost) - LOST_SHOWN} more" if len(lost) > LOST_SHOWN else ""
-            self._world.emit(self.name, f"lost what was not synced: {', '.join(lost[:LOST_SHOWN])}{more}")
+            self.world.emit(self.name, f"lost what was not synced: {', '.join(lost[:LOST_SHOWN])}{more}")
 
     # -- who may run when -------------------------------------------------------------------------------------
 
@@ -313,13 +380,13 @@ class Host:
 
     def admit(self, process: SimProcess, handle: asyncio.Handle) -> bool:
         """Whether a callback may run now, on a host that is held; if not, it is kept."""
-        now_us = self._world.loop.now_us
+        now_us = self.world.loop.now_us
         if not (self.paused or self.inbox or now_us < self._busy_until_us):
             self._busy_until_us = now_us + self._event_us
             return True
         self.inbox.append((process, handle))
         if len(self.inbox) > INBOX_MAX:  # bytes of a connection must not be missing silently
-            self._world.loop.fail(
+            self.world.loop.fail(
                 InternalError(
                     f"more than {INBOX_MAX} callbacks wait for {self.name}, which is paused or slow"
                 )
@@ -329,24 +396,20 @@ class Host:
             self._drain_in(self._busy_until_us - now_us)
         return False
 
-    def after_disk(self, process: SimProcess, callback: Callable[..., Any], *args: Any) -> None:
-        """Do what a program sends, once the disk is done with what it asked for before; a killed one never sends it."""
-        now_us = self._world.loop.now_us
-        if self._disk_until_us <= now_us or not process.alive:
-            callback(*args)
-            return
-        self.inbox.append((process, asyncio.Handle(callback, args, self._world.loop)))
-        self._drain_in(self._busy_until_us - now_us)
+    def defer(self, process: SimProcess, handle: asyncio.Handle) -> None:
+        """Queue a callback until the host is no longer busy."""
+        self.inbox.append((process, handle))
+        self._drain_in(self._busy_until_us - self.world.loop.now_us)
 
     def _drain_in(self, wait_us: int) -> None:
         if not self._draining and wait_us < FOREVER_US // 2:
             self._draining = True
-            self._world.loop.post(wait_us, self._drain)
+            self.world.loop.post(wait_us, self._drain)
 
     def _drain(self) -> None:
         """Run what waits, as fast as the process is."""
         self._draining = False
-        loop = self._world.loop
+        loop = self.world.loop
         while not self.paused:
             if not self.inbox:
                 self.held = self._event_us > 0 or self._busy_until_us > loop.now_us
@@ -357,29 +420,30 @@ class Host:
             self._busy_until_us = loop.now_us + self._event_us
             process, handle = self.inbox.popleft()
             if process.alive:
-                self._world.switch_to(process)
-                loop.run_handle(handle)
+                self.world.switch_to(process)
+                if not handle.cancelled():
+                    run_callback(handle)
 
     def _wait_for_disk(self) -> None:
         """The program asked the disk for something: its thread, or all of it, stands still until that is done."""
-        thread = self._world.threads.current()
+        thread = self.world.threads.current()
         if thread is not None:
-            while (end_us := self.files.end_us) is None or end_us > self._world.loop.now_us:
+            while (end_us := self.files.end_us) is None or end_us > self.world.loop.now_us:
                 if end_us is None:
-                    self.files.when_unstalled(functools.partial(self._world.threads.wake, thread))
+                    self.files.when_unstalled(functools.partial(self.world.threads.wake, thread))
                 else:
-                    self._world.threads.wake(thread, end_us - self._world.loop.now_us)
+                    self.world.threads.wake(thread, end_us - self.world.loop.now_us)
                 thread.wait()
             return
         self.held = True
         end_us = self.files.end_us
-        self._busy_until_us = self._disk_until_us = FOREVER_US if end_us is None else end_us
+        self._busy_until_us = self.disk_busy_until_us = FOREVER_US if end_us is None else end_us
         if end_us is None:
             self.files.when_unstalled(self._disk_goes_on)
 
     def _disk_goes_on(self) -> None:
         self._wait_for_disk()
-        self._drain_in(self._busy_until_us - self._world.loop.now_us)
+        self._drain_in(self._busy_until_us - self.world.loop.now_us)
 
     def _on_datagram(self, src: str, message: Any) -> None:
         source, (address, port), data = message
@@ -390,7 +454,7 @@ class Host:
         bound = self.datagram_ports.find(port, address, source)
         if bound is not None:
             bound.owner.receive(source, data, address)
-        elif not blocked(self._world, self.name, src):
-            sender = self._world.hosts[src].datagram_ports.find(source[1], source[0])
+        elif not blocked(self.world, self.name, src):
+            sender = self.world.hosts[src].datagram_ports.find(source[1], source[0])
             if sender is not None:
-                self._world.loop.post(transit_us(self._world, self.name, src), sender.owner.refused)
+                self.world.loop.post(transit_us(self.world, self.name, src), sender.owner.refused)

@@ -1,9 +1,9 @@
-"""The asyncio event loop of a `World`: `NetLoop`, with callbacks of processes, and what threads would do.
+"""The asyncio event loop of a `HostWorld`: `NetLoop`, with callbacks of processes, and what threads would do.
 
 Rules of this module
-    1. A callback runs only if its process is alive and not paused (`World.admit`).
+    1. A callback runs only if its process is alive and not paused (`HostWorld.admit`).
     2. `run_in_executor` (and so `asyncio.to_thread`) runs the function in a simulated thread, so that other tasks run
-       before its result is there. With `World.inline_executor` the function runs at once, in the loop: it must not
+       before its result is there. With `HostWorld.inline_executor` the function runs at once, in the loop: it must not
        wait, and takes as long as what it asks of the host's disk.
     3. What is not simulated raises `NotSimulated`, which names it.
 """
@@ -20,25 +20,22 @@ import weakref
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from heapq import heappush
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from splitbrain.harness.sim.fs.disk import SimFiles
+from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.delay_bounding import LATE_US, DelaySchedule
 from splitbrain.harness.sim.kernel.failures import Crashed
 from splitbrain.harness.sim.kernel.gc_control import collect_leftovers
 from splitbrain.harness.sim.kernel.loop import NEVER_US, US_PER_S, SimDeadlock, SimTimer, where, whole_us
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net.loop import NetLoop
-from splitbrain.harness.sim.net.sockets import SimSocket
+from splitbrain.harness.sim.net.sockets import SimSocket, descriptor_of
 from splitbrain.harness.sim.process import subprocesses
-from splitbrain.harness.sim.world.host import current_process
+from splitbrain.harness.sim.world.host import HostWorld, current_process, run_callback
 
 POOL_THREADS = 32  # of the default executor, as asyncio on a large machine
 FAILED_TASKS_ARE_CYCLES = sys.version_info[:2] == (3, 12)  # so only the collector reports their exceptions
-
-if TYPE_CHECKING:
-    from splitbrain.harness.sim.world import World
-    from splitbrain.harness.sim.world.host import SimProcess
 
 
 class SimFuture(asyncio.Future[Any]):
@@ -72,10 +69,11 @@ def _number(future: Any) -> int:
 class WorldLoop(NetLoop):
     """See the module."""
 
+    _world: HostWorld
     slow_callback_duration = 0.1  # asked for by programs; no callback takes time
     patience_s = 20.0  # a program may load large libraries
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: HostWorld) -> None:
         super().__init__(world)
         self._tie = world.streams.stream("loop").getrandbits
         self._numbers = itertools.count()
@@ -98,8 +96,8 @@ class WorldLoop(NetLoop):
 
     def _host_of_event(self, event: Any) -> str | None:
         callback, args = event[2:]
-        if callback == self._run_admitted:
-            process = args[0]._context.get(current_process)  # noqa: SLF001 - handles have no other way
+        if callback == self.dispatch:
+            process = cpython.context_of(args[0]).get(current_process)
             return "" if args[0].cancelled() or process is None else process.host.name
         owner = getattr(callback, "__self__", None)
         if isinstance(owner, SimTimer):
@@ -134,7 +132,7 @@ class WorldLoop(NetLoop):
     ) -> asyncio.Handle:
         """Run the callback in this instant, if its process can run."""
         handle = asyncio.Handle(callback, args, self, context)
-        self._ready.append((self._run_admitted, (handle,)))
+        self._ready.append((self.dispatch, (handle,)))
         return handle
 
     def _call_at_us(
@@ -148,7 +146,7 @@ class WorldLoop(NetLoop):
         if when_us >= NEVER_US:
             return handle
         true_us = when_us if self._world.clocks_agree else self._world.current().host.clock.true_us(when_us)
-        self.post(true_us - self.now_us, self._run_admitted, handle)
+        self.post(true_us - self.now_us, self.dispatch, handle)
         return handle
 
     def time(self) -> float:
@@ -166,32 +164,19 @@ class WorldLoop(NetLoop):
         """Run the callback when so much has passed on the clock of the host that runs now."""
         return self._call_at_us(whole_us(self.time() + delay), callback, args, context)
 
-    def call_for(
-        self, process: SimProcess, delay_us: int, callback: Callable[[], Any]
-    ) -> asyncio.TimerHandle:
-        """Run the callback then as the process's own."""
-        when_us = self.now_us + delay_us
-        context = process.host.context(process)
-        handle = asyncio.TimerHandle(when_us / US_PER_S, callback, (), self, context)
-        self.post(delay_us, self._run_admitted, handle)
-        return handle
-
-    def _run_admitted(self, handle: asyncio.Handle) -> None:
-        if not handle.cancelled() and self._world.admit(handle):
-            try:
-                handle._run()  # noqa: SLF001 - how every loop runs its handles
-            except SystemExit as error:
-                self._world.exit(handle, error)
-            for check in self._world.checks:
-                check()
-
-    def run_handle(self, handle: asyncio.Handle) -> None:
-        """Run a callback that waited for its turn."""
-        if not handle.cancelled():
-            try:
-                handle._run()  # noqa: SLF001 - see above
-            except SystemExit as error:
-                self._world.exit(handle, error)
+    def dispatch(self, handle: asyncio.Handle) -> None:
+        """Run a callback with the state of its process; drop it if that is dead, and queue it if that is paused."""
+        if handle.cancelled():
+            return
+        world, process = self._world, cpython.context_of(handle).get(current_process)
+        if process is not None:
+            if not process.alive or (process.host.held and not process.host.admit(process, handle)):
+                return
+            if world.switch is not None and world.switch.holds is not process.modules:
+                world.switch_to(process)
+        run_callback(handle)
+        for check in world.checks:
+            check()
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
         """Tell the program's handler, or log it; only what was refused ends the world."""
@@ -236,7 +221,7 @@ class WorldLoop(NetLoop):
         """As `SimLoop.close`; what tasks raised and nobody asked for is told before."""
         if self._running:
             raise RuntimeError("Cannot close a running event loop")
-        failed = (task for task in self._tasks if getattr(task, "_log_traceback", False))
+        failed = (task for task in self._tasks if cpython.has_unreported_error(task))
         self._host_of_failed = {id(task): self._host_of[task] for task in failed}
         self._tasks = [task for task in self._tasks if not task.done()]
         if self._host_of_failed and FAILED_TASKS_ARE_CYCLES:
@@ -366,7 +351,7 @@ class WorldLoop(NetLoop):
         return await self._speak(endpoint, protocol_factory, None, None)
 
     def _socket(self, file: Any) -> SimSocket:
-        number = file if isinstance(file, int) else file.fileno()
+        number = descriptor_of(file)
         found = self._world.sockets.get(number)
         if found is None:
             raise NotSimulated(
@@ -389,13 +374,11 @@ class WorldLoop(NetLoop):
 
     def remove_reader(self, fd: Any) -> bool:
         """Whether there was one."""
-        number = fd if isinstance(fd, int) else fd.fileno()
-        return number in self._world.sockets and self._socket(number).watch("readable", None)
+        return descriptor_of(fd) in self._world.sockets and self._socket(fd).watch("readable", None)
 
     def remove_writer(self, fd: Any) -> bool:
         """Whether there was one."""
-        number = fd if isinstance(fd, int) else fd.fileno()
-        return number in self._world.sockets and self._socket(number).watch("writable", None)
+        return descriptor_of(fd) in self._world.sockets and self._socket(fd).watch("writable", None)
 
 
 def _resolve(future: asyncio.Future[Any], value: Any) -> None:

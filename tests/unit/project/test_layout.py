@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import grimp
+import networkx as nx
 import pytest
 
 ROOT = Path(__file__).parents[3]
@@ -30,7 +32,6 @@ def test_no_real_clock_and_no_unnamed_dice_where_a_seed_rules(package):
     )
     module_dice = re.compile(r"[^.\w]random\.(random|choice|shuffle|randint|seed)\(")
     on_the_real_machine = {
-        "install.py",  # replaces them
         "sqlite.py",  # called by simulated programs, whose clock that is
         "nfqueue.py",
         "netns.py",
@@ -45,7 +46,7 @@ def test_no_real_clock_and_no_unnamed_dice_where_a_seed_rules(package):
     }
     found = []
     for path in sorted((ROOT / package).rglob("*.py")):
-        if path.name in on_the_real_machine:
+        if path.name in on_the_real_machine or path.parent.name == "patches":  # which replace them
             continue
         source = path.read_text()
         rules = [clocks, module_dice] if re.search(r"^import random", source, re.MULTILINE) else [clocks]
@@ -53,3 +54,28 @@ def test_no_real_clock_and_no_unnamed_dice_where_a_seed_rules(package):
             f"{path}: {line}" for line in source.splitlines() if any(rule.search(line) for rule in rules)
         ]
     assert found == []
+
+
+def test_no_import_cycle_in_the_harness():
+    """Imports inside functions and imports for annotations count too."""
+    graph = grimp.build_graph("splitbrain", cache_dir=None)
+    modules = graph.find_descendants("splitbrain.harness")
+    imports = nx.DiGraph(
+        (module, imported)
+        for module in modules
+        for imported in graph.find_modules_directly_imported_by(module)
+    )
+    assert len(imports) > 200
+    assert [sorted(group) for group in nx.strongly_connected_components(imports) if len(group) > 1] == []
+
+
+def test_no_import_by_name_hides_a_dependency_of_the_harness():
+    """Only a package may import its own modules by name, as that of the commands does."""
+    by_name = re.compile(r"import_module\(\s*f?\"(splitbrain[\w.]*)")
+    hidden = [
+        (str(path.relative_to(ROOT)), name)
+        for path in sorted((ROOT / "harness").rglob("*.py"))
+        for name in by_name.findall(path.read_text())
+        if not name.startswith(".".join(("splitbrain", *path.parent.relative_to(ROOT).parts, "")))
+    ]
+    assert hidden == []

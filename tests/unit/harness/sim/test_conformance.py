@@ -31,6 +31,7 @@ from splitbrain.harness.sim.kernel.loop import SimLoop, run
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net import sockets, transports
 from splitbrain.harness.sim.patches import install as patches
+from splitbrain.harness.sim.patches.process import UNSIMULATED
 from splitbrain.harness.sim.process import subprocesses, threads
 from splitbrain.harness.sim.world import World
 from splitbrain.harness.sim.world.loop import WorldLoop
@@ -387,7 +388,7 @@ def test_reloading_the_environment_shows_nothing_of_other_hosts(monkeypatch):
     assert on_hosts(program, "ab") == ["set", ""]
 
 
-@pytest.mark.parametrize(("module", "name"), patches.UNSIMULATED)
+@pytest.mark.parametrize(("module", "name"), UNSIMULATED)
 def test_what_would_act_on_the_real_machine_is_rejected(module, name):
     owner = pytest.importorskip(module)
     if not hasattr(owner, name):

@@ -18,7 +18,8 @@ from datetime import UTC, date, datetime
 
 import pytest
 
-from splitbrain.harness.sim.patches.install import EPOCH_S, NotSimulated
+from splitbrain.harness.sim.kernel.clock import EPOCH_S
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.world import World
 
 MODULE = """
@@ -123,9 +124,9 @@ def test_everything_is_as_it_was():
         (lambda: subprocess.run(["true"], check=True), "a foreign program"),
         (lambda: os.system("true"), "a process was made"),
         (lambda: os.fork(), "a process was made"),  # noqa: PLW0108 - looked up in the run
-        (lambda: os.kill(1, 0), r"os\.kill would strike the simulator"),
-        (lambda: os._exit(0), r"os\._exit would strike the simulator"),
-        (lambda: signal.setitimer(signal.ITIMER_REAL, 0), r"signal\.setitimer would strike the simulator"),
+        (lambda: os.kill(1, 0), r"os\.kill would act on the simulator"),
+        (lambda: os._exit(0), r"os\._exit would act on the simulator"),
+        (lambda: signal.setitimer(signal.ITIMER_REAL, 0), r"signal\.setitimer would act on the simulator"),
         (lambda: threading.Event().wait(1), "the event loop waits for a thread"),
         (lambda: Future().result(0.1), "the event loop waits for a thread"),
         (lambda: select.select([0], [], [], 0), "select waits for the file 0, which is of the real world"),
@@ -204,7 +205,7 @@ def test_local_time_is_utc_whatever_the_zone_of_the_machine(monkeypatch, zone):
 
 
 def test_a_program_that_waits_for_its_clock_without_letting_time_pass_is_refused(monkeypatch):
-    monkeypatch.setattr("splitbrain.harness.sim.world.LOOKS_MAX", 100)
+    monkeypatch.setattr("splitbrain.harness.sim.world.CLOCK_READS_MAX", 100)
 
     async def program():
         for _ in range(3):

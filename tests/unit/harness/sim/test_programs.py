@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from splitbrain.harness.sim.kernel.loop import SimDeadlock, SimLoop, run
-from splitbrain.harness.sim.patches.install import NotSimulated
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.world import World
 from splitbrain.harness.sim.world.loop import WorldLoop
 

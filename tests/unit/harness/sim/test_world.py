@@ -14,8 +14,9 @@ import uuid
 
 import pytest
 
+from splitbrain.harness.sim.kernel.clock import EPOCH_S
 from splitbrain.harness.sim.kernel.loop import SimDeadlock
-from splitbrain.harness.sim.patches.install import EPOCH_S, NotSimulated
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.world import World
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 

@@ -1,0 +1,366 @@
+"""Every use of CPython's internals by the simulator, and a self-test of the assumptions behind them.
+
+A private name or an object layout can change with any Python. If the simulator did not notice, hosts could share state
+or see the real clock, and a run would prove nothing. So a `World` calls `check_interpreter` first, which tries each
+function of this module on a small example. Importing this module works on any interpreter.
+"""
+
+# ruff: noqa: SLF001
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures.thread
+import contextvars
+import ctypes
+import datetime as dt
+import functools
+import gc
+import itertools
+import logging
+import operator
+import os
+import pkgutil
+import platform
+import sys
+import threading
+import types
+from asyncio import base_subprocess, sslproto
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from splitbrain.harness.errors import SetupError
+
+#: Private names that the simulator calls, patches or implements; `_private` adds those that it looks up.
+PRIVATE_NAMES = [
+    "asyncio:AbstractEventLoop._timer_handle_cancelled",
+    "asyncio.base_subprocess:BaseSubprocessTransport._process_exited",
+    "asyncio.base_subprocess:BaseSubprocessTransport._start",
+    "concurrent.futures.thread:_threads_queues",
+    "logging:Manager._clear_cache",
+    "random:_urandom",
+    "selectors:_PollLikeSelector",
+    "socket:socket._decref_socketios",
+    "socket:socket._io_refs",
+    "tempfile:_name_sequence",
+    "uuid:_generate_time_safe",
+    "uuid:_last_timestamp",
+    "uuid:_node",
+]
+
+
+def _resolve(name: str) -> Any:
+    try:
+        return pkgutil.resolve_name(name)
+    except (ImportError, AttributeError):
+        return NotImplemented
+
+
+def _private(name: str) -> Any:
+    PRIVATE_NAMES.append(name)
+    return _resolve(name)
+
+
+get_frame: Callable[[int], types.FrameType] = _private("sys:_getframe")
+get_running_loop: Callable[[], Any] = _private("asyncio:_get_running_loop")
+set_running_loop: Callable[[Any], None] = _private("asyncio:_set_running_loop")
+run_handle: Callable[[asyncio.Handle], None] = _private("asyncio:Handle._run")
+context_of: Callable[[asyncio.Handle], contextvars.Context] = operator.attrgetter("_context")
+run_module_as_main: Callable[[str], None] = _private("runpy:_run_module_as_main")
+SocketTransport = _private("asyncio.selector_events:_SelectorSocketTransport")
+TemporaryFileCloser = _private("tempfile:_TemporaryFileCloser")
+LruCache = _private("functools:_lru_cache_wrapper")
+# Both are written in Python on top of `threading.Lock`, so they are simulated when that is.
+PyRLock, PySimpleQueue = _private("threading:_PyRLock"), _private("queue:_PySimpleQueue")
+
+
+# -- asyncio ---------------------------------------------------------------------------------------------------
+
+
+def call_directly(handle: Any) -> None:
+    """Call the callback of a handle in the current context, without its exception handling."""
+    handle._callback(*handle._args)
+
+
+def has_unreported_error(task: asyncio.Future[Any]) -> bool:
+    """Whether asyncio will log the task's exception when it frees the task."""
+    return task._log_traceback
+
+
+def silence_pending(task: Any) -> None:
+    """Suppress the warning "Task was destroyed but it is pending"."""
+    task._log_destroy_pending = False
+
+
+def unwrap_coroutine(awaited: Any) -> Any:
+    """Return the coroutine behind the result of its `__await__`, or any other object unchanged."""
+    return gc.get_referents(awaited)[0] if type(awaited).__name__ == "coroutine_wrapper" else awaited
+
+
+def tls_layer(loop: Any, protocol: Any, context: Any, waiter: Any, **options: Any) -> tuple[Any, Any]:
+    """Wrap a protocol in asyncio's TLS; return the protocol for the raw transport and the application's transport."""
+    layer = sslproto.SSLProtocol(loop, protocol, context, waiter, **options)
+    return layer, layer._app_transport
+
+
+class SubprocessTransport(base_subprocess.BaseSubprocessTransport):
+    """The transport of `asyncio.create_subprocess_exec`, for a subclass of `Popen` that has `add_done_callback`."""
+
+    def _start(self, args: Any, *, popen: Any, **options: Any) -> None:  # type: ignore[override]
+        self._proc = child = popen(args, **options)
+        context = contextvars.copy_context()
+        exited: Any = self._process_exited
+        child.add_done_callback(lambda: self._loop.call_soon(exited, child.returncode, context=context))
+
+    def __del__(self) -> None:
+        """Do nothing: the world ends its processes."""
+
+
+# -- threads and the process -----------------------------------------------------------------------------------
+
+
+def is_started(thread: Any) -> bool:
+    """Whether `Thread.start` has been called."""
+    return bool(thread._started.is_set())
+
+
+def register_thread(thread: Any, ident: int) -> None:
+    """Do the bookkeeping of `Thread.start` for a thread that the simulator has started."""
+    thread._ident = ident
+    vars(threading)["_active"][ident] = thread
+    thread._started.set()
+
+
+def unregister_thread(ident: int) -> None:
+    """Do the bookkeeping of a `Thread` that ends."""
+    vars(threading)["_active"].pop(ident, None)
+
+
+def thread_context(thread: Any) -> contextvars.Context | None:
+    """Return the argument `context` of a `Thread`, which exists since Python 3.14."""
+    return thread._context if sys.version_info[:2] >= (3, 14) else None
+
+
+def pool_threads() -> Any:
+    """Return the mapping whose keys are the executors' threads that Python joins when it exits."""
+    return concurrent.futures.thread._threads_queues
+
+
+def environ_data() -> dict[bytes, bytes]:
+    """Return the dictionary behind `os.environ`."""
+    return os.environ._data  # type: ignore[attr-defined, no-any-return]
+
+
+def set_environ_data(data: dict[bytes, bytes]) -> None:
+    """Put another dictionary behind `os.environ`; the C library's environment does not change."""
+    os.environ._data = os.environb._data = data  # type: ignore[attr-defined]
+
+
+def clear_log_level_cache() -> None:
+    """Make loggers notice a level that was assigned without `setLevel`."""
+    logging.Logger.manager._clear_cache()  # type: ignore[attr-defined]
+
+
+def is_numpy_probe() -> bool:
+    """Whether the caller was called by NumPy, to test if C code can read a file by its descriptor."""
+    return get_frame(2).f_code.co_name == "isfileobj"
+
+
+# -- the layout of objects -------------------------------------------------------------------------------------
+
+#: Like `vars`, but runs no code of the module's class, which may load a lazy module or report an access.
+module_dict: Callable[[Any], dict[str, Any]] = vars(types.ModuleType)["__dict__"].__get__
+#: Assigns `__class__` without running any `__setattr__`.
+set_class: Callable[[Any, Any], None] = vars(object)["__class__"].__set__
+_ONE_REFERENCE = {0: object()}
+
+
+def leak(obj: object) -> None:
+    """Keep an object from being freed, even when the interpreter shuts down."""
+    ctypes.pythonapi.Py_IncRef(ctypes.py_object(obj))
+
+
+def reference_count(table: Mapping[int, Any], key: int) -> int:
+    """Count the references to a value of a dictionary, that of the dictionary included."""
+    return sys.getrefcount(table[key]) - sys.getrefcount(_ONE_REFERENCE[0]) + 1
+
+
+def is_heap_type(cls: type) -> bool:
+    """Whether a class was created at run time, as all classes written in Python are."""
+    return bool(cls.__flags__ & 1 << 9)
+
+
+def class_dict(cls: type) -> dict[str, Any]:
+    """Return the writable dictionary behind `vars(cls)`."""
+    return gc.get_referents(vars(cls))[0]  # type: ignore[no-any-return]
+
+
+def patch_builtin_type(cls: type, methods: Mapping[str, Any]) -> dict[str, Any]:
+    """Monkeypatch an immutable type and return the old methods."""
+    attributes, clear_method_cache = class_dict(cls), ctypes.pythonapi.PyType_Modified
+    old = {name: attributes[name] for name in methods}
+    attributes.update(methods)
+    clear_method_cache(ctypes.py_object(cls))
+    return old
+
+
+def unbounded_cache_dict(cache: Any) -> dict[Any, Any]:
+    """Return the dictionary in which a `functools.cache` keeps its results."""
+    return next(part for part in gc.get_referents(cache) if type(part) is dict and part is not cache.__dict__)
+
+
+def bounded_cache_results(cache: Any) -> Iterator[Any]:
+    """Yield the results that a `functools.lru_cache` with a `maxsize` holds."""
+    # For each entry the collector sees the key, the result, and the class of the list node; a marker object precedes
+    # that class once more.
+    for result, following in itertools.pairwise(gc.get_referents(cache)):
+        if getattr(following, "__name__", "") == "_lru_list_elem" and type(result) is not object:
+            yield result
+
+
+def thread_local_dicts(local: threading.local) -> list[dict[str, Any]]:
+    """Return the attributes that each thread has in a `threading.local`."""
+    tables = (table for table in gc.get_referents(local) if type(table) is dict)
+    return [attributes for table in tables for attributes in table.values() if type(attributes) is dict]
+
+
+def cycle_state(cycle: itertools.cycle[Any]) -> tuple[Any, list[Any]]:
+    """Return the source of an `itertools.cycle`, None once that is exhausted, and the items saved from it."""
+    *source, saved = (part for part in gc.get_referents(cycle) if part is not itertools.cycle)
+    return (source[0] if source else None), saved
+
+
+# -- the self-test ---------------------------------------------------------------------------------------------
+
+
+def _handles() -> bool:
+    calls: list[int] = []
+    loop: Any = types.SimpleNamespace(get_debug=bool)
+    context = contextvars.Context()
+    handle = asyncio.Handle(calls.append, (1,), loop, context)
+    run_handle(handle)
+    call_directly(handle)
+    return calls == [1, 1] and context_of(handle) is context
+
+
+def _tasks() -> bool:
+    loop: Any = types.SimpleNamespace(get_debug=bool)
+    future = asyncio.Future[None](loop=loop)
+    future.set_exception(ValueError())
+    was_unreported = has_unreported_error(future)
+    future.exception()
+    has_flag = hasattr(asyncio.Task, "_log_destroy_pending")
+    return was_unreported and not has_unreported_error(future) and has_flag
+
+
+def _coroutines() -> bool:
+    coroutine = asyncio.sleep(0)
+    coroutine.close()
+    return unwrap_coroutine(coroutine.__await__()) is coroutine
+
+
+def _tls() -> bool:
+    return "_app_transport" in sslproto.SSLProtocol.__init__.__code__.co_names
+
+
+def _threads() -> bool:
+    thread = threading.Thread()
+    register_thread(thread, -1)
+    is_registered = is_started(thread) and thread.ident == -1 and thread in threading.enumerate()
+    unregister_thread(-1)
+    return is_registered and thread not in threading.enumerate() and thread_context(thread) is None
+
+
+def _locks() -> bool:
+    return "_allocate_lock" in PyRLock.__init__.__code__.co_names
+
+
+def _environment() -> bool:
+    real = environ_data()
+    set_environ_data({b"key": b"value"})
+    try:
+        return dict(os.environ) == {"key": "value"} and dict(os.environb) == {b"key": b"value"}
+    finally:
+        set_environ_data(real)
+
+
+def _reference_counts() -> bool:
+    table = {0: object()}
+    before = reference_count(table, 0)
+    leak(table[0])
+    return (before, reference_count(table, 0)) == (1, 2)
+
+
+def _builtin_types() -> bool:
+    old = patch_builtin_type(dt.datetime, {"utcnow": "patched"})
+    try:
+        return str(dt.datetime.utcnow) == "patched"
+    finally:
+        patch_builtin_type(dt.datetime, old)
+
+
+def _type_flags() -> bool:
+    return is_heap_type(SubprocessTransport) and not is_heap_type(int)
+
+
+def _caches() -> bool:
+    bounded, unbounded = functools.lru_cache(8)(hex), functools.cache(hex)
+    results = [bounded(1)], [unbounded(2)]
+    return ([*bounded_cache_results(bounded)], [*unbounded_cache_dict(unbounded).values()]) == results
+
+
+def _thread_locals() -> bool:
+    local = threading.local()
+    local.key = "value"
+    return thread_local_dicts(local) == [{"key": "value"}]
+
+
+def _cycles() -> bool:
+    source = iter("ab")
+    cycle = itertools.cycle(source)
+    next(cycle)
+    return cycle_state(cycle) == (source, ["a"])
+
+
+def _context_variables() -> bool:
+    default = frozenset("a")
+    return default in gc.get_referents(contextvars.ContextVar("example", default=default))
+
+
+ASSUMPTIONS: dict[str, Callable[[], bool]] = {
+    "the interpreter is CPython": lambda: platform.python_implementation() == "CPython",
+    "an asyncio handle keeps its callback and context in known attributes": _handles,
+    "an asyncio task keeps what it will log in known attributes": _tasks,
+    "the collector sees the coroutine behind its __await__": _coroutines,
+    "asyncio's TLS protocol keeps the application's transport in a known attribute": _tls,
+    "threading keeps started threads in known attributes": _threads,
+    "a reentrant lock can be built on a patched lock": _locks,
+    "os.environ keeps its variables in one dictionary": _environment,
+    "reference counts can be read and raised": _reference_counts,
+    "methods of datetime can be replaced": _builtin_types,
+    "a flag marks classes written in Python": _type_flags,
+    "the collector sees the results of functools.lru_cache": _caches,
+    "the collector sees the attributes of threading.local": _thread_locals,
+    "the collector sees the state of itertools.cycle": _cycles,
+    "the collector sees the default of a context variable": _context_variables,
+}
+
+
+def _holds(assumption: Callable[[], bool]) -> bool:
+    try:
+        return assumption()
+    except Exception:  # noqa: BLE001 - changed internals can raise anything
+        return False
+
+
+@functools.cache
+def check_interpreter() -> None:
+    """Raise `SetupError` unless all assumptions hold on this interpreter."""
+    broken = [f"{name} exists" for name in PRIVATE_NAMES if _resolve(name) is NotImplemented]
+    broken += [text for text, assumption in ASSUMPTIONS.items() if not _holds(assumption)]
+    if broken:
+        raise SetupError(
+            f"asyncio programs cannot be simulated on {platform.python_implementation()} {platform.python_version()}, "
+            f"where these assumptions of the simulator do not hold: {'; '.join(broken)}. Use a version of CPython that "
+            "docs/platforms.md lists, or update splitbrain"
+        )

@@ -1,0 +1,60 @@
+"""The view that the lower layers have of a world, its hosts and their processes; `harness.sim.world` implements it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import random
+from collections.abc import Callable
+from typing import Protocol
+
+from splitbrain.harness.seeds import Streams
+from splitbrain.harness.sim.kernel.clock import SimClock
+from splitbrain.harness.sim.kernel.loop import SimLoop
+from splitbrain.harness.sim.kernel.network import SimNetwork
+
+FIRST_FD = 1_000_000  # above every real file descriptor
+FIRST_PID = 1_000_000_000  # above every real process ID
+
+
+class BaseHost(Protocol):
+    """A simulated machine."""
+
+    name: str
+    address: str
+    clock: SimClock
+    rng: random.Random
+
+
+class BaseProcess(Protocol):
+    """One incarnation of a program on a host."""
+
+    host: BaseHost
+    pid: int
+    alive: bool
+
+    def enter(self) -> None:
+        """Make this the process of the current `contextvars` context."""
+
+    def context(self) -> contextvars.Context:
+        """Return a copy of the current context that belongs to this process."""
+
+
+class BaseWorld(Protocol):
+    """All hosts of one run."""
+
+    loop: SimLoop
+    network: SimNetwork
+    streams: Streams
+    next_fd: Callable[[], int]
+
+    def current(self) -> BaseProcess:
+        """Return the running process."""
+
+    def call_for(
+        self, process: BaseProcess, delay_us: int, callback: Callable[[], object]
+    ) -> asyncio.TimerHandle:
+        """Schedule a callback of that process: it waits while the process is paused, and dies with it."""
+
+    def emit(self, source: str, message: str) -> None:
+        """Report an event to the observer, if there is one."""

@@ -1,0 +1,45 @@
+"""The network's view of a world, its hosts and their processes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, Protocol
+
+from splitbrain.harness.sim.kernel.protocols import BaseHost, BaseProcess, BaseWorld
+from splitbrain.harness.sim.net.ports import Ports
+
+
+class NetHost(BaseHost, Protocol):
+    """A host with tables of its TCP and UDP listeners."""
+
+    ports: Ports
+    datagram_ports: Ports
+    paused: bool
+
+    def free_port(self) -> int:
+        """Return an unused ephemeral port."""
+
+    def find_host(self, name: str | None) -> NetHost | None:
+        """Return the host that a name or an address means on this one."""
+
+
+class NetProcess(BaseProcess, Protocol):
+    """A process with its open connections, which are reset when it dies."""
+
+    host: NetHost
+    endpoints: dict[Any, None]
+    socket_timeout: float | None
+
+    def after_disk(self, callback: Callable[..., object], *args: Any) -> None:
+        """Call back once the disk has finished the process's earlier calls, unless the process is killed first."""
+
+
+class NetWorld(BaseWorld, Protocol):
+    """A world with its sockets by file descriptor."""
+
+    hosts: Mapping[str, NetHost]
+    sockets: dict[int, Any]
+    open_datagrams: Callable[[Any, Any, Any], object]  # of `harness.sim.net.loop.NetLoop`
+
+    def current(self) -> NetProcess:
+        """Return the running process."""

@@ -1,0 +1,274 @@
+"""Patches of `open`, the file functions of `os`, `fcntl`, `mmap` and `sqlite3`.
+
+Each replacement looks at the calling process: a node's calls go to its simulated disk, all others to the real one.
+"""
+
+from __future__ import annotations
+
+import builtins
+import errno
+import functools
+import importlib.util
+import io
+import os
+import stat
+import sys
+from _io import FileIO as _RealRaw  # never patched
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from splitbrain.harness.sim.fs import sqlite
+from splitbrain.harness.sim.fs.open_files import Files, Opened, RawFile, open_file
+from splitbrain.harness.sim.kernel import cpython
+from splitbrain.harness.sim.kernel.protocols import FIRST_FD
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
+from splitbrain.harness.sim.net.sockets import (
+    descriptor_of,
+)
+from splitbrain.harness.sim.patches.base import (
+    Patch,
+    PatchedWorld,
+    current_files,
+    function_patch,
+)
+
+if sys.platform != "win32":
+    import fcntl
+
+PATH_FUNCTIONS = (
+    "open", "stat", "lstat", "access", "listdir", "scandir", "mkdir", "rmdir", "unlink", "remove", "rename", "replace",
+    "link", "truncate", "chmod", "chown", "utime", "chdir", "symlink", "mkfifo", "mknod", "sync", "getcwd", "getcwdb",
+    "umask", "listxattr", "getxattr", "setxattr", "statvfs", "readlink", "lchown",
+)  # fmt: skip
+DESCRIPTOR_FUNCTIONS = (
+    "dup", "read", "pread", "write", "pwrite", "writev", "lseek", "ftruncate", "fsync", "fdatasync", "fstat",
+    "fchmod", "posix_fallocate", "posix_fadvise", "isatty", "get_blocking", "fchdir",
+    "set_blocking", "pwritev", "readv", "preadv", "sendfile", "copy_file_range", "dup2", "get_inheritable",
+    "set_inheritable", "fchown", "fstatvfs", "readinto",
+)  # fmt: skip
+SOCKET_FUNCTIONS: dict[str, Callable[..., Any]] = {
+    "read": lambda sock, size: sock.recv(size),
+    "readinto": lambda sock, buffer: sock.recv_into(buffer),
+    "write": lambda sock, data: sock.send(data),
+    "close": lambda sock: sock.close(),
+    "dup": lambda sock: sock.dup().fileno(),
+    "isatty": lambda _sock: False,
+    "get_blocking": lambda sock: sock.getblocking(),
+    "set_blocking": lambda sock, blocking: sock.setblocking(blocking),
+    "fstat": lambda _sock: os.stat_result((stat.S_IFIFO | 0o600, *(0,) * 9)),
+}
+FIRST_WAIT_S, LONGEST_WAIT_S = 0.001, 1.0  # between two attempts to take a file lock
+_real_close = os.close
+
+
+def functions() -> Iterator[Patch]:
+    """Yield the patches of functions."""
+    for owner in (builtins, io):
+        yield function_patch(owner, "open", functools.partial(_open, _by_path(open_file, io.open)))
+    for name in filter(vars(os).__contains__, ("pipe", "pipe2")):
+        yield function_patch(os, name, _pipe)
+    for name in filter(vars(os).__contains__, PATH_FUNCTIONS):
+        yield function_patch(os, name, _by_path(getattr(Files, name), getattr(os, name)))
+    for name in filter(vars(os).__contains__, DESCRIPTOR_FUNCTIONS):
+        yield function_patch(os, name, _by_descriptor(name))
+    yield function_patch(os, "close", _by_descriptor("close"), outside=_close_after_run)
+    yield function_patch(fcntl, "fcntl", functools.partial(_fcntl, fcntl.fcntl))
+    for name in ("flock", "lockf"):
+        yield function_patch(fcntl, name, functools.partial(_lock, name, getattr(fcntl, name)))
+
+
+def attributes() -> Iterator[Patch]:
+    """Yield the patches of classes, and of modules that may not be loaded."""
+    yield Patch(io, "FileIO", FileIO)
+    if "mmap" in sys.modules:
+        yield Patch(sys.modules["mmap"], "mmap", _guarded_mmap(sys.modules["mmap"].mmap))
+    unlink: Any = os.unlink  # patched by now; `tempfile` keeps the original as a default argument
+    for method in vars(cpython.TemporaryFileCloser).values():
+        defaults = getattr(method, "__defaults__", None) or ()
+        if unlink.__wrapped__ in defaults:
+            patched = tuple(unlink if value is unlink.__wrapped__ else value for value in defaults)
+            yield Patch(method, "__defaults__", patched)
+
+
+def _by_path(simulate: Callable[..., Any], real: Callable[..., Any]) -> Callable[..., Any]:
+    def call(_world: PatchedWorld, *args: Any, **kwargs: Any) -> Any:
+        files = current_files()
+        is_descriptor = bool(args) and isinstance(args[0], int) and simulate is not Files.umask
+        if files is None or (is_descriptor and not files.knows(args[0])):
+            return real(*args, **kwargs)
+        try:
+            return simulate(files, *args, **kwargs)
+        except OSError as error:  # name the files as the program does
+            if error.filename is not None and args and "opener" not in kwargs:
+                error.filename = os.fspath(args[0])
+                if simulate in (Files.rename, Files.link) and len(args) > 1:
+                    error.filename2 = os.fspath(args[1])
+            raise
+
+    return call
+
+
+def _by_descriptor(name: str) -> Callable[..., Any]:
+    real, on_file, on_socket = getattr(os, name), getattr(Files, name), SOCKET_FUNCTIONS.get(name)
+
+    def call(world: PatchedWorld, fd: Any, *args: Any, **kwargs: Any) -> Any:
+        fd = _redirected(world, fd)
+        if on_socket is not None and fd in world.sockets:
+            return on_socket(world.sockets[fd], *args, **kwargs)
+        files = current_files()
+        if files is None or not files.knows(descriptor_of(fd)):
+            return real(fd, *args, **kwargs)
+        return on_file(files, descriptor_of(fd), *args, **kwargs)
+
+    return call
+
+
+def _redirected(world: PatchedWorld, fd: Any) -> Any:
+    """Map 0, 1 and 2 to the pipes of a child process."""
+    standard_fds = world.current().standard_fds
+    return standard_fds.get(fd, fd) if standard_fds else fd
+
+
+def _open(
+    open_path: Callable[..., Any], world: PatchedWorld, file: Any, mode: str = "r", buffering: int = -1,
+    *args: Any, **options: Any,
+) -> Any:  # fmt: skip
+    sock = world.sockets.get(_redirected(world, file)) if isinstance(file, int) else None
+    if sock is None:
+        return open_path(world, file, mode, buffering, *args, **options)
+    stream = sock.makefile(mode, buffering, **options)
+    sock.close()  # takes effect when the stream is closed
+    return stream
+
+
+def _pipe(world: PatchedWorld, *_flags: int) -> tuple[int, int]:
+    reader, writer = world.loop.socketpair()
+    return reader.fileno(), writer.fileno()
+
+
+def _close_after_run(fd: int) -> None:
+    """Ignore simulated descriptors, which finalizers may close after their run has ended."""
+    if fd < FIRST_FD:
+        _real_close(fd)
+
+
+class _FileIOType(type(_RealRaw)):  # type: ignore[misc]
+    def __instancecheck__(cls, instance: Any) -> bool:
+        return isinstance(instance, _RealRaw | RawFile)
+
+
+class FileIO(_RealRaw, metaclass=_FileIOType):
+    """The replacement of `io.FileIO`."""
+
+    def __new__(cls, file: Any, mode: str = "r", *args: Any, **options: Any) -> Any:
+        files = current_files()
+        if files is None or (isinstance(file, int) and not files.knows(file)):
+            return super().__new__(cls, file, mode, *args, **options)  # type: ignore[call-arg]
+        names = dict(zip(("closefd", "opener"), args, strict=False))
+        return open_file(files, file, mode.replace("b", "") + "b", 0, **names, **options)
+
+
+@functools.cache
+def _guarded_mmap(real: Any) -> type:
+    class Map(real):  # type: ignore[misc]
+        def __new__(cls, fileno: int, *args: Any, **options: Any) -> Any:
+            if _simulated_file(fileno) is not None:
+                raise NotSimulated(
+                    "a file of a simulated disk cannot be mapped into memory; read and write it instead"
+                )
+            return super().__new__(cls, fileno, *args, **options)
+
+    return Map
+
+
+def _simulated_file(file: Any) -> Opened | None:
+    files = current_files()
+    return files.at(descriptor_of(file)) if files is not None and files.knows(descriptor_of(file)) else None
+
+
+def _fcntl(real: Callable[..., Any], world: PatchedWorld, file: Any, command: int, *args: Any) -> Any:
+    if (sock := world.sockets.get(descriptor_of(file))) is not None:
+        return sock.control(command, *args)
+    if (opened := _simulated_file(file)) is None:
+        return real(file, command, *args)
+    results = {
+        fcntl.F_SETFD: 0,
+        fcntl.F_SETFL: 0,
+        fcntl.F_GETFD: fcntl.FD_CLOEXEC,
+        fcntl.F_GETFL: opened.flags,
+    }
+    if command not in results:
+        raise NotSimulated(
+            f"fcntl.fcntl with command {command} is not simulated for files; lock one with fcntl.flock"
+        )
+    return results[command]
+
+
+def _lock(
+    kind: str, real: Callable[..., None], world: PatchedWorld, fd: Any, operation: int, *span: int
+) -> None:
+    """Simulate `fcntl.flock` or `fcntl.lockf`; a blocking call polls with exponential backoff."""
+    opened = _simulated_file(fd)
+    if opened is None:
+        real(fd, operation, *span)
+        return
+    if any(span):
+        raise NotSimulated("parts of a simulated file cannot be locked; lock the whole file")
+    process, locks, inode = opened.files.process, opened.files.tree.locks, opened.own
+    owner = opened if kind == "flock" else process
+    if operation & fcntl.LOCK_UN:
+        locks.free(kind, inode, owner)
+        return
+    if not operation & (fcntl.LOCK_SH | fcntl.LOCK_EX):
+        raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+    wait_s = FIRST_WAIT_S
+    while not locks.take(kind, inode, owner, process, alone=bool(operation & fcntl.LOCK_EX)):
+        if operation & fcntl.LOCK_NB:
+            raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
+        if not world.threads.sleep(wait_s):
+            raise NotSimulated(
+                f"fcntl.{kind} in the event loop would stop the whole program until another gives the lock back; add "
+                "fcntl.LOCK_NB, or wait in a thread"
+            )
+        wait_s = min(2 * wait_s, LONGEST_WAIT_S)
+
+
+def sqlite_functions() -> Iterator[Patch]:
+    """Yield the patch of `sqlite3.connect`; if that is not loaded yet, arrange to patch it for good on import."""
+    module: Any = sys.modules.get("_sqlite3")
+    if module is None:
+        if not any(isinstance(finder, _SqliteFinder) for finder in sys.meta_path):
+            sys.meta_path.insert(0, _SqliteFinder())
+    elif not hasattr(module.connect, "__wrapped__"):
+        yield _connect_patch(module)
+
+
+@functools.cache
+def _connect_patch(module: Any) -> Patch:
+    sqlite.guard_default_vfs(lambda: current_files() is not None)
+    real = module.connect
+
+    def connect(_world: PatchedWorld, *args: Any, **options: Any) -> Any:
+        files = current_files()
+        return real(*args, **options) if files is None else sqlite.connect(files, real, *args, **options)
+
+    return function_patch(module, "connect", connect)
+
+
+class _SqliteFinder:
+    """An import hook that patches `connect` when `sqlite3` is first imported."""
+
+    def find_spec(self, name: str, _path: Any = None, _target: Any = None) -> Any:
+        if name != "_sqlite3" or self not in sys.meta_path:
+            return None
+        sys.meta_path.remove(self)
+        spec = importlib.util.find_spec(name)
+        if spec is not None and spec.loader is not None:
+            exec_module = spec.loader.exec_module
+
+            def execute(module: Any) -> None:
+                exec_module(module)
+                module.connect = _connect_patch(module).value
+
+            spec.loader.exec_module = execute  # type: ignore[method-assign]
+        return spec

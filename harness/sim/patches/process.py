@@ -1,0 +1,156 @@
+"""Patches for threads, subprocesses, signals and the exit of a process.
+
+Calls that would create a real process, or end or interrupt the simulator itself, are rejected.
+"""
+
+from __future__ import annotations
+
+import _thread
+import asyncio
+import atexit
+import functools
+import importlib.util
+import os
+import queue
+import signal
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from typing import Any, NoReturn
+
+from splitbrain.harness.sim.kernel.protocols import FIRST_PID
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
+from splitbrain.harness.sim.patches.base import (
+    Patch,
+    PatchedWorld,
+    current_files,
+    function_patch,
+    simulated_only,
+)
+from splitbrain.harness.sim.process import subprocesses, threads
+
+#: Functions of newer Pythons that would act on the real machine.
+UNSIMULATED = (
+    ("os", "setns"), ("os", "statx"), ("os", "timerfd_create"), ("os", "unshare"), ("_interpreters", "create"),
+    ("_thread", "start_joinable_thread"),
+)  # fmt: skip
+SIGNAL_FUNCTIONS = ("pthread_kill", "alarm", "setitimer", "pause", "sigwait", "sigwaitinfo", "sigtimedwait")
+MULTIPROCESSING = ("get_context", "Pool", "Manager", "Queue", "SimpleQueue", "JoinableQueue", "Pipe")
+_real_pid, _real_run, _real_at_exit = os.getpid, asyncio.run, atexit.register
+
+
+def functions() -> Iterator[Patch]:
+    """Yield the patches of functions."""
+    yield simulated_only(_thread, "start_new_thread", _start_new_thread)
+    for name in ("Lock", "_allocate_lock"):
+        yield function_patch(threading, name, lambda _world, *_self: threads.make_lock())
+    yield function_patch(threading, "RLock", lambda _world, *_self: threads.make_rlock())
+    yield function_patch(atexit, "register", _at_exit)
+    yield function_patch(os, "getpid", _getpid)
+    yield function_patch(os, "kill", _kill)
+    yield function_patch(signal, "raise_signal", lambda world, number: _kill(world, _getpid(world), number))
+    yield function_patch(signal, "signal", _set_handler)
+    yield function_patch(signal, "getsignal", _get_handler)
+    for owner in (asyncio.runners, asyncio):
+        yield function_patch(owner, "run", _run)
+    if hasattr(os, "reload_environ"):  # the real environment holds what other hosts have set
+        yield function_patch(os, "reload_environ", lambda _world: None)
+    yield from _rejected_functions()
+
+
+def _rejected_functions() -> Iterator[Patch]:
+    for owner in (asyncio.events, asyncio):
+        yield function_patch(owner, "new_event_loop", _reject_loop)
+    for name in ("fork", "forkpty", "posix_spawn", "posix_spawnp", "system"):
+        if hasattr(os, name):
+            yield function_patch(os, name, _reject_process)
+    yield function_patch(importlib.import_module("_posixsubprocess"), "fork_exec", _reject_process)
+    for owner, names in ((os, ("_exit", "abort", "killpg")), (signal, SIGNAL_FUNCTIONS)):
+        for name in filter(vars(owner).__contains__, names):
+            yield function_patch(owner, name, functools.partial(_reject_end, f"{owner.__name__}.{name}"))
+    for module_name, name in UNSIMULATED:
+        module = importlib.import_module(module_name) if importlib.util.find_spec(module_name) else None
+        if hasattr(module, name):
+            yield simulated_only(module, name, functools.partial(_reject, f"{module_name}.{name}"))
+
+
+def attributes() -> Iterator[Patch]:
+    """Yield the patches of classes and methods, and of modules that may not be loaded."""
+    yield Patch(queue, "SimpleQueue", threads.SimpleQueue)
+    yield Patch(threading.Thread, "start", threads.start_thread)
+    yield Patch(threading.Thread, "join", threads.join_thread)
+    yield Patch(threading.Thread, "is_alive", threads.is_thread_alive)
+    yield Patch(subprocess, "Popen", subprocesses.Child)
+    if "multiprocessing" in sys.modules:
+        for name in MULTIPROCESSING:
+            yield simulated_only(sys.modules["multiprocessing"], name, _reject_process)
+
+
+def _start_new_thread(
+    world: PatchedWorld, function: Callable[..., Any], args: Any, kwargs: Any = None
+) -> int:
+    return world.threads.start(lambda: function(*args, **(kwargs or {}))).ident
+
+
+def _run(world: PatchedWorld, main: Any, **options: Any) -> Any:
+    """Simulate `asyncio.run`: the main function of a program, or of a thread, runs on the world's loop."""
+    if not threads.in_thread():
+        return _real_run(main, **options)
+    return asyncio.run_coroutine_threadsafe(main, world.loop).result()
+
+
+def _at_exit(world: PatchedWorld, function: Any, *args: Any, **kwargs: Any) -> Any:
+    if current_files() is None:  # the test's process is the real one
+        return _real_at_exit(function, *args, **kwargs)
+    world.current().at_exit.append(functools.partial(function, *args, **kwargs))
+    return function
+
+
+def _getpid(world: PatchedWorld) -> int:
+    process = world.current()
+    return _real_pid() if process.files is None else process.pid
+
+
+def _kill(world: PatchedWorld, pid: int, number: int) -> None:
+    process = world.current()
+    if pid == _real_pid():  # the test's, or read before the run
+        pid = process.pid
+    elif pid < FIRST_PID:
+        _reject_end("os.kill")
+    process.kill(pid, number)
+
+
+def _get_handler(world: PatchedWorld, number: int) -> Any:
+    return world.current().handlers.get(number, signal.SIG_DFL)
+
+
+def _set_handler(world: PatchedWorld, number: int, handler: Any) -> Any:
+    if not callable(handler) and handler not in (signal.SIG_DFL, signal.SIG_IGN):
+        raise TypeError("signal handler must be signal.SIG_IGN, signal.SIG_DFL, or a callable object")
+    previous = _get_handler(world, number)
+    world.current().handlers[number] = handler
+    return previous
+
+
+def _reject(name: str, *_args: Any, **_kwargs: Any) -> NoReturn:
+    raise NotSimulated(
+        f"{name} is not simulated, and would act on the real machine; avoid it in the simulator"
+    )
+
+
+def _reject_loop(*_args: Any) -> NoReturn:
+    raise NotSimulated("a second event loop cannot be made in the simulator; use the one that runs")
+
+
+def _reject_end(name: str, *_args: Any, **_kwargs: Any) -> NoReturn:
+    raise NotSimulated(
+        f"{name} would act on the simulator itself; end a program with sys.exit, or let the test kill its host"
+    )
+
+
+def _reject_process(*_args: Any, **_kwargs: Any) -> NoReturn:
+    raise NotSimulated(
+        "a process was made by os.fork, os.system, multiprocessing or the like, which the simulator does not have; "
+        "start a Python program with subprocess, or use threads"
+    )
