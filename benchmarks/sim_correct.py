@@ -13,7 +13,9 @@ from concurrent.futures import ProcessPoolExecutor
 from random import Random
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.sweep.one import Task, config_of, run_one
+from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.cluster import config_of
+from splitbrain.harness.subjects import run_task
 from splitbrain.harness.systems import by_name
 from splitbrain.nemesis.plan.kinds import FAULTS
 
@@ -37,7 +39,7 @@ def task_of(seed):
 
 def run(seed):
     task = task_of(seed)
-    return config_of(task), run_one(task)
+    return config_of(task), run_task(task)
 
 
 def main():

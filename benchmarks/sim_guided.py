@@ -28,7 +28,8 @@ import msgspec
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan.search import SHORT_RECOVERY_S, SHORT_S, varied
-from splitbrain.harness.sweep.one import Task, run_one
+from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects import run_task
 
 BUGS = ("stale-suffix-retained", "uptodate-wrong-order")
 ARMS = {"random": "#888888", "swarm": "#d9930d", "default": "#2c6fbb", "guided": "#c0392b"}
@@ -90,7 +91,7 @@ def hunt(bug, arm, first, seconds_max):
         seed, runs = first + runs, runs + 1
         plan = guided.plan(seed) if arm == "guided" else None
         stated = STATED if arm == "default" else None
-        result = run_one(Task(config, seed, swarm=arm == "swarm", keep=False, plan=plan, stated=stated))
+        result = run_task(Task(config, seed, swarm=arm == "swarm", keep=False, plan=plan, stated=stated))
         seconds = time.process_time() - started_s
         if result.broken or seconds >= seconds_max:
             return {"runs": runs, "seconds": round(seconds, 3), "found": bool(result.broken)}

@@ -23,7 +23,9 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.shrink.attempt import attempt
 from splitbrain.harness.shrink.shrinker import Budget, shrink
-from splitbrain.harness.sweep.one import Task, config_of, run_one
+from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.cluster import config_of
+from splitbrain.harness.subjects import run_task
 from splitbrain.harness.systems import SYSTEMS
 
 OPERATIONS_MAX, FAULTS_MAX = 12, 5
@@ -72,7 +74,7 @@ def failing(bug, look_s):
     started_s = time.process_time()
     for seed in itertools.count():
         task = Task(Config(bug=bug), seed, keep=False, stated=("bug",))
-        if run_one(task).broken:
+        if run_task(task).broken:
             return plans.draw(config_of(task), seed)
         if time.process_time() - started_s > look_s:
             break

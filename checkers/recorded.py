@@ -25,6 +25,7 @@ _OWN = (
     "harness",
     "test",
     "property",
+    "search", "isolation",
     "replicas",
     "invariants",
     "liveness",

@@ -27,9 +27,45 @@ from splitbrain.harness.toml_files import read_toml as read_toml  # noqa: PLC041
 DEFAULT_FAULTS = ("partition", "latency", "kill", "pause")
 OPERATIONS_MAX = 5_000_000
 FILE_NAME_BYTES_MAX = 255
+LATE_MAX = 10
+SCENARIO_S_MAX = 1e6
 _UNITS_S = {"": 1.0, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86_400.0}
 VIA = ("nodes", "leader", "lb", "mixed", "own")
 Depth: TypeAlias = Literal["fast", "whole"]
+
+
+class ScenarioConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The user's async test that a run executes instead of a workload; see docs/simulator.md.
+
+    Attributes:
+        test: `FILE.py:NAME` or `MODULE:NAME`.
+        on_cluster: the test drives a cluster of the configuration's system; the other fields do not apply then.
+        time_limit_s: virtual seconds of faults; None fits them to the length of the test.
+        arg: passed to the scenario as `Sim.arg`.
+        search: run every order of events in which at most so many are late.
+        search_time_s: the CPU time after which that search gives up.
+        late: the numbers of the events that are late.
+        fault_plan: a file with the faults to inject instead of drawn ones.
+    """
+
+    test: str
+    on_cluster: bool = False
+    time_limit_s: float | None = None
+    arg: str | None = None
+    search: int | None = None
+    search_time_s: float = 60.0
+    late: tuple[int, ...] = ()
+    fault_plan: str | None = None
+
+    def __post_init__(self) -> None:
+        if self.search is not None and not 0 <= self.search <= LATE_MAX:
+            message = f"search is {self.search}; give a number of late events from 0 to {LATE_MAX}"
+            raise ConfigError(message, setting="search")
+        for field, name in (("time_limit_s", "time limit"), ("search_time_s", "search time")):
+            value = getattr(self, field)
+            if value is not None and not 0 < value <= SCENARIO_S_MAX:
+                message = f"{name} is {value:g}; give a number of seconds above 0, and at most {SCENARIO_S_MAX:g}"
+                raise ConfigError(message, setting=field)
 
 
 class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -48,7 +84,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         faults: kinds of fault, or compositions of them (`nemesis.plan.composition`); empty for none.
         fault_interval_s: mean time from one fault of a kind to its next.
         fault_intensity: 2 makes faults twice as frequent.
-        require_effect: a run in which some kind of fault had no effect is unknown, see `harness.verdict.effect`.
+        require_effect: a run in which some kind of fault had no effect is unknown. By default that holds for the kinds
+            that the user names; see `harness.requirements`.
         seed: the root of every random choice; None until the plan is drawn.
         bug: a seeded bug of the system, or None.
         system_options: of the system's nodes, see `harness.systems.tuning`.
@@ -75,6 +112,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         compose_file: for the cluster `compose`: what to start; without one its containers run already.
         ssh_key: a file with the private key to show them; None for the agent's and the usual ones.
         ssh_known_hosts: a file with their host keys, beside the user's own.
+        scenario: the user's async test, if the subject is one; see `harness.subjects.settings`.
     """
 
     cluster: str = "sim"
@@ -90,7 +128,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     faults: tuple[str, ...] = DEFAULT_FAULTS
     fault_interval_s: float = 9.0
     fault_intensity: float = 1.0
-    require_effect: bool = False
+    require_effect: bool | None = None
     seed: int | None = None
     bug: str | None = None
     system_options: dict[str, Any] = {}
@@ -115,6 +153,12 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     compose_file: str | None = None
     ssh_key: str | None = None
     ssh_known_hosts: str | None = None
+    scenario: ScenarioConfig | None = None
+
+    @property
+    def is_scenario(self) -> bool:
+        """Whether the subject is an asyncio program that starts its own nodes, rather than a cluster."""
+        return self.scenario is not None and not self.scenario.on_cluster
 
     @property
     def repeats_itself(self) -> bool:

@@ -15,6 +15,9 @@ _set_timer = getattr(signal, "setitimer", None)
 _main_thread, _current_thread = threading.main_thread, threading.current_thread
 _TIMERS = {"SIGPROF": "ITIMER_PROF", "SIGVTALRM": "ITIMER_VIRTUAL"}
 
+#: Held while a run directory is written. A worker that is asked to end waits for it, so none is left half written.
+UNINTERRUPTED = threading.RLock()
+
 
 def _asked_to_end() -> list[int]:
     """The signals that ask a program to end; not one that is to be ignored, as `nohup` has it with SIGHUP."""

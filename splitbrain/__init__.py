@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.plan import draw as draw_plan
     from splitbrain.harness.plan import read as read_plan
     from splitbrain.harness.properties import always, buggify, sometimes
-    from splitbrain.harness.run.start import run
+    from splitbrain.harness.subjects.single_run import run
     from splitbrain.harness.scenario import Ran, Sim, Test
     from splitbrain.harness.scenario import run as run_scenario
     from splitbrain.harness.sim.world.host import Host
@@ -131,7 +131,7 @@ _PLACES = {
     "read_history": "checkers.formats",
     "read_plan": "harness.plan:read",
     "read_run": "harness.verdict.results",
-    "run": "harness.run.start",
+    "run": "harness.subjects.single_run",
     "run_scenario": "harness.scenario:run",
     "simulate": "harness.testing.simulate",
     "sometimes": "harness.properties",

@@ -133,6 +133,7 @@ MOVED: dict[str, str] = {
     "harness.sim.world_loop": "harness.sim.world.loop",
     "harness.store": "harness.record.store",
     "harness.strategies": "harness.testing.strategies",
+    "harness.sweep": "harness.campaign",
     "harness.sweep.swarm": "harness.plan.swarm",
     "harness.systems.raft_contracts": "harness.systems.raft.contracts",
     "harness.systems.raft_coordination": "harness.systems.raft.coordination",

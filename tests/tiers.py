@@ -3,7 +3,8 @@
 import pytest
 
 from splitbrain.harness import plan as plans
-from splitbrain.harness.sweep.one import Task, run_one
+from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects import run_task
 
 
 def cases(values, *, default):
@@ -30,6 +31,6 @@ def found_within(seeds, run, *, until):
 def failing_plan(config, check="linearizable"):
     """The plan of the first seed for which that check is invalid; the seed of the configuration is ignored."""
     result = found_within(
-        40, lambda seed: run_one(Task(config, seed, keep=False)), until=lambda one: check in one.broken
+        40, lambda seed: run_task(Task(config, seed, keep=False)), until=lambda one: check in one.broken
     )
     return plans.draw(config, result.seed)

@@ -18,8 +18,8 @@ from splitbrain.harness.components import unknown_bug
 from splitbrain.harness.config import Config, seconds
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError
-from splitbrain.harness.sweep import hunt, pool
-from splitbrain.harness.sweep.hunt import Find, Prey, Trophy
+from splitbrain.harness.campaign import hunt, pool
+from splitbrain.harness.campaign.hunt import Find, Prey, Trophy
 
 BUDGET, SHRINK = "60s", "10s"
 LIVENESS = "LV"  # among what a bug breaks
@@ -48,9 +48,7 @@ def main(args: argparse.Namespace) -> int:
     Exit code 1 for a mutant that is no bug, 2 for a missed bug or an interruption.
     """
     prey = _prey(args)
-    jobs = args.jobs if args.jobs is not None else (os.cpu_count() or 1)
-    if not 1 <= jobs <= 10_000:
-        raise ConfigError(f"jobs is {jobs}; give a number of worker processes from 1 to 10000")
+    jobs = pool.job_count(args.jobs)
     console = Console(stderr=args.json or args.markdown)
 
     def say(line: str) -> None:

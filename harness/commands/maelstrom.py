@@ -30,6 +30,9 @@ from splitbrain.harness.errors import EXIT_CODES, EXIT_VALID, ConfigError
 from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.run.execute import Execution, checked
 from splitbrain.harness.seeds import fresh_seed
+from splitbrain.harness.campaign.loop import Campaign
+from splitbrain.harness.subjects.base import Result, Task
+from splitbrain.harness.subjects.cluster import ClusterSubject, summarize
 from splitbrain.harness.verdict import report
 from splitbrain.harness.workloads.maelstrom import WORKLOADS
 from splitbrain.harness.workloads.maelstrom import by_name as workload_by_name
@@ -128,16 +131,16 @@ def _take_words(parser: argparse.ArgumentParser) -> None:
 
 
 def main(args: argparse.Namespace) -> int:
-    """Run seeds until one is not valid; the exit code is that of the last."""
+    """Run seeds until one is not valid."""
     if args.test_count < 1:
         raise ConfigError(f"test count is {args.test_count}; give a number from 1 on")
     config = config_of(args)
     Journal.shows_sent, Journal.shows_arrived = args.log_net_send, args.log_net_recv
     first = config.seed if config.seed is not None else fresh_seed()
     console = Console()
-    code = EXIT_VALID
-    for seed in range(first, first + args.test_count):
-        plan = plans.draw(config, seed)
+
+    def run_and_print(task: Task) -> Result:
+        seed, plan = task.seed, ClusterSubject().draw(task)
         clusters.check(plan)
         with new_run(Path(config.store), plan) as run_dir:
             console.print(
@@ -150,10 +153,15 @@ def main(args: argparse.Namespace) -> int:
                 _show_logs(execution.run_dir, console)
             print_summary(_to_the_point(execution), console)
             console.print(_efficiency(execution.result), highlight=False, soft_wrap=True)
-            code = EXIT_CODES[report.exit_verdict(execution.result)]
-        if code != EXIT_VALID:
-            break
-    return code
+        return summarize(execution)
+
+    campaign = Campaign(Task(config, first), ("faults",), is_single_run=args.test_count == 1, stops_at_failure=True)
+    for _ in campaign.run(range(first, first + args.test_count), work=run_and_print):
+        pass
+    if args.test_count > 1 and not campaign.tally.has_failure:
+        for gap in campaign.tally.gaps():
+            console.print(f"UNKNOWN  {gap}", highlight=False, markup=False, soft_wrap=True)
+    return campaign.tally.exit_code
 
 
 def _show_logs(run_dir: Path, console: Console) -> None:
@@ -215,7 +223,6 @@ def config_of(args: argparse.Namespace) -> configs.Config:
         "seed": args.seed,
         "store": args.store,
     }
-    values["require_effect"] = bool(values["faults"])  # who names a fault wants it
     if args.availability is not None:
         values["checkers"] = [f"answered:share={_share(args.availability)}"]
     config = configs.load(None, values)

@@ -33,7 +33,11 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.errors import Interrupted, SetupError
 from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.progress import QuietProgress
-from splitbrain.harness.sweep import pool
+from splitbrain.harness.campaign import pool
+from splitbrain.harness.campaign.loop import Campaign
+from splitbrain.harness.own_code import short
+from splitbrain.harness.subjects.base import Result, Task
+from splitbrain.harness.subjects.cluster import summarize
 from splitbrain.harness.systems.contract import OPERATIONS
 from splitbrain.harness.systems.external import ExternalDriver
 
@@ -106,22 +110,17 @@ def measure(
             return Cell(workload, bug, None, 0, of_system=True)
     else:
         config = msgspec.structs.replace(base, workload=workload, bug=None if bug == NONE else bug)
-    names = {"linearizable", *(call.name for call in _calls(config))}
-    not_valid = 0
-    for seed in range(seeds):
-        execution = _run(config, seed, say)
-        result = execution.result
-        if result["interrupted"]:
-            raise Interrupted("interrupted")
+    own = {"linearizable", *(short(call.name) for call in _calls(config))}
+    campaign = Campaign(Task(config, 0))
+    for result in campaign.run(range(seeds), work=lambda task: _run(task, say)):
         say(
-            f"  {Path(workload).name} {Path(bug).name} seed {seed}: {result['ok']} of {result['ops']} operations ok, "
-            f"{result['wall_seconds']:.0f} s"
+            f"  {Path(workload).name} {Path(bug).name} seed {result.seed}: {result.answered} of {result.ops} "
+            f"operations ok, {result.wall_seconds:.0f} s"
         )
-        own = [check.valid for check in execution.checks if check.name in names]
-        if "invalid" in own:
-            return Cell(workload, bug, seed, seed + 1, not_valid, of_system)
-        not_valid += result["valid"] is not True
-    return Cell(workload, bug, None, seeds, not_valid, of_system)
+        if own.intersection(result.broken):
+            not_valid = result.seed - campaign.tally.by_verdict["valid"]
+            return Cell(workload, bug, result.seed, result.seed + 1, not_valid, of_system)
+    return Cell(workload, bug, None, seeds, seeds - campaign.tally.by_verdict["valid"], of_system)
 
 
 def is_served(config: Config) -> bool:
@@ -133,15 +132,20 @@ def is_served(config: Config) -> bool:
     return not system.why_not(contract, {op.f: None for op in (*plan.ops, *plan.final)})
 
 
-def _run(config: Config, seed: int, say: Say) -> Execution:
+def _run(task: Task, say: Say) -> Result:
+    config, seed = task.config, task.seed
     for is_last in (False, True):
         try:
             with tempfile.TemporaryDirectory() as directory:
-                return execute(plans.draw(config, seed), Path(directory), QuietProgress())
+                execution = execute(plans.draw(config, seed), Path(directory), QuietProgress())
         except SetupError as error:
             if is_last:
                 raise
             say(f"  {config.workload} {config.bug or NONE} seed {seed}: {error}; once more")
+            continue
+        if execution.result["interrupted"]:
+            raise Interrupted("interrupted")
+        return msgspec.structs.replace(summarize(execution), wall_seconds=execution.result["wall_seconds"])
     raise AssertionError("the last attempt returns or raises")
 
 

@@ -8,6 +8,8 @@ import os
 import sys
 from pathlib import Path
 
+from splitbrain.checkers.words import counted
+from splitbrain.harness.campaign import pool
 from splitbrain.harness.archive import prune
 from splitbrain.harness.archive.listing import shown_size
 from splitbrain.harness.console import Console
@@ -45,9 +47,7 @@ def main(args: argparse.Namespace) -> int:
     """Run the night, write its reports."""
     if args.seed is not None and not 0 <= args.seed <= MAX_SEED:
         raise ConfigError(f"seed is {args.seed}; give a whole number from 0 to {MAX_SEED}")
-    jobs = args.jobs if args.jobs is not None else night.processors()
-    if not 1 <= jobs <= 10_000:
-        raise ConfigError(f"jobs is {jobs}; give a number of worker processes from 1 to 10000")
+    jobs = pool.job_count(args.jobs)
     wanted = settings.read(args.settings, budget=args.budget)
     try:
         (wanted.artifacts / "runs").mkdir(parents=True, exist_ok=True)
@@ -75,7 +75,7 @@ def _night(args: argparse.Namespace, wanted: Settings, jobs: int) -> int:
             night.trouble(str(error))
 
     seed = args.seed if args.seed is not None else fresh_seed()
-    say(f"seed {seed}: {reports.plural(len(wanted.suites), 'suite')}, {wanted.budget_s / 60:.3g} minutes")
+    say(f"seed {seed}: {counted(len(wanted.suites), 'suite')}, {wanted.budget_s / 60:.3g} minutes")
     done = night.run(wanted, seed, jobs, say, save)
     save(done)  # at once: whoever interrupts a job gives it seconds
     _fit(done, wanted)

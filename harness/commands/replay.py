@@ -23,6 +23,7 @@ from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store, version
 from splitbrain.harness.record.older import same_values
+from splitbrain.harness.subjects import single_run
 from splitbrain.harness.verdict import report
 
 
@@ -50,8 +51,7 @@ def main(args: argparse.Namespace) -> int:
     if not run_dir.exists():
         raise ConfigError(f"run {run_dir}: no such directory; give the directory of a stored run, or a plan")
     is_run = run_dir.is_dir()
-    plan = plans.read(run_dir / store.PLAN if is_run else run_dir)
-    clusters.check(plan)
+    plan = single_run.prepare(plans.read(run_dir / store.PLAN if is_run else run_dir))
     recorded = _read(run_dir / store.HISTORY) if is_run else None
     recorded_by = version.of_run(run_dir) if is_run else None  # now: the new run moves the link `latest`
     beside = run_dir.resolve().parent if is_run else Path(plan.config.store)
@@ -74,7 +74,8 @@ def main(args: argparse.Namespace) -> int:
             summary = {name: execution.result[name] for name in report.SUMMARY_FIELDS}
             summary |= {"identical": identical, "same_version": is_same_version if is_run else None}
             sys.stdout.write(json.dumps(summary) + "\n")
-        if identical is False and plan.config.repeats_itself and is_same_version:
+        # A scenario is the user's code, which may have changed since.
+        if identical is False and plan.config.repeats_itself and is_same_version and not plan.config.scenario:
             return EXIT_INTERNAL
         return EXIT_CODES[report.exit_verdict(execution.result)]
 

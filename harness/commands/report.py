@@ -41,8 +41,8 @@ def main(args: argparse.Namespace) -> int:
         raise ConfigError(
             f"history {run_dir / store.HISTORY}: {error.strerror or error}; give the directory of a run"
         ) from None
-    if results and not is_changed:
-        trace.save_again(run_dir, plans.read(run_dir / store.PLAN), results)
+    if results and not is_changed and not (plan := plans.read(run_dir / store.PLAN)).config.scenario:
+        trace.save_again(run_dir, plan, results)
     sys.stdout.write(f"{one_line(str(page.save(run_dir, args.output)))}\n")
     if is_changed:
         raise ConfigError(judged.warning(run_dir))

@@ -26,6 +26,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.search import stated_in
 from splitbrain.harness.run.execute import Execution, checked, execute, present
 from splitbrain.harness.run.progress import LiveProgress, PlainProgress
+from splitbrain.harness.subjects import settings, single_run, subject_of
 from splitbrain.harness.verdict import report
 from splitbrain.nemesis.plan.kinds import FAULTS
 
@@ -51,6 +52,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--workload", metavar="NAME",
         help=f"what clients do: a name of `splitbrain workloads`, or your own as FILE.py:CLASS (default {d.workload})",
+    )  # fmt: skip
+    add(
+        "--scenario", metavar="FILE.py:NAME",
+        help="test this asyncio scenario or @splitbrain.simulate test instead of a system; see docs/simulator.md",
     )  # fmt: skip
     add(
         "--checker", action="append", metavar="NAME", dest="checkers",
@@ -92,8 +97,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     add(
         "--require-effect", action=argparse.BooleanOptionalAction, default=None,
-        help="the verdict is unknown if a kind of fault had no proven effect, or overlapped no operation (the default "
-        "for kinds that `run` is given by name)",
+        help="the verdict is unknown if a kind of fault had no proven effect, or overlapped no operation (default: "
+        "for kinds that you name; in a sweep, one seed with an effect is enough)",
     )  # fmt: skip
     add("--seed", type=int, metavar="N", help="root of every random choice (default: a fresh one, printed)")
     add("--bug", metavar="NAME", help="run the system with a seeded bug, see `splitbrain bugs`")
@@ -165,11 +170,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def main(args: argparse.Namespace) -> int:
     """Load, plan, run, check, report."""
-    config = _with_effect(config_of(args), args)
-    plan = plans.draw(config)
-    if args.fault_plan is not None:
-        plan = plans.with_faults(plan, args.fault_plan)
-    clusters.check(plan)
+    config = config_of(args)
+    plan = single_run.prepare(single_run.draw(config, stated_by(args), args.fault_plan))
     with new_run(Path(config.store), plan) as run_dir:
         console = Console(stderr=args.json)
         console.print(_headline(plan), highlight=False, soft_wrap=True)
@@ -180,16 +182,6 @@ def main(args: argparse.Namespace) -> int:
             summary["explanation"] = [line for check in execution.checks for line in check.lines]
             sys.stdout.write(json.dumps(summary) + "\n")
         return EXIT_CODES[report.exit_verdict(execution.result)]
-
-
-def _with_effect(config: configs.Config, args: argparse.Namespace) -> configs.Config:
-    """Who names a fault wants it: a run without it is no pass. What a composition draws by chance was not named."""
-    in_file = configs.read_toml(args.config) if args.config is not None else {}
-    is_named = bool(args.faults or in_file.get("faults")) and not any("(" in kinds for kinds in config.faults)
-    is_named = is_named or args.fault_plan is not None
-    if args.require_effect is not None or "require_effect" in in_file or not is_named:
-        return config
-    return msgspec.structs.replace(config, require_effect=True)
 
 
 def config_of(args: argparse.Namespace) -> configs.Config:
@@ -203,7 +195,7 @@ def config_of(args: argparse.Namespace) -> configs.Config:
     }
     options["workload_options"] = _settings("--option", options["workload_options"], "splitbrain workloads")
     options["system_options"] = _settings("--system-option", options["system_options"], "docs/raft.md")
-    return checked(configs.load(args.config, options))
+    return settings.load(args.config, options)
 
 
 def stated_by(args: argparse.Namespace) -> tuple[str, ...]:
@@ -227,6 +219,9 @@ def _settings(option: str, given: list[str] | None, see: str) -> dict[str, Any] 
 
 def _headline(plan: Plan) -> str:
     config = plan.config
+    if config.is_scenario:
+        faults = escape(", ".join(config.faults)) or "none"
+        return f"[bold]seed {plan.seed}[/]: scenario {escape(short(config.system))}, faults: {faults}"
     bug = f", seeded bug {config.bug}" if config.bug else ""
     by_hand = "by hand" if plan.faults else "none"
     depth = " (whole)" if config.depth == "whole" else ""
@@ -247,9 +242,7 @@ def run_with_progress(plan: Plan, run_dir: Path, console: Console) -> Execution:
             if console.is_terminal
             else PlainProgress(console, plan)
         )
-        execution = execute(plan, run_dir, progress)
-    present(execution)
-    return execution
+        return subject_of(plan.config).execute(plan, run_dir, progress)
 
 
 def print_summary(execution: Execution, console: Console) -> None:
@@ -268,5 +261,7 @@ def print_summary(execution: Execution, console: Console) -> None:
         highlight=False,
         soft_wrap=True,
     )
+    if verdict == "invalid":
+        console.print(f"failure: {one_line(result['signature'])}", highlight=False, markup=False, soft_wrap=True)
     console.print(f"stored in {one_line(result['run_dir'])}", highlight=False, markup=False, soft_wrap=True)
     console.print(f"[bold]seed {result['seed']}[/]", highlight=False)

@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+from msgspec.structs import replace
 from rich.markup import escape
 
 from splitbrain.checkers import read_history
@@ -26,6 +27,7 @@ from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.shrink import again, edits, story
 from splitbrain.harness.shrink.attempt import DIED, violations_of
 from splitbrain.harness.shrink.shrinker import Budget, Shrunk, shrink
+from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.verdict import report as report_of
 
 STORY = "story.txt"
@@ -65,6 +67,8 @@ def main(args: argparse.Namespace) -> int:
     store.require(directory)
     console = Console(stderr=args.json)
     console.print(f"[bold]seed {plan.seed}[/]: shrinking {escape(str(run_dir))}", highlight=False)
+    if plan.config.is_scenario:
+        return _of_scenario(plan, args, directory, console)
     if not repeats:
         args.run_dir = run_dir.resolve()  # `store/latest` is another one soon
         return _by_running_again(plan, args, directory, console)
@@ -84,7 +88,25 @@ def main(args: argparse.Namespace) -> int:
 def _read_plan(run_dir: Path) -> Plan:
     if not run_dir.is_dir():
         raise ConfigError(f"run {run_dir}: no such directory; give the directory of a stored run")
-    return plans.read(run_dir / store.PLAN)
+    plan = plans.read(run_dir / store.PLAN)
+    # Of a test that drove a cluster, the operations that it made are shrunk.
+    return plan if plan.config.is_scenario else replace(plan, config=replace(plan.config, scenario=None))
+
+
+def _of_scenario(plan: Plan, args: argparse.Namespace, directory: Path, console: Console) -> int:
+    subject = subject_of(plan.config)
+    reduction = subject.shrink(plan, args.budget_s)
+    if reduction is None:
+        raise ConfigError(f"run {args.run_dir}: its scenario does not fail, so there is nothing to shrink")
+    with new_run(directory, reduction.plan) as new_dir:
+        execution = subject.execute(reduction.plan, new_dir, QuietProgress())
+    became = f"{counted(len(plan.faults), 'fault')} became {len(reduction.plan.faults)}"
+    for line in (f"\n{reduction.story}", became, f"stored in {new_dir}", f"seed {plan.seed}"):
+        console.print(line, highlight=False, markup=False, soft_wrap=True)
+    if args.json:
+        summary = {name: execution.result[name] for name in report_of.SUMMARY_FIELDS}
+        sys.stdout.write(json.dumps(summary | {"operations": summary["ops"]}) + "\n")
+    return EXIT_CODES[report_of.exit_verdict(execution.result)]
 
 
 def _keeps_time(plan: Plan, run_dir: Path) -> bool:

@@ -5,31 +5,28 @@ from __future__ import annotations
 import argparse
 import contextlib
 import json
-import os
 import sys
 import time
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, NoReturn, TextIO
+from typing import Any, NamedTuple, TextIO
 
 from splitbrain.checkers.text import shell_command
 from splitbrain.checkers.words import counted
-from splitbrain.harness import scenario as scenarios
-from splitbrain.harness.errors import EXIT_CODES, JSON_VALID, ConfigError, Valid
-from splitbrain.harness.scenario import Ran, Scenario
-from splitbrain.harness.scenario.conduct import Events
-from splitbrain.harness.scenario.failure import SHRINK_S, Failure, Settings, explain
-from splitbrain.harness.scenario.many import Outcome, load_scenario, outcome, outcomes
-from splitbrain.harness.scenario.struck import missing
-from splitbrain.harness.scenario.watch import Watcher
+from splitbrain.harness.campaign.loop import Campaign
+from splitbrain.harness.campaign.tally import Group, Tally
+from splitbrain.harness.config import SCENARIO_S_MAX, Config
+from splitbrain.harness.errors import JSON_VALID, ConfigError, SetupError, Valid
+from splitbrain.harness.record import files
+from splitbrain.harness.scenario import Ran, difference
+from splitbrain.harness.scenario.failure import SHRINK_S
 from splitbrain.harness.seeds import seed_range
-from splitbrain.harness.verdict.signature import normalize
-from splitbrain.nemesis.plan.schedule import encode
+from splitbrain.harness.subjects import settings, subject_of
+from splitbrain.harness.requirements import for_campaign
+from splitbrain.harness.subjects.base import Result, Task
+from splitbrain.harness.subjects.scenario import ScenarioSubject
 
-TIME_LIMIT_S_MAX = 1e6
 SEEDS_SHOWN = 10
-LATE_MAX = 10
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -37,16 +34,24 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     commands = parser.add_subparsers(dest="sim_command", metavar="COMMAND", required=True)
     add = commands.add_parser("run", help="run a scenario under faults until a seed fails").add_argument
     add("scenario", metavar="MODULE:FACTORY", help="where the scenario is; FILE.py:FACTORY works too")
-    add("--seeds", default="0:20", metavar="A:B", help="seeds from A to B - 1, or a number (default 0:20)")
+    add(
+        "--seeds",
+        metavar="A:B",
+        help="seeds from A to B - 1, or a number (default: those of the test's decorator, else 0:20)",
+    )
     add("--seed", type=int, metavar="N", help="this seed only")
     add("--jobs", type=int, default=1, metavar="N", help="worker processes (default 1; 0: one for each core)")
     add("--keep-going", action="store_true", help="run all seeds, and explain one failure of each kind")
     add(
         "--fault",
         action="append",
-        default=[],
         metavar="NAME",
-        help="a kind of fault, repeatable (default none)",
+        help="a kind of fault, repeatable (default: those of the test's decorator, else none)",
+    )
+    add(
+        "--require-effect",
+        action=argparse.BooleanOptionalAction,
+        help="yes: every seed must inject a fault; no: none need to (default: each kind in some seed)",
     )
     add(
         "--time-limit",
@@ -69,14 +74,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--search-time",
         type=float,
-        default=60.0,
         metavar="S",
         help="processor time of the search, after which the verdict is unknown (default 60)",
     )
     add(
         "--late",
         type=_numbers,
-        default=(),
         metavar="N,N",
         help="the events that were late in a failure of --search",
     )
@@ -99,7 +102,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--store",
         default="store",
         metavar="DIR",
-        help="where the history of a failure is stored (default store)",
+        help="where the run directory of a failure is made (default store)",
     )
     add("--json", action="store_true", help="one JSON object as the last line of standard output")
 
@@ -121,354 +124,261 @@ def _names(watch: Sequence[str]) -> tuple[str, ...]:
 
 
 def main(args: argparse.Namespace) -> int:
-    """Run seeds, or all orders of one."""
-    seeds = _seeds(args)
-    scenario = load_scenario(args.scenario)
-    events = _read_faults(args.fault_plan) if args.fault_plan is not None else None
-    kinds_of_fault = tuple(kind for kind in args.fault if kind != "none")
-    settings = Settings(kinds_of_fault, args.time_limit, args.arg, args.late, _names(args.watch))
-    console = _Console(sys.stderr if args.json else sys.stdout)
-    if args.search is not None:
-        return _search(scenario, seeds[0], settings, events, args, console)
-    return _run_seeds(scenario, seeds, settings, events, args, console)
-
-
-def _run_seeds(
-    scenario: Scenario, seeds: range, settings: Settings, events: Events | None, args: argparse.Namespace,
-    console: _Console,
-) -> int:  # fmt: skip
-    """Run seeds until one fails, or all."""
+    """Run seeds until one fails, or all of them, and explain one failure of each kind."""
     started_s = time.monotonic()
-    total = _Total()
-    last = settings.run(scenario, seeds[0], events, _unheard(args))
-    _check_repeats(last, settings.run(scenario, last.seed, events, Watcher()), console)
-    total.add(outcome(last))
-    if not total.failed or args.keep_going:
-        last = _run_others(last, seeds[1:], scenario, settings, events, args, total)
-    for note in total.quiet(settings.kinds):
-        console.print(f"note: {note}")
-    kinds = total.kinds() if args.keep_going else total.kinds()[:1]
-    with contextlib.ExitStack() as afterwards:
-        reports: list[_Report] = []
-        for failing in kinds:
-            ran = last
-            if ran.seed != failing[0]:
-                ran = settings.run(scenario, failing[0], events, Watcher())
-            if ran.seed != seeds[0]:
-                _check_repeats(ran, settings.run(scenario, ran.seed, events, Watcher()), console)
-            failure = explain(scenario, ran, settings, budget_s=args.budget / len(kinds), is_fixed=True)
-            headline = str(total) if len(kinds) == 1 else _listed(failing)
-            reports.append(_report(failure.ran, failure, headline, args, console, afterwards))
-        if not reports:
-            judged = _judged(last, total, args)
-            is_told = args.watch and args.seed is not None
-            told = explain(scenario, last, settings, budget_s=0, is_fixed=True) if is_told else None
-            reports.append(_report(judged, told, str(total), args, console, afterwards))
-    valids = {report.ran.valid for report in reports}
-    valid: Valid = "invalid" if "invalid" in valids else "unknown" if "unknown" in valids else "valid"
-    if len(kinds) > 1:
-        failed = f"{counted(len(total.failed), 'seed')} failed in {len(kinds)} ways"
-        console.print(f"{valid.upper()}  {total}; {failed}")
+    _validate(args)
+    config = _config_of(args)
+    assert config.scenario is not None, "the command names one"
+    declared = settings.load_test(config.scenario.test)
+    seeds = _seeds(args, 1 if config.scenario.search is not None else declared.seeds)
+    out = sys.stderr if args.json else sys.stdout
+    task = Task(config, seeds[0] if seeds else 0, keep=not config.is_scenario)
+    campaign = Campaign(task, is_single_run=args.seed is not None, stops_at_failure=not args.keep_going)
+    command = _Command(args, campaign, out)
+    command.run(seeds)
+    reports = command.report()
+    tally = campaign.tally
     if args.json:
-        first = next(report for report in reports if report.ran.valid == valid)
-        summary: dict[str, Any] = {"valid": JSON_VALID[valid], "seed": first.ran.seed, **total.to_json()}
+        first = reports[0]
+        summary: dict[str, Any] = {"valid": JSON_VALID[tally.valid], "seed": first.seed, "seeds": tally.seeds}
+        summary |= {"ops": tally.ops, "faults": tally.faults, "sim_seconds": tally.sim_seconds}
         summary |= {"wall_seconds": round(time.monotonic() - started_s, 3), **first.to_json()}
+        if config.scenario.search is not None:
+            summary |= {"orders": first.orders, "late": list(first.late)}
         if args.keep_going:
             summary["failures"] = [
-                {"seeds": failing, "valid": JSON_VALID[report.ran.valid], **report.to_json()}
-                for failing, report in zip(kinds, reports, strict=False)
+                {"seeds": sorted(group.seeds), "valid": JSON_VALID[report.valid], **report.to_json()}
+                for group, report in zip(tally.failures(), reports, strict=False)
             ]
         sys.stdout.write(json.dumps(summary) + "\n")
-    return EXIT_CODES[valid]
+    if command.store_error is not None:  # only now, so that the verdict is not lost
+        raise command.store_error
+    return tally.exit_code
 
 
-def _search(
-    scenario: Scenario, seed: int, settings: Settings, events: Events | None, args: argparse.Namespace,
-    console: _Console,
-) -> int:  # fmt: skip
-    """Run every order of one seed."""
-    from splitbrain.harness.scenario.orders import search  # noqa: PLC0415 - seldom
-
-    with _status() as status:
-        found = search(
-            lambda lateness: settings.run(scenario, seed, events, Watcher(), lateness), args.search, args.search_time,
-            lambda runs: status.update(f"{runs} orders"),
-        )  # fmt: skip
-    ran, failure = found.ran, None
-    args.late = found.late  # for the line that repeats it
-    most = f"at most {counted(args.search, 'late event')}"
-    if ran.valid != "valid":
-        failure = explain(scenario, ran, replace(settings, late=found.late), budget_s=0)
-        headline = f"in order {found.runs} with {most}"
-    elif found.is_whole:
-        headline = f"in all {found.runs} orders with {most}"
-    else:
-        spent = f"--search-time is over after {args.search_time:g} s; make it longer, the test shorter or --search less"
-        ran = replace(ran, valid="unknown", lines=(f"not covered: {spent}",))
-        headline = f"{found.runs} orders with {most}"
-    with contextlib.ExitStack() as afterwards:
-        report = _report(
-            failure.ran if failure is not None else ran, failure, headline, args, console, afterwards
-        )
-    if args.json:
-        summary = {
-            "valid": JSON_VALID[ran.valid],
-            "seed": seed,
-            "orders": found.runs,
-            "late": list(found.late),
-        }
-        sys.stdout.write(json.dumps(summary | report.to_json()) + "\n")
-    return EXIT_CODES[ran.valid]
+def _validate(args: argparse.Namespace) -> None:
+    if args.jobs < 0:
+        raise ConfigError(f"jobs is {args.jobs}; give a number of processes, or 0 for one for each core")
+    if not 0 <= args.budget <= SCENARIO_S_MAX:
+        raise ConfigError(f"budget is {args.budget:g}; give a number of seconds from 0 to {SCENARIO_S_MAX:g}")
+    if args.seed is not None and args.seed < 0:
+        raise ConfigError(f"seed is {args.seed}; give a number from 0 on")
 
 
-def _judged(last: Ran, total: _Total, args: argparse.Namespace) -> Ran:
-    """The last run, where none failed: what should sometimes hold has to."""
-    missed = total.missed() if args.seed is None else None
-    return replace(last, valid="unknown", lines=(missed,)) if missed else last
+def _config_of(args: argparse.Namespace) -> Config:
+    options = {
+        "scenario": args.scenario,
+        "faults": args.fault,
+        "require_effect": args.require_effect,
+        "time_limit_s": args.time_limit,
+        "arg": args.arg,
+        "search": args.search,
+        "search_time_s": args.search_time,
+        "late": args.late,
+        "fault_plan": str(args.fault_plan) if args.fault_plan is not None else None,
+        "store": args.store,
+    }
+    return settings.load(None, options)
 
 
-def _run_others(
-    last: Ran, seeds: range, scenario: Scenario, settings: Settings, events: Events | None,
-    args: argparse.Namespace, total: _Total,
-) -> Ran:  # fmt: skip
-    """Run the seeds after the first; the last of them whose programs were heard."""
-    if args.jobs == 1:
-        is_seen = sys.stderr.isatty() and args.seed is None
-        with _status(is_seen=is_seen) as status:
-            for seed in seeds:
-                status.update(str(total))
-                last = settings.run(scenario, seed, events, _unheard(args))
-                total.add(outcome(last))
-                if total.failed and not args.keep_going:
-                    break
-        return last
-    jobs = args.jobs or os.cpu_count() or 1
-    with _status() as status:
-        found = outcomes(
-            args.scenario, settings, events, seeds, jobs=jobs, goes_on=args.keep_going,
-            idle=lambda: status.update(f"{total}; {counted(len(total.failed), 'seed')} failed"),
-        )  # fmt: skip
-        for one in found:
-            total.add(one)
-    return replace(last, seed=seeds[-1]) if seeds and not total.failed else last
-
-
-def _unheard(args: argparse.Namespace) -> Watcher | None:
-    """What programs print is shown where one seed was asked for; of a failure among many the story has it."""
-    return Watcher() if args.seed is None else None
+def _seeds(args: argparse.Namespace, by_default: int) -> range:
+    if args.seed is not None:
+        return range(args.seed, args.seed + 1)
+    return range(*seed_range(args.seeds)) if args.seeds is not None else range(by_default)
 
 
 class _Report(NamedTuple):
-    """What was said of one run."""
+    """What is printed about one run, or about a campaign in which no seed failed."""
 
-    ran: Ran
-    story: Sequence[str]
-    history: Path | None
+    seed: int
+    valid: Valid
+    explanation: Sequence[str]
+    lines: Sequence[str]
+    signature: str = ""
+    story: Sequence[str] = ()
+    run_dir: Path | None = None
+    has_history: bool = False
+    late: tuple[int, ...] = ()
+    orders: int = 1
 
     def to_json(self) -> dict[str, Any]:
-        history = str(self.history) if self.history is not None else None
-        return {"explanation": list(self.ran.lines), "history": history, "story": list(self.story)}
+        return {
+            "signature": self.signature,
+            "explanation": list(self.explanation),
+            "run_dir": str(self.run_dir) if self.run_dir else None,
+            "history": str(self.run_dir / files.HISTORY) if self.run_dir and self.has_history else None,
+            "story": list(self.story),
+        }
 
 
-def _report(
-    ran: Ran, failure: Failure | None, headline: str, args: argparse.Namespace, console: _Console,
-    afterwards: contextlib.ExitStack,
-) -> _Report:  # fmt: skip
-    history, faults = _store(Path(args.store), args.scenario, ran, afterwards)
-    _say(ran, failure, headline, args, console)
-    for what, path in (("history", history), ("faults, for --fault-plan,", faults)):
-        if path is not None:
-            console.print(f"{what} in {path}")
-    console.print(f"seed {ran.seed}")
-    return _Report(ran, failure.story if failure is not None else (), history)
+class _Command:
+    """Runs a campaign and prints it.
+
+    Attributes:
+        store_error: why a failure could not be stored.
+    """
+
+    def __init__(self, args: argparse.Namespace, campaign: Campaign, out: TextIO) -> None:
+        self.store_error: SetupError | None = None
+        self._args = args
+        self._campaign = campaign
+        self._config = campaign.task.config
+        self._tally = campaign.tally
+        self._out = out
+        self._last_seed = campaign.task.seed
+        self._subject: ScenarioSubject | None = None
+        if self._config.scenario is not None and self._config.is_scenario:
+            self._subject = ScenarioSubject.load(self._config.scenario.test)
+            self._subject.watch = _names(args.watch)
+            self._subject.shows_output = args.seed is not None
+
+    def run(self, seeds: range) -> None:
+        """Run the seeds. The first runs in this process, where a mistake in the scenario ends the command."""
+        with _status(is_shown=self._args.seed is None or self._args.search is not None) as show:
+            if self._subject is not None:
+                self._subject.on_order = lambda orders: show(f"{orders} orders")
+            here = seeds if self._args.jobs == 1 or self._subject is None else seeds[:1]
+            for result in self._campaign.run(here, work=self._run_here):
+                self._last_seed = result.seed
+                show(self._totals())
+            if others := seeds[len(here) :]:
+                from splitbrain.harness.campaign import pool  # noqa: PLC0415 - slow to load
+
+                workers = pool.local_workers(pool.job_count(self._args.jobs or None))
+                for result in self._campaign.run(others, workers, idle=lambda: show(self._totals())):
+                    self._last_seed = max(self._last_seed, result.seed)
+
+    def _run_here(self, task: Task) -> Result:
+        if self._subject is None:
+            return subject_of(task.config).run(task)
+        result = self._subject.run(task)
+        if not self._tally.seeds and self._subject.last is not None:
+            self._require_determinism(self._subject, self._subject.last)
+        return result
+
+    def _require_determinism(self, subject: ScenarioSubject, ran: Ran) -> None:
+        if ran.orders > 1:
+            return
+        again = subject.simulate(for_campaign(self._config), ran.seed)
+        if (divergence := difference(ran, again)) is not None:
+            raise ConfigError(
+                f"{divergence}; the program is nondeterministic: look for iteration over a set, real files, or global "
+                "state kept between runs"
+            )
+        if ran.trace != again.trace:
+            self._print(
+                f"note: two runs of seed {ran.seed} have the same history but took different steps: the seed does not "
+                "control everything"
+            )
+
+    def report(self) -> list[_Report]:
+        """Explain and print the failures, or else the verdict of the whole campaign."""
+        tally = self._tally
+        if self._config.faults and tally.without_faults:
+            self._print(f"note: no fault was injected in {tally.without_faults} of {tally.seeds} seeds")
+        groups = tally.failures()
+        if not self._args.keep_going:  # workers may have found more, but which ones depends on timing
+            groups = sorted(groups, key=lambda group: (group.first.is_thin, group.first.seed))[:1]
+        reports = [self._explain(group, self._args.budget / len(groups)) for group in groups] or [self._overall()]
+        for place, report in enumerate(reports):
+            self._print_report(report, _listed(groups[place]) if len(groups) > 1 else self._headline(report))
+        if len(groups) > 1:
+            failed = counted(sum(group.count for group in groups), "seed")
+            self._print(f"{tally.valid.upper()}  {self._totals()}; {failed} failed in {len(groups)} ways")
+        return reports
+
+    def _explain(self, group: Group, shrink_s: float) -> _Report:
+        result, subject = group.first, self._subject
+        if subject is None:
+            run_dir = Path(result.run_dir) if result.run_dir else None
+            return _Report(result.seed, result.valid, result.evidence, result.evidence, result.signature, (), run_dir)
+        config, ran = for_campaign(self._config), subject.last
+        if ran is None or ran.seed != result.seed:
+            ran = subject.simulate(config, result.seed)
+        if ran.seed != self._campaign.task.seed:
+            self._require_determinism(subject, ran)
+        if ran.valid == "valid":  # its worker died
+            return _Report(result.seed, result.valid, result.evidence, result.evidence, result.signature)
+        failure, run_dir = subject.explain(config, ran, shrink_s=shrink_s), None
+        try:
+            run_dir = subject.store(config, failure)
+        except SetupError as error:
+            self.store_error = error
+        return _Report(
+            ran.seed, ran.valid, failure.ran.lines, failure.lines(), result.signature, failure.story, run_dir,
+            bool(ran.ops), ran.late, ran.orders,
+        )  # fmt: skip
+
+    def _overall(self) -> _Report:
+        gaps, subject = self._tally.gaps(), self._subject
+        report = _Report(self._last_seed, self._tally.valid, gaps, gaps)
+        if subject is None or subject.last is None:
+            return report
+        if self._args.watch and self._args.seed is not None:
+            explained = subject.explain(self._config, subject.last)
+            return report._replace(lines=[*gaps, *explained.lines()], story=explained.story)
+        notes = [f"note: {note}" for note in subject.last.notes]
+        return report._replace(lines=[*gaps, *notes], orders=subject.last.orders)
+
+    def _headline(self, report: _Report) -> str:
+        search = self._config.scenario.search if self._config.scenario is not None else None
+        if search is None or self._tally.seeds > 1:
+            return self._totals()
+        orders = {"valid": "in all {} orders", "invalid": "in order {}", "unknown": "{} orders"}[report.valid]
+        return f"{orders.format(report.orders)} with at most {counted(search, 'late event')}"
+
+    def _totals(self) -> str:
+        tally = self._tally
+        counts = (counted(tally.seeds, "seed"), counted(tally.ops, "operation"), counted(tally.faults, "fault"))
+        return f"{', '.join(counts)}, {tally.sim_seconds:.1f} virtual seconds"
+
+    def _print_report(self, report: _Report, headline: str) -> None:
+        self._print(*report.lines, f"{report.valid.upper()}  {headline}")
+        if report.signature:
+            self._print(f"again: {self._command_for(report)}")
+        if (run_dir := report.run_dir) is not None:
+            self._print(f"stored in {run_dir}")
+            if report.has_history:
+                self._print(f"history in {run_dir / files.HISTORY}")
+            if (run_dir / files.FAULTS).exists():
+                self._print(f"faults, for --fault-plan, in {run_dir / files.FAULTS}")
+        self._print(f"seed {report.seed}")
+
+    def _command_for(self, report: _Report) -> str:
+        """Return the command that repeats a run."""
+        args = self._args
+        words = ["splitbrain", "sim", "run", args.scenario, "--seed", str(report.seed)]
+        words += [word for kind in args.fault or () for word in ("--fault", kind)]
+        options = {
+            "--fault-plan": args.fault_plan,
+            "--time-limit": None if args.time_limit is None else f"{args.time_limit:g}",
+            "--late": ",".join(map(str, report.late)) or None,
+            "--search": None if report.late else args.search,
+        }
+        words += [word for flag, value in options.items() if value is not None for word in (flag, str(value))]
+        words += [word for name in args.watch for word in ("--watch", name)]
+        return shell_command(*words) + (f" --arg={shell_command(args.arg)}" if args.arg is not None else "")
+
+    def _print(self, *lines: str) -> None:
+        self._out.writelines(f"{line}\n" for line in lines)
 
 
-def _listed(seeds: Sequence[int]) -> str:
-    """All seeds that fail in one way, or the first of them."""
-    shown = ", ".join(map(str, seeds[:SEEDS_SHOWN]))
-    more = f" and {len(seeds) - SEEDS_SHOWN} more" if len(seeds) > SEEDS_SHOWN else ""
-    return f"{counted(len(seeds), 'seed')}: {shown}{more}"
-
-
-@dataclass(slots=True)
-class _Total:
-    """Of all seeds so far."""
-
-    seeds: int = 0
-    ops: int = 0
-    faults: int = 0
-    sim_seconds: float = 0.0
-    unstruck: int = 0
-    reached: dict[str, bool] = field(default_factory=dict)
-    struck: set[str] = field(default_factory=set)
-    failed: list[Outcome] = field(default_factory=list)
-
-    def add(self, one: Outcome) -> None:
-        self.seeds += 1
-        self.ops += one.ops
-        self.faults += one.faults
-        self.sim_seconds += one.sim_seconds
-        self.unstruck += not one.faults
-        self.struck.update(one.struck)
-        for what, did in one.reached.items():
-            self.reached[what] = self.reached.get(what, False) or did
-        if one.valid != "valid":
-            self.failed.append(one)
-
-    def kinds(self) -> list[list[int]]:
-        """The seeds that failed, those of one kind together; the kind with the lowest seed first."""
-        found: dict[tuple[str, str], list[int]] = {}
-        for one in sorted(self.failed, key=lambda one: one.seed):
-            found.setdefault((one.valid, normalize(one.why)), []).append(one.seed)
-        return list(found.values())
-
-    def quiet(self, asked: Sequence[str]) -> Iterator[str]:
-        """What faults did not do."""
-        if asked and self.unstruck:
-            yield f"no fault struck in {self.unstruck} of {self.seeds} seeds"
-        never = missing(asked, self.struck)
-        if self.struck and never:
-            yield f"the fault {' and the fault '.join(never)} struck in none of {counted(self.seeds, 'seed')}"
-
-    def missed(self) -> str | None:
-        """What should sometimes hold, and never did."""
-        never = [what for what, did in self.reached.items() if not did]
-        return (
-            f"in none of {counted(self.seeds, 'seed')} did this hold: {', '.join(never)}" if never else None
-        )
-
-    def to_json(self) -> dict[str, float]:
-        return {"seeds": self.seeds, "ops": self.ops, "faults": self.faults, "sim_seconds": self.sim_seconds}
-
-    def __str__(self) -> str:
-        said = [
-            counted(*one) for one in ((self.seeds, "seed"), (self.ops, "operation"), (self.faults, "fault"))
-        ]
-        return ", ".join([*said, f"{self.sim_seconds:.1f} virtual seconds"])
-
-
-class _Console(NamedTuple):
-    """Where the report goes."""
-
-    file: TextIO
-
-    def print(self, line: str) -> None:
-        """Write a line."""
-        self.file.write(f"{line}\n")
-
-
-class _Quiet:
-    """The status line where nobody would see one."""
-
-    def update(self, _line: str) -> None:
-        """Nothing."""
+def _listed(group: Group) -> str:
+    """List the seeds that fail in one way, or the first of them."""
+    shown = ", ".join(map(str, sorted(group.seeds)[:SEEDS_SHOWN]))
+    more = f" and {group.count - SEEDS_SHOWN} more" if group.count > SEEDS_SHOWN else ""
+    return f"{counted(group.count, 'seed')}: {shown}{more}"
 
 
 @contextlib.contextmanager
-def _status(*, is_seen: bool = True) -> Iterator[Any]:
-    """A line on the terminal that changes."""
-    if not (is_seen and sys.stderr.isatty()):
-        yield _Quiet()
+def _status(*, is_shown: bool) -> Iterator[Callable[[str], None]]:
+    """Yield a function that updates a status line, if standard error is a terminal."""
+    if not (is_shown and sys.stderr.isatty()):
+        yield lambda _: None
         return
-    from rich.status import Status  # noqa: PLC0415 - as above
+    from rich.status import Status  # noqa: PLC0415 - slow to load
 
-    from splitbrain.harness.console import Console  # noqa: PLC0415 - slow to load
+    from splitbrain.harness.console import Console  # noqa: PLC0415
 
     with Status("", console=Console(stderr=True)) as status:
-        yield status
-
-
-def _seeds(args: argparse.Namespace) -> range:
-    if args.jobs < 0:
-        raise ConfigError(f"jobs is {args.jobs}; give a number of processes, or 0 for one for each core")
-    if args.search is not None and not 0 <= args.search <= LATE_MAX:
-        raise ConfigError(f"search is {args.search}; give a number of late events from 0 to {LATE_MAX}")
-    if not 0 < args.search_time <= TIME_LIMIT_S_MAX:
-        raise ConfigError(f"search time is {args.search_time:g}; give a number of seconds above 0")
-    if args.time_limit is not None and not 0 < args.time_limit <= TIME_LIMIT_S_MAX:
-        raise ConfigError(
-            f"time limit is {args.time_limit:g}; give a number of seconds above 0, and at most {TIME_LIMIT_S_MAX:g}"
-        )
-    if not 0 <= args.budget <= TIME_LIMIT_S_MAX:
-        raise ConfigError(
-            f"budget is {args.budget:g}; give a number of seconds from 0 to {TIME_LIMIT_S_MAX:g}"
-        )
-    if args.seed is not None and args.seed < 0:
-        raise ConfigError(f"seed is {args.seed}; give a number from 0 on")
-    return range(args.seed, args.seed + 1) if args.seed is not None else range(*seed_range(args.seeds))
-
-
-def _check_repeats(ran: Ran, again: Ran, console: _Console) -> None:
-    """Two runs of a seed are the same, or the user must act."""
-    parted = scenarios.difference(ran, again)
-    if parted is not None:
-        raise ConfigError(
-            f"{parted}; the program takes something that no seed fixes: the order of a set, a file, or state "
-            "that outlives a run"
-        )
-    if ran.trace != again.trace:
-        note = f"note: two runs of seed {ran.seed} have the same history but took different steps"
-        console.print(f"{note}: the seed does not control everything")
-
-
-def _read_faults(path: Path) -> Events:
-    from splitbrain.harness.plan.documents import read_faults  # noqa: PLC0415 - seldom, and slow to load
-
-    return read_faults(path)
-
-
-def _store(
-    store: Path, name: str, ran: Ran, afterwards: contextlib.ExitStack
-) -> tuple[Path | None, Path | None]:
-    """Where history and faults of a failure are; what came in the way is raised once the verdict is told."""
-    if ran.valid == "valid":
-        return None, None
-    factory = name.rpartition(":")[2]
-    history = store / f"sim-{factory}-seed{ran.seed}.jsonl" if ran.ops else None
-    faults = store / f"sim-{factory}-seed{ran.seed}.faults.json" if ran.events else None
-    try:
-        store.mkdir(parents=True, exist_ok=True)
-        if history is not None:
-            from splitbrain.checkers.formats import encode_header, encode_op  # noqa: PLC0415 - slow to load
-
-            history.write_bytes(encode_header() + b"".join(encode_op(op) for op in ran.ops))
-        if faults is not None:
-            faults.write_text(encode(ran.events), encoding="utf-8")
-    except OSError as error:
-        from splitbrain.harness.record.store import unwritable  # noqa: PLC0415 - slow to load
-
-        afterwards.callback(_raise, unwritable(store, error))
-        return None, None
-    return history, faults
-
-
-def _raise(error: Exception) -> NoReturn:
-    raise error
-
-
-def _say(
-    ran: Ran, failure: Failure | None, headline: str, args: argparse.Namespace, console: _Console
-) -> None:
-    def say(line: str) -> None:
-        console.print(line)
-
-    told: list[str] = []
-    if failure is not None:
-        told += failure.place
-        told += ["", *failure.story] if failure.story else []
-        told += [failure.note] if failure.note else []
-    for line in (*ran.lines, *told, *(f"note: {note}" for note in ran.notes)):
-        say(line)
-    say(f"{ran.valid.upper()}  {headline}")
-    if ran.valid != "valid":
-        faults = "".join(f" --fault {shell_command(kind)}" for kind in args.fault)
-        arg = f" --arg={shell_command(args.arg)}" if args.arg is not None else ""
-        limit = f" --time-limit {args.time_limit:g}" if args.time_limit is not None else ""
-        late = f" --late {','.join(map(str, args.late))}" if args.late else ""
-        late += f" --search {args.search}" if args.search is not None and not args.late else ""
-        late += "".join(f" --watch {name}" for name in args.watch)
-        plan = f" --fault-plan {shell_command(str(args.fault_plan))}" if args.fault_plan is not None else ""
-        say(
-            f"again: splitbrain sim run {shell_command(args.scenario)} --seed {ran.seed}"
-            f"{faults}{plan}{limit}{late}{arg}"
-        )
+        yield status.update

@@ -24,10 +24,13 @@ from splitbrain.harness.config import seconds
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, JSON_VALID, ConfigError, SetupError
 from splitbrain.harness.seeds import seed_range
-from splitbrain.harness.sweep import pool, remote, results
-from splitbrain.harness.sweep.board import Board
-from splitbrain.harness.sweep.one import DISAGREEMENT, Result, Task, failed, run_one
-from splitbrain.harness.sweep.results import Header, ResultsFile
+from splitbrain.harness.campaign import dask, pool, results_file
+from splitbrain.harness.campaign.loop import Campaign
+from splitbrain.harness.campaign.results_file import Header, ResultsFile
+from splitbrain.harness.commands.sweep_display import SweepDisplay
+from splitbrain.harness.subjects import subject_of
+from splitbrain.harness.subjects.base import Result, Task
+from splitbrain.harness.subjects.settings import load_test
 
 SEEDS_DEFAULT = "0:100"
 SEEDS_UNTIL = f"0:{10**9}"
@@ -36,9 +39,7 @@ UNTIL_UNKNOWN = (
     f"the results file does not say how long the sweep was to run; it goes on for {UNTIL_UNKNOWN_S:g} seconds, or as "
     "long as --until says"
 )
-PLAIN_INTERVAL_S = 5.0
 GUIDED = "--guided has no effect any more: it found bugs no sooner than the default search, which runs now"
-KEPT_MAX = 100  # run directories of one sweep; later failures are listed with their seeds
 replace = msgspec.structs.replace
 
 
@@ -84,8 +85,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def main(args: argparse.Namespace) -> int:
     """Sweep until the seeds or the time are used up."""
     until_s = seconds(args.until, "--until") if args.until is not None else None
-    if args.jobs is not None and not 1 <= args.jobs <= 10_000:
-        raise ConfigError(f"jobs is {args.jobs}; give a number of worker processes from 1 to 10000")
+    pool.job_count(args.jobs)
     console = Console(stderr=args.json)
     if args.guided:
         console.print(GUIDED, highlight=False, markup=False, soft_wrap=True)
@@ -94,22 +94,20 @@ def main(args: argparse.Namespace) -> int:
         if until_s is None:
             until_s = _kept_until_s(file.header, console)
         # Clusters of real nodes want the machine for themselves, or time-outs tell more of it than of the system.
-        by_default = (os.cpu_count() or 1) if file.header.config.cluster == "sim" else 1
-        workers = _workers(stack, args, args.jobs or by_default)
-        started_s = time.monotonic()
-        board = _sweep(file, workers, until_s, console)
-        if board.interrupted:
+        workers = _workers(stack, args, pool.job_count(args.jobs, None if file.header.config.cluster == "sim" else 1))
+        display = _sweep(file, workers, until_s, run.stated_by(args), console)
+        tally = display.tally
+        lines = display.closing_lines()
+        if tally.is_interrupted:
             again = ["splitbrain", "sweep", "--resume", str(file.path)]
             if args.resume is not None and args.until is not None:  # which the file does not have
                 again += ["--until", args.until]
-            said = f"interrupted; go on with: {shell_command(*again)}"
-            console.print(said, highlight=False, markup=False, soft_wrap=True)
-        elapsed_s = time.monotonic() - started_s
-        for line in (*board.group_lines(), board.line(elapsed_s), f"results in {file.path}"):
+            lines.insert(0, f"interrupted; go on with: {shell_command(*again)}")
+        for line in (*lines, f"results in {file.path}"):
             console.print(line, highlight=False, markup=False, soft_wrap=True)
         if args.json:
-            sys.stdout.write(json.dumps(_summary(board, file, elapsed_s)) + "\n")
-    return EXIT_INTERNAL if board.disagreements else EXIT_CODES[board.worst]
+            sys.stdout.write(json.dumps(display.to_json() | {"results_file": str(file.path)}) + "\n")
+    return tally.exit_code
 
 
 def _kept_until_s(header: Header, console: Console) -> float | None:
@@ -128,7 +126,7 @@ def _open(args: argparse.Namespace, until_s: float | None) -> ResultsFile:
             raise ConfigError(
                 "--resume takes seeds and options from the results file; leave out --seeds, --as-stated and --swarm"
             )
-        file = results.resume(args.resume)
+        file = results_file.resume(args.resume)
         _refuse_other_options(args, file)
         return file
     if args.swarm and args.as_stated:
@@ -143,13 +141,15 @@ def _open(args: argparse.Namespace, until_s: float | None) -> ResultsFile:
             "leave it out"
         )
     config = run.config_of(args)
-    first, last = seed_range(args.seeds or (SEEDS_DEFAULT if args.until is None else SEEDS_UNTIL))
+    by_default = SEEDS_DEFAULT if config.scenario is None else f"0:{load_test(config.scenario.test).seeds}"
+    first, last = seed_range(args.seeds or (by_default if args.until is None else SEEDS_UNTIL))
     stated = _stated(args)
     is_drawn = config.cluster == "sim" and config.system == systems.RAFT and stated is not None
     # What cannot be run is told once, and not for each seed. Faults that seeds draw fit the other settings.
     without = replace(config, faults=()) if is_drawn and "faults" not in (stated or ()) else config
-    clusters.check(plans.draw(without, first))
-    return results.create(
+    subject = subject_of(config)
+    subject.validate(subject.draw(Task(without, first)))
+    return results_file.create(
         Path(config.store),
         Header(config, first, last, swarm=args.swarm, stated=stated, until_s=until_s),
     )
@@ -174,15 +174,10 @@ def _stated(args: argparse.Namespace) -> tuple[str, ...] | None:
     return run.stated_by(args)
 
 
-class _Workers(NamedTuple):
-    jobs: int
-    make: pool.MakeExecutor
-
-
-def _workers(stack: contextlib.ExitStack, args: argparse.Namespace, jobs: int) -> _Workers:
+def _workers(stack: contextlib.ExitStack, args: argparse.Namespace, jobs: int) -> pool.Workers:
     if not args.dask:
-        return _Workers(jobs, pool.local(jobs))
-    executor, threads = stack.enter_context(remote.dask(args.dask))
+        return pool.local_workers(jobs)
+    executor, threads = stack.enter_context(dask.dask(args.dask))
     executors = iter([executor])
 
     def make() -> Executor:
@@ -192,96 +187,25 @@ def _workers(stack: contextlib.ExitStack, args: argparse.Namespace, jobs: int) -
             "the Dask scheduler is gone; `splitbrain sweep --resume FILE` goes on where it ended"
         )
 
-    return _Workers(threads, make)
+    return pool.Workers(threads, make)
 
 
-class _Coverage:
-    """What all runs have reached."""
-
-    def __init__(self, file: ResultsFile) -> None:
-        self._reached = {feature for result in file.done for feature in result.features}
-
-    def count(self, result: Result) -> Result:
-        """The result with its features that are new."""
-        new = tuple(dict.fromkeys(feature for feature in result.features if feature not in self._reached))
-        self._reached.update(new)
-        return replace(result, features=new, new_features=len(new))
-
-
-def _tasks(file: ResultsFile, board: Board, until_s: float | None) -> Iterator[Task]:
-    done = {result.seed for result in file.done}
-    started_s = time.monotonic()
+def _sweep(
+    file: ResultsFile, workers: pool.Workers, until_s: float | None, stated: tuple[str, ...], console: Console
+) -> SweepDisplay:
     header = file.header
-    for seed in range(header.first, header.last):
-        if until_s is not None and time.monotonic() - started_s >= until_s:
-            return
-        if seed not in done:
-            keep = board.stored < KEPT_MAX
-            yield Task(header.config, seed, swarm=header.swarm, keep=keep, stated=header.stated)
-
-
-def _sweep(file: ResultsFile, workers: _Workers, until_s: float | None, console: Console) -> Board:
-    header = file.header
-    board = Board(header.last - header.first if until_s is None else None)
+    task = Task(header.config, header.first, swarm=header.swarm, stated=header.stated)
+    campaign = Campaign(task, stated, until_s=until_s)
     for result in file.done:
-        board.add(result)
-    board.resumed = board.count
-    started_s = time.monotonic()
-    with contextlib.ExitStack() as stack:
-        show = _display(stack, board, started_s, console)
-        coverage = _Coverage(file)
-        tasks = _tasks(file, board, until_s)
-        stream = stack.enter_context(
-            contextlib.closing(pool.results(tasks, *workers, work=run_one, failed=failed, idle=show))
-        )
+        campaign.tally.add(result)
+    done = {result.seed for result in file.done}
+    seeds = (seed for seed in range(header.first, header.last) if seed not in done)
+    display = SweepDisplay(campaign.tally, header.last - header.first if until_s is None else None, console)
+    with display, contextlib.closing(campaign.run(seeds, workers, idle=display.refresh)) as results:
         try:
-            for found in stream:
-                result = coverage.count(found)
+            for result in results:
                 file.append(result)
-                board.add(result)
-                _announce(result, console)
-                show()
-                if result.signature == DISAGREEMENT:  # no further verdict could be trusted
-                    break
+                display.announce(result)
         except KeyboardInterrupt:
-            board.interrupted = True
-    return board
-
-
-def _announce(result: Result, console: Console) -> None:
-    if result.valid == "invalid" and not console.is_terminal:
-        where = f"  {result.run_dir}" if result.run_dir else ""
-        console.print(
-            f"seed {result.seed}: invalid, {result.signature}{where}",
-            highlight=False, markup=False, soft_wrap=True,
-        )  # fmt: skip
-
-
-def _display(
-    stack: contextlib.ExitStack, board: Board, started_s: float, console: Console
-) -> Callable[[], None]:
-    """A function that shows where the sweep is: a live table on a terminal, else a line now and then."""
-    if console.is_terminal:
-        live = stack.enter_context(Live(console=console, refresh_per_second=4, transient=True))
-        return lambda: live.update(board.picture(time.monotonic() - started_s))
-    last_s = [started_s]
-
-    def show() -> None:
-        now_s = time.monotonic()
-        if now_s - last_s[0] >= PLAIN_INTERVAL_S:
-            last_s[0] = now_s
-            console.print(board.line(now_s - started_s), highlight=False, soft_wrap=True)
-
-    return show
-
-
-def _summary(board: Board, file: ResultsFile, elapsed_s: float) -> dict[str, Any]:
-    return {
-        "valid": JSON_VALID[board.worst],
-        **board.to_json(),
-        "resumed": board.resumed,
-        "interrupted": board.interrupted,
-        "seeds_per_minute": round(board.per_minute(elapsed_s), 1),
-        "wall_seconds": round(elapsed_s, 3),
-        "results_file": str(file.path),
-    }
+            campaign.tally.is_interrupted = True
+    return display

@@ -22,10 +22,11 @@ import msgspec
 
 from splitbrain.harness import plan as plans
 from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.own_code import short
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record.files import FAILURE, PLAN, STORY, write_whole
 
-VERSION = 1
+VERSION = 2  # in version 1 a signature named neither the anomaly nor the system
 NAME_CHARS = 40
 SAME_NAME_MAX = 1_000
 
@@ -48,12 +49,12 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     found_by: str
     state: Literal["open", "fixed"] = "open"
     fixed: str | None = None
-    version: int = VERSION
+    version: int = 1
 
     @property
     def check(self) -> str:
         """The name of the check that failed."""
-        return self.signature.partition(":")[0]
+        return short(self.signature.partition(": ")[0])
 
 
 class Saved(NamedTuple):
@@ -81,7 +82,7 @@ def read_all(folder: Path) -> Iterator[Saved | str]:
     for file in (directory / FAILURE for directory in sorted(found)):
         try:
             failure = msgspec.json.decode(file.read_bytes(), type=Failure)
-            if failure.version != VERSION:
+            if not 1 <= failure.version <= VERSION:
                 yield f"{file}: version {failure.version} is not known; use a later splitbrain"
                 continue
             yield Saved(file.parent, failure, plans.read(file.with_name(PLAN)))

@@ -8,18 +8,16 @@ Rules of this module
 
 from __future__ import annotations
 
-from collections import Counter
 from dataclasses import dataclass, field
 from typing import Literal
 
-from splitbrain.harness.config import DEFAULT_FAULTS
+from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.nightly.corpus import Saved
 from splitbrain.harness.nightly.settings import Suite
-from splitbrain.harness.sweep.one import Result
-from splitbrain.nemesis.plan.composition import kinds_in, parse
+from splitbrain.harness.requirements import campaign_faults
+from splitbrain.harness.subjects.base import Result, reason_in
 
-STATS = "stats"  # the check that every kind of operation succeeded
 PROBLEMS_MAX = 100
 GIVEN_UP_AFTER = 5  # runs in a row that ended with the same words before any operation
 
@@ -55,91 +53,51 @@ class Finding:
 
     @property
     def reason(self) -> str:
-        """Why there is no verdict, in a line; a checker says first what it looked at."""
-        lines = [*self.why, "no check gave a reason"]
-        return lines[1 if lines[0].startswith("unknown: ") else 0].strip()
+        """Why there is no verdict, in one line."""
+        return reason_in(self.why) or "no check gave a reason"
 
 
-@dataclass(slots=True)
-class Tally:
-    """What the fresh seeds of a suite came to.
+class SuiteCampaign:
+    """The fresh seeds of one suite.
 
     Attributes:
-        by_verdict: how many runs had which. A short run in which some kind of operation never succeeded is `thin`: it
-            says nothing, and does no harm beside others that do.
-        unclear: why runs had no verdict, and how many; words that differ in figures only count as the same.
-        first_failure_s: how long after the begin of the night the first of its runs failed.
-        in_vain: how many runs in a row ended with the same words before any operation.
-        effects: of each kind of fault: "" where one had an effect in some run, else why none had.
+        tally: their results. A suite that keeps the default faults must show an effect of at least one.
+        first_failure_s: how long after the start of the night the first of them failed.
     """
 
-    suite: Suite
-    runs: int = 0
-    ops: int = 0
-    faults: int = 0
-    seconds: float = 0.0
-    sim_seconds: float = 0.0
-    by_verdict: Counter[str] = field(default_factory=Counter)
-    unclear: dict[str, int] = field(default_factory=dict)
-    first_failure_s: float | None = None
-    in_vain: int = 0
-    effects: dict[str, str] = field(default_factory=dict)
-    _words: dict[str, str] = field(default_factory=dict)
-    _last: str = ""
+    def __init__(self, suite: Suite) -> None:
+        config = suite.config
+        self.suite = suite
+        required = campaign_faults(config, suite.stated)
+        has_default_faults = bool(config.faults) and not required and config.require_effect is not False
+        self.tally = Tally(required_faults=required, requires_any_fault=has_default_faults)
+        self.first_failure_s: float | None = None
+        self._failed_starts = 0
+        self._last_signature = ""
 
     def add(self, result: Result) -> None:
         """Count a run."""
-        is_vain = result.valid == "unknown" and not result.ops
-        self.in_vain = (self.in_vain if result.signature == self._last else 0) + 1 if is_vain else 0
-        self._last = result.signature
-        self.runs += 1
-        self.ops += result.ops
-        self.faults += result.faults
-        self.seconds += result.wall_seconds
-        self.sim_seconds += result.sim_seconds
-        for kind, why in result.effects.items():
-            self.effects[kind] = why and self.effects.get(kind, why)
-        is_thin = result.signature.startswith(f"{STATS}:")
-        self.by_verdict["thin" if is_thin else result.valid] += 1
-        if result.valid == "unknown" and not is_thin:
-            said = result.evidence[0] if result.evidence else result.signature
-            why = self._words.setdefault(result.signature, said)
-            self.unclear[why] = self.unclear.get(why, 0) + 1
+        if result.valid != "unknown" or result.ops:
+            self._failed_starts = 0
+        else:
+            self._failed_starts = (self._failed_starts if result.signature == self._last_signature else 0) + 1
+        self._last_signature = result.signature
+        self.tally.add(result)
 
     @property
     def is_given_up(self) -> bool:
-        """Whether more runs would only say the same."""
-        return self.in_vain >= GIVEN_UP_AFTER
+        """Whether so many runs in a row ended with the same error, before any operation, that more are useless."""
+        return self._failed_starts >= GIVEN_UP_AFTER
+
+    @property
+    def unclear(self) -> dict[str, int]:
+        """The reasons of the unknown runs, each with its count."""
+        return {group.first.reason: group.count for group in self.tally.failures() if group.first.valid == "unknown"}
 
     @property
     def without_evidence(self) -> str:
-        """Why the suite has tested nothing; "" where it has."""
-        if not self.runs:
-            return "no run had time to end; raise the budget"
-        if not self.ops and self.unclear:
-            return "no run came to its first operation"
-        if not self.ops:
-            return "no operation was asked for; raise the rate or the time limit"
-        if idle := self._without_effect():
-            return f"{idle}; raise the budget, or look at the report of a run"
-        if self.by_verdict["thin"] == self.runs:
-            return "in every run some kind of operation never succeeded; raise the rate or the time limit"
-        return ""
-
-    def _without_effect(self) -> str:
-        """Kinds of fault that the suite names and that did nothing all night."""
-        asked = self.suite.config.faults
-        if asked == DEFAULT_FAULTS:  # nobody has named them: any will do
-            return "" if "" in self.effects.values() else "no fault had an effect"
-        idle = {kind: self.effects.get(kind, "no run had it") for kind in kinds_in(map(parse, asked))}
-        return "; ".join(f"fault {kind} had no effect in any run: {why}" for kind, why in idle.items() if why)
-
-    @property
-    def valid(self) -> Valid:
-        """The worst of the runs; unknown without evidence."""
-        if self.by_verdict["invalid"]:
-            return "invalid"
-        return "unknown" if self.by_verdict["unknown"] or self.without_evidence else "valid"
+        """What the suite did not test; "" if it tested everything."""
+        return "; ".join(self.tally.gaps())
 
 
 @dataclass(slots=True)
@@ -156,7 +114,7 @@ class Night:
 
     seed: int
     started: str
-    tallies: list[Tally]
+    campaigns: list[SuiteCampaign]
     findings: list[Finding] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
@@ -179,7 +137,7 @@ class Night:
     @property
     def valid(self) -> Valid:
         """Invalid where anything fails; else unknown where anything is not known."""
-        found = {finding.valid for finding in self.findings} | {tally.valid for tally in self.tallies}
+        found = {finding.valid for finding in self.findings} | {one.tally.valid for one in self.campaigns}
         if "invalid" in found:
             return "invalid"
         is_whole = self.ended and not self.interrupted and not self.problems

@@ -25,18 +25,17 @@ import splitbrain
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.nightly import corpus
-from splitbrain.harness.nightly.again import run_again
+from splitbrain.checkers.words import counted
+from splitbrain.harness.campaign import pool
+from splitbrain.harness.campaign.loop import run_tasks
 from splitbrain.harness.nightly.corpus import Failure, Saved
-from splitbrain.harness.nightly.findings import Finding, Night, State, Tally
-from splitbrain.harness.nightly.reports import plural
+from splitbrain.harness.nightly.findings import Finding, Night, State, SuiteCampaign
 from splitbrain.harness.nightly.settings import Settings, Suite
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
 from splitbrain.harness.seeds import Streams
-from splitbrain.harness.shrink import story
-from splitbrain.harness.shrink.shrinker import Budget, shrink
-from splitbrain.harness.sweep import pool
-from splitbrain.harness.sweep.one import DISAGREEMENT, Result, Task, failed, plan_of, run_one
+from splitbrain.harness.subjects import subject_of
+from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task
 
 SHRINK_SHARE = 0.2
 SHRINK_S_MAX = 60.0
@@ -81,8 +80,8 @@ class _Desk:
             self._save(self.night)
         if self.night.seconds - self._told_s >= max(TELL_EVERY_S, self.settings.budget_s * TELL_SHARE):
             self._told_s = self.night.seconds
-            runs = sum(tally.runs for tally in self.night.tallies)
-            self.say(f"{self.night.seconds / 60:.1f} minutes: {plural(runs, 'run')} of fresh seeds")
+            runs = sum(campaign.tally.seeds for campaign in self.night.campaigns)
+            self.say(f"{self.night.seconds / 60:.1f} minutes: {counted(runs, 'run')} of fresh seeds")
 
     def kept(self, keep: Callable[[], Saved]) -> Saved | None:
         """What was put into the corpus; where it cannot be written the night goes on, and says so."""
@@ -92,11 +91,9 @@ class _Desk:
             self.night.trouble(str(error))
             return None
 
-    def results(
-        self, tasks: Iterator[Task], jobs: int, work: Callable[[Task], Result] = run_one
-    ) -> Iterator[Result]:
-        """Of all of them, as they come."""
-        stream = pool.results(tasks, jobs, pool.local(jobs), work=work, failed=failed, idle=self.save)
+    def results(self, tasks: Iterator[Task], jobs: int) -> Iterator[Result]:
+        """Run tasks on so many workers, and save the reports meanwhile."""
+        stream = run_tasks(tasks, pool.local_workers(jobs), idle=self.save)
         with contextlib.closing(stream):
             for result in stream:
                 if result.signature == DISAGREEMENT:
@@ -104,8 +101,6 @@ class _Desk:
                     self.night.trouble(result.evidence[0])
                 yield result
                 self.save()
-                if self.night.has_disagreement:  # no further verdict could be trusted
-                    break
 
 
 def run(settings: Settings, seed: int, jobs: int, say: Say, save: Save = lambda _night: None) -> Night:
@@ -119,7 +114,7 @@ def run(settings: Settings, seed: int, jobs: int, say: Say, save: Save = lambda 
         save: writes the reports; called now and then.
     """
     started = dt.datetime.now(dt.UTC).isoformat(timespec="seconds")
-    night = Night(seed, started, [Tally(suite) for suite in settings.suites])
+    night = Night(seed, started, [SuiteCampaign(suite) for suite in settings.suites])
     desk = _Desk(settings, night, jobs, say, save)
     desk.save(at_once=True)
     ends_s = time.monotonic() + settings.budget_s
@@ -155,11 +150,10 @@ def _saved(desk: _Desk) -> None:
             )
         else:
             by_name[read.name] = read
-    work = functools.partial(run_again, {name: saved.failure.check for name, saved in by_name.items()})
     for simulated in (True, False):  # real clusters want the machine for themselves
         mine = [saved for saved in by_name.values() if suites[saved.failure.suite].is_simulated is simulated]
         tasks = (_task_of(saved, suites[saved.failure.suite]) for saved in mine)
-        for result in desk.results(tasks, desk.jobs if simulated else 1, work) if mine else ():
+        for result in desk.results(tasks, desk.jobs if simulated else 1) if mine else ():
             finding = _look_again(desk, by_name[result.suite], result)
             night.findings.append(finding)
             why = f": {finding.reason}" if finding.state == "unclear" else ""
@@ -183,7 +177,22 @@ def _today(saved: Saved, suite: Suite) -> Plan:
         name: getattr(suite.config, name)
         for name in ("system", "bug", "store", "hosts", "compose_file", "ssh_key", "ssh_known_hosts")
     }
+    scenario = saved.plan.config.scenario
+    if scenario is not None and suite.config.scenario is not None:
+        today["scenario"] = msgspec.structs.replace(scenario, test=suite.config.scenario.test)
     return msgspec.structs.replace(saved.plan, config=msgspec.structs.replace(saved.plan.config, **today))
+
+
+def passes(result: Result, check: str) -> bool:
+    """Whether a run shows that this check passes.
+
+    A shrunk run is often too small for a verdict of all checks. It counts if the harness did all that the plan asks for,
+    and if the check had something to look at: an answer to a client, or the nodes themselves.
+    """
+    if result.valid != "unknown":
+        return result.valid == "valid"
+    has_evidence = check in ("invariants", "test", "property") or result.answered > 0
+    return not result.broken and result.checks.get(check) == result.checks.get("harness") == "valid" and has_evidence
 
 
 def _look_again(desk: _Desk, saved: Saved, result: Result) -> Finding:
@@ -194,13 +203,16 @@ def _look_again(desk: _Desk, saved: Saved, result: Result) -> Finding:
     if fails:
         state = "known" if was_open else "back"
         changed = msgspec.structs.replace(failure, state="open", fixed=None)
-    elif result.valid == "valid":
+        if failure.version < corpus.VERSION:
+            changed = msgspec.structs.replace(changed, signature=result.signature, version=corpus.VERSION)
+    elif passes(result, failure.check):
         state = "fixed" if was_open else "passes"
         changed = msgspec.structs.replace(failure, state="fixed", fixed=failure.fixed or desk.night.day)
     if changed != failure:
         saved = desk.kept(lambda: corpus.mark(saved, changed)) or saved
+    why = () if state in ("fixed", "passes") else result.evidence
     return Finding(
-        failure.suite, saved.name, failure.signature, state, failure.since, int(fails), result.evidence, saved=saved,
+        failure.suite, saved.name, changed.signature, state, failure.since, int(fails), why, saved=saved,
         seconds=result.wall_seconds,
     )  # fmt: skip
 
@@ -211,13 +223,13 @@ def _look_again(desk: _Desk, saved: Saved, result: Result) -> Finding:
 def _fresh(desk: _Desk, until_s: float) -> None:
     """Runs of all suites until that time; of each new failure one run is kept."""
     night = desk.night
-    tallies = {tally.suite.name: tally for tally in night.tallies}
+    campaigns = {campaign.suite.name: campaign for campaign in night.campaigns}
     known = {(one.suite, one.signature): one for one in night.findings if one.state in ("known", "back")}
     began_s = time.monotonic()
     for simulated in (True, False):  # real clusters want the machine for themselves
-        mine = [tally for tally in night.tallies if tally.suite.is_simulated is simulated]
-        shares = sum(tally.suite.share for tally in night.tallies)
-        part = sum(tally.suite.share for tally in mine) / shares
+        mine = [campaign for campaign in night.campaigns if campaign.suite.is_simulated is simulated]
+        shares = sum(campaign.suite.share for campaign in night.campaigns)
+        part = sum(campaign.suite.share for campaign in mine) / shares
         ends_s = until_s if not simulated else began_s + (until_s - began_s) * part
         if not mine:
             continue
@@ -225,12 +237,12 @@ def _fresh(desk: _Desk, until_s: float) -> None:
         tasks = _tasks(mine, night.seed, ends_s, desk.settings.runs_max, given)
         for result in desk.results(tasks, desk.jobs if simulated else 1):
             task = given.pop((result.suite, result.seed))
-            tally = tallies[result.suite]
-            tally.add(result)
+            campaign = campaigns[result.suite]
+            campaign.add(result)
             if result.valid != "invalid":
                 continue
-            if tally.first_failure_s is None:
-                tally.first_failure_s = desk.passed_s()
+            if campaign.first_failure_s is None:
+                campaign.first_failure_s = desk.passed_s()
             finding = known.get((result.suite, result.signature))
             is_new = finding is None and len(known) < GROUPS_MAX
             if is_new:
@@ -247,20 +259,20 @@ def _fresh(desk: _Desk, until_s: float) -> None:
 
 
 def _tasks(
-    tallies: list[Tally],
+    campaigns: list[SuiteCampaign],
     seed: int,
     ends_s: float,
     runs_max: int | None,
     under_way: dict[tuple[str, int], Task],
 ) -> Iterator[Task]:
     """The next run goes to the suite that had least of its share; each gets one, however late it is."""
-    chances = {tally.suite.name: Streams(seed).stream(f"nightly/{tally.suite.name}") for tally in tallies}
+    chances = {campaign.suite.name: Streams(seed).stream(f"nightly/{campaign.suite.name}") for campaign in campaigns}
     given: Counter[str] = Counter()
     while True:
         is_late = time.monotonic() >= ends_s
-        waiting = [tally for tally in tallies if runs_max is None or given[tally.suite.name] < runs_max]
+        waiting = [campaign for campaign in campaigns if runs_max is None or given[campaign.suite.name] < runs_max]
         waiting = [
-            tally for tally in waiting if not (is_late and given[tally.suite.name]) and not tally.is_given_up
+            campaign for campaign in waiting if not (is_late and given[campaign.suite.name]) and not campaign.is_given_up
         ]
         if not waiting:
             return
@@ -281,6 +293,8 @@ def lasting(suite: Suite, *, is_long: bool) -> tuple[Config, tuple[str, ...] | N
 
     In the simulator the seed draws how long a short one lasts, since some workloads need more time than others.
     """
+    if suite.config.scenario is not None:
+        return suite.config, None
     if suite.is_simulated:
         others = tuple(name for name in suite.stated if name != "time_limit_s")
         return suite.config, (*others, "time_limit_s") if is_long else others
@@ -290,9 +304,9 @@ def lasting(suite: Suite, *, is_long: bool) -> tuple[Config, tuple[str, ...] | N
     ), None
 
 
-def _had(tally: Tally, given: int) -> tuple[bool, float, int]:
+def _had(campaign: SuiteCampaign, given: int) -> tuple[bool, float, int]:
     """How much a suite had of its share; what is under way has not been counted yet."""
-    return given > 0, tally.seconds / tally.suite.share, given
+    return given > 0, campaign.tally.wall_seconds / campaign.suite.share, given
 
 
 def _new(desk: _Desk, result: Result, task: Task) -> Finding:
@@ -303,9 +317,9 @@ def _new(desk: _Desk, result: Result, task: Task) -> Finding:
         result.run_dir, seconds=result.wall_seconds,
     )  # fmt: skip
     failure = Failure(
-        suite=result.suite, signature=result.signature, since=day, found_by=splitbrain.__version__
+        suite=result.suite, signature=result.signature, since=day, found_by=splitbrain.__version__, version=corpus.VERSION
     )
-    finding.saved = desk.kept(lambda: corpus.save(desk.settings.failures, failure, plan_of(task)))
+    finding.saved = desk.kept(lambda: corpus.save(desk.settings.failures, failure, subject_of(task.config).draw(task)))
     finding.name = finding.saved.name if finding.saved is not None else finding.name
     return finding
 
@@ -333,13 +347,13 @@ def _smaller(desk: _Desk, ends_s: float) -> None:
             left_s = max(left_s, SHRINK_S_MIN)
         if left_s <= 0:
             continue
-        smallest = shrink(plan, Budget(seconds=min(left_s, SHRINK_S_MAX)))
+        smallest = subject_of(plan.config).shrink(plan, min(left_s, SHRINK_S_MAX))
         if smallest is not None:
-            update = functools.partial(corpus.update, saved, smallest.plan, story.tell(smallest.plan))
+            update = functools.partial(corpus.update, saved, smallest.plan, smallest.story)
             finding.saved = desk.kept(update) or saved
             desk.say(f"{finding.name}: {_size(saved.plan)} became {_size(smallest.plan)}")
             desk.save(at_once=True)
-            if smallest.interrupted:
+            if smallest.is_interrupted:
                 raise KeyboardInterrupt
             if smallest.plan != plan:
                 _store(desk, [finding])
@@ -366,8 +380,3 @@ def _store(desk: _Desk, findings: Sequence[Finding]) -> None:
 def _size(plan: Plan) -> str:
     ops, faults = len(plan.ops) + len(plan.final), len(plan.faults)
     return f"{ops} operation{'s' * (ops != 1)} and {faults} fault{'s' * (faults != 1)}"
-
-
-def processors() -> int:
-    """How many runs of the simulator go on side by side."""
-    return os.cpu_count() or 1

@@ -27,8 +27,9 @@ from xml.etree import ElementTree as ET
 import msgspec
 
 from splitbrain.checkers.text import one_line, printable, shell_command
+from splitbrain.checkers.words import counted
 from splitbrain.harness.errors import JSON_VALID, SetupError, Valid
-from splitbrain.harness.nightly.findings import Finding, Night, Tally
+from splitbrain.harness.nightly.findings import Finding, Night, SuiteCampaign
 from splitbrain.harness.record.files import PAGE, PLAN, STORY, write_whole
 
 SUMMARY, JUNIT, VALUES, NIGHTS = "summary.md", "junit.xml", "nightly.json", "nights"
@@ -113,8 +114,8 @@ def markdown(night: Night) -> str:
         "| suite | verdict | runs | operations | faults | minutes |",
         "|---|---|---:|---:|---:|---:|",
     ]
-    lines += [_row(tally) for tally in night.tallies]
-    lines += ["", *(line for tally in night.tallies for line in _unclear(tally))]
+    lines += [_row(campaign) for campaign in night.campaigns]
+    lines += ["", *(line for campaign in night.campaigns for line in _unclear(campaign))]
     lines.append(f"`splitbrain nightly --seed {night.seed}` draws the same seeds again.")
     return "\n".join(lines) + "\n"
 
@@ -123,23 +124,14 @@ def _headline(night: Night) -> str:
     states = [finding.state for finding in night.findings]
     words = {"new": "new", "back": "failing again", "known": "known", "fixed": "fixed"}
     counts = [f"{states.count(state)} {word}" for state, word in words.items() if state in states]
-    runs = sum(tally.runs for tally in night.tallies)
+    runs = sum(campaign.tally.seeds for campaign in night.campaigns)
     found = f"Failures: {', '.join(counts)}." if counts else "No failure."
-    return f"{found} {plural(runs, 'run')} in {night.seconds / 60:.1f} minutes."
-
-
-def plural(number: int, word: str) -> str:
-    """A number with its word.
-
-    >>> plural(1, "run"), plural(2, "run")
-    ('1 run', '2 runs')
-    """
-    return f"{number} {word}{'s' * (number != 1)}"
+    return f"{found} {counted(runs, 'run')} in {night.seconds / 60:.1f} minutes."
 
 
 def _told(finding: Finding) -> list[str]:
     """A finding with its story, and what to do next."""
-    found = f"{plural(finding.count, 'run')} of suite {_code(finding.suite)}, since {_plain(finding.since)}."
+    found = f"{counted(finding.count, 'run')} of suite {_code(finding.suite)}, since {_plain(finding.since)}."
     if finding.state == "unclear":
         found = f"Found on {_plain(finding.since)} in suite {_code(finding.suite)}. Tonight its run had no verdict:"
     lines = [f"### {_code(finding.name)}", "", found, ""]
@@ -218,21 +210,22 @@ def _plain(text: str) -> str:
     return re.sub(r"[\\`*_\[\]<>&~|#]", r"\\\g<0>", one_line(text))
 
 
-def _row(tally: Tally) -> str:
-    counts = f"{tally.runs} | {tally.ops} | {tally.faults} | {tally.seconds / 60:.1f}"
-    return f"| `{tally.suite.name}` | {tally.valid} | {counts} |"
+def _row(campaign: SuiteCampaign) -> str:
+    tally = campaign.tally
+    counts = f"{tally.seeds} | {tally.ops} | {tally.faults} | {tally.wall_seconds / 60:.1f}"
+    return f"| `{campaign.suite.name}` | {campaign.tally.valid} | {counts} |"
 
 
-def _unclear(tally: Tally) -> Iterator[str]:
-    reasons = dict(tally.unclear)
-    if tally.without_evidence:
-        reasons = {tally.without_evidence: 0, **reasons}
+def _unclear(campaign: SuiteCampaign) -> Iterator[str]:
+    reasons = dict(campaign.unclear)
+    if campaign.without_evidence:
+        reasons = {campaign.without_evidence: 0, **reasons}
     if reasons:
         shown = [
             f"{why}{f' ({count} runs)' if count > 1 else ''}"
             for why, count in list(reasons.items())[:WHY_LINES]
         ]
-        yield from (f"Some runs of suite `{tally.suite.name}` have no verdict:", "", *_fenced(shown), "")
+        yield from (f"Some runs of suite `{campaign.suite.name}` have no verdict:", "", *_fenced(shown), "")
 
 
 # -- JUnit -------------------------------------------------------------------------------------------------------
@@ -241,15 +234,15 @@ def _unclear(tally: Tally) -> Iterator[str]:
 def junit(night: Night) -> bytes:
     """One suite a suite, with a case for its fresh seeds and one for each finding."""
     root = ET.Element("testsuites", name="splitbrain nightly", time=f"{night.seconds:.3f}")
-    for tally in night.tallies:
-        mine = [finding for finding in night.findings if finding.suite == tally.suite.name]
-        suite = ET.SubElement(root, "testsuite", name=tally.suite.name)
-        seeds = _case(suite, tally.suite.name, "fresh seeds", tally.seconds)
-        if tally.without_evidence or tally.by_verdict["unknown"]:  # whatever else was found
-            why = tally.without_evidence or "runs without a verdict"
-            _say(seeds, "error", why, [why, *list(tally.unclear)[:WHY_LINES]])
+    for campaign in night.campaigns:
+        mine = [finding for finding in night.findings if finding.suite == campaign.suite.name]
+        suite = ET.SubElement(root, "testsuite", name=campaign.suite.name)
+        seeds = _case(suite, campaign.suite.name, "fresh seeds", campaign.tally.wall_seconds)
+        if campaign.without_evidence or campaign.unclear:  # whatever else was found
+            why = campaign.without_evidence or "runs without a verdict"
+            _say(seeds, "error", why, [why, *list(campaign.unclear)[:WHY_LINES]])
         for finding in mine:
-            case = _case(suite, tally.suite.name, finding.name, finding.seconds)
+            case = _case(suite, campaign.suite.name, finding.name, finding.seconds)
             if finding.valid != "valid":
                 kind = "failure" if finding.valid == "invalid" else "error"
                 told = [*_story(finding), "", *(f"{command}  {does}" for command, does in _next(finding))]
@@ -319,16 +312,16 @@ def to_json(night: Night) -> dict[str, Any]:
         ],
         "suites": [
             {
-                "name": tally.suite.name,
-                "valid": JSON_VALID[tally.valid],
-                "runs": tally.runs,
-                "ops": tally.ops,
-                "faults": tally.faults,
-                "seconds": round(tally.seconds, 3),
-                "first_failure_s": tally.first_failure_s and round(tally.first_failure_s, 3),
-                "unclear": tally.unclear,
-                "without_evidence": tally.without_evidence,
+                "name": campaign.suite.name,
+                "valid": JSON_VALID[campaign.tally.valid],
+                "runs": campaign.tally.seeds,
+                "ops": campaign.tally.ops,
+                "faults": campaign.tally.faults,
+                "seconds": round(campaign.tally.wall_seconds, 3),
+                "first_failure_s": campaign.first_failure_s and round(campaign.first_failure_s, 3),
+                "unclear": campaign.unclear,
+                "without_evidence": campaign.without_evidence,
             }
-            for tally in night.tallies
+            for campaign in night.campaigns
         ],
     }

@@ -10,6 +10,9 @@ artifacts_size = "100MB"     # how large that folder may become; of each failure
 share = 2                    # of the time, beside the other suites
 workload = "register"
 faults = ["partition", "kill"]
+
+[suites.election]
+scenario = "test_election.py:test_one_leader"    # an asyncio test, with the settings of its decorator
 """
 
 from __future__ import annotations
@@ -30,6 +33,9 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan.search import stated_in
 from splitbrain.harness.run.execute import checked
+from splitbrain.harness.subjects import settings as subject_settings
+from splitbrain.harness.subjects import subject_of
+from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.toml_files import line_of
 
 BUDGET = "10m"
@@ -135,15 +141,17 @@ def _suite(file: Path, name: str, given: Mapping[str, Any], artifacts: Path) -> 
         )
     if "store" in given:
         raise ConfigError(f"{where}: the runs of a night go into the folder of artifacts; leave store out")
-    options = {"time_limit_s": TIME_LIMIT_S, **given, "store": str(artifacts / "runs")}
+    defaults = {} if "scenario" in given else {"time_limit_s": TIME_LIMIT_S}
+    options = {**defaults, **given, "store": str(artifacts / "runs")}
     options.pop("share", None)
     if "seed" in options:
         raise ConfigError(f"{where}: a night takes fresh seeds; leave seed out; --seed repeats a night")
     try:
-        config = checked(configs.load(None, options, beside=file.resolve().parent))
+        config = subject_settings.load(None, options, beside=file.resolve().parent)
         # What the machine lacks is told by this suite's runs, and others go on.
         with contextlib.suppress(SetupError):
-            clusters.check(plans.draw(config, 0))
+            subject = subject_of(config)
+            subject.validate(subject.draw(Task(config, 0)))
         return Suite(name, float(share), config, stated_in(options))
     except ConfigError as error:
         line = line_of(file, error.setting, name) if error.setting else ""

@@ -56,6 +56,8 @@ CLIENTS = "What clients were told"
 #: What a check is called for people.
 CHECKS = {
     "linearizable": CLIENTS,
+    "test": "The test",
+    "property": "The properties",
     "invariants": "What the nodes did",
     "replicas": "Whether the replicas held the same data",
     "stats": "Whether each kind of operation succeeded",

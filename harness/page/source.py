@@ -34,6 +34,7 @@ class _Config(msgspec.Struct):
     bug: str | None = None
     concurrency: int = 0
     time_limit_s: float = 0.0
+    scenario: dict[str, Any] | None = None
 
 
 Message = tuple[int, int, str, str, str, str, bool]
@@ -100,6 +101,8 @@ class Source:
     def title(self) -> str:
         """What was run."""
         config = self.plan.config
+        if config.scenario is not None and not config.scenario.get("on_cluster"):
+            return f"scenario {short(config.system)}, seed {self.plan.seed}"
         bug = f" with the seeded bug {config.bug}" if config.bug else ""
         system, workload = (
             short(one) if one.startswith(MAELSTROM) else one for one in (config.system, config.workload)

@@ -167,7 +167,10 @@ def read(path: str | Path) -> Plan:
             f"plan {path}: version {plan.version}; this splitbrain reads version {PLAN_VERSION}"
         )
     validate(plan.config)
-    _check(plan, path)
+    if plan.config.is_scenario:
+        _check_faults(plan, path)
+    else:
+        _check(plan, path)
     return plan
 
 
@@ -193,6 +196,11 @@ def _check(plan: Plan, path: Path) -> None:
         raise ConfigError(
             f"plan {path}: network.links has {strangers[0]!r}; name two nodes, as {plan.nodes[0]}->{plan.nodes[-1]}"
         )
+    _check_faults(plan, path)
+    _check_times(plan, f"plan {path}")
+
+
+def _check_faults(plan: Plan, path: Path) -> None:
     try:
         for kinds in plan.config.faults:
             parse(kinds)
@@ -201,7 +209,6 @@ def _check(plan: Plan, path: Path) -> None:
             check_plan(plan.liveness.outside, plan.nodes)
     except FaultError as error:
         raise ConfigError(f"plan {path}: {error}") from None
-    _check_times(plan, f"plan {path}")
 
 
 def _seconds(count: int, per_second: int) -> str:

@@ -54,6 +54,7 @@ class RunRecord:
         crashes: those of the problems that report a node that ended by itself.
         skipped: operations that were planned but not started before the time limit.
         performed: what a live generator has asked for, as operations of a plan.
+        is_test_driven: the user's async test made the operations.
         interrupted: the user ended the run early.
         stopped: a broken invariant did, as was asked for.
         end_ns: time of the run at its end.
@@ -72,6 +73,7 @@ class RunRecord:
     crashes: list[str] = field(default_factory=list)
     skipped: int = 0
     performed: list[PlannedOp] = field(default_factory=list)
+    is_test_driven: bool = False
     interrupted: bool = False
     stopped: bool = False
     end_ns: int = 0

@@ -26,6 +26,7 @@ TRACE = "trace.json"  # how the run went wrong, of one that did: messages, pictu
 MESSAGES = "messages.jsonl"  # of nodes that speak Maelstrom's protocol: all of them
 EVENTS = "nodes/events.jsonl"  # what the nodes said that they did
 STORY = "story.txt"
+FAULTS = "faults.json"  # of a scenario: its faults alone, for --fault-plan
 FAILURE = "failure.json"  # of a saved failure, which has a plan and is no run
 PACKED = ".gz"  # what the names of compressed files end with, as `checkers.formats.unpack` has it
 

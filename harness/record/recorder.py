@@ -73,21 +73,25 @@ class Recorder:
         if self.ops and time_ns <= self.ops[-1].time_ns:  # by the simulator's clock much happens at once
             time_ns = self.ops[-1].time_ns + 1
         op = Op(len(self.ops), time_ns, process, type_, f, key, value, error, node, revision)
+        self.append(op)
+        return op
+
+    def append(self, op: Op) -> None:
+        """Append a line that has its index and time already."""
         self.ops.append(op)
-        if isinstance(process, int):
-            if type_ == "invoke":
+        if isinstance(op.process, int):
+            if op.type == "invoke":
                 self._under_way += 1
                 if self.unanswered_ns is None:
                     self.unanswered_ns = op.time_ns
             else:
                 self._under_way -= 1
-                self.outcomes[f, type_] += 1
-                if type_ == "ok" or error == "mismatch":
+                self.outcomes[op.f, op.type] += 1
+                if op.type == "ok" or op.error == "mismatch":
                     self.unanswered_ns = op.time_ns if self._under_way else None
         self._save(op)
         if self.online is not None:
             self.online.add(op)
-        return op
 
     @property
     def is_violated(self) -> bool:

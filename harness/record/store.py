@@ -10,6 +10,8 @@ STORE/20260102T030405-raft-register-seed7/
     plot.svg        latencies, rates and faults over time
     report.html     all of it as a page that works offline
     trace.json      the messages around the failure (of a simulated run that failed)
+    story.txt       the timeline of a shrunk run, or of a scenario
+    faults.json     the faults of a scenario, for --fault-plan
     messages.jsonl  all messages, of nodes that speak Maelstrom's protocol
     nodes/          what the nodes said that they did (events.jsonl), and on real clusters their logs and data
 STORE/latest        a link to the newest run
@@ -52,7 +54,7 @@ from splitbrain.nemesis.target import ClusterEvent
 
 __all__ = [
     "EVENTS", "HISTORY", "LOG", "PAGE", "PLAN", "PLOT", "REPORT", "RESULTS", "create", "discard", "is_under_way",
-    "link_newest", "require", "save_events", "save_log", "seal", "under_way", "unwritable",
+    "link_newest", "require", "save", "save_events", "save_log", "seal", "under_way", "unwritable",
 ]  # fmt: skip
 
 SAME_SECOND_MAX = 1000
@@ -134,25 +136,28 @@ def discard(run_dir: Path) -> None:
             link.unlink()
 
 
-def save_log(run_dir: Path, requests: Iterable[LoggedRequest]) -> None:
-    """Save the committed log.
+def save(run_dir: Path, name: str, content: bytes | str) -> None:
+    """Write a file of a run directory.
 
     Raises:
         SetupError: the directory cannot be written any more; the history in it is kept.
     """
     try:
-        (run_dir / LOG).write_bytes(encode_log(requests))
+        (run_dir / name).parent.mkdir(exist_ok=True)
+        (run_dir / name).write_bytes(content.encode("utf-8", "replace") if isinstance(content, str) else content)
     except OSError as error:
         raise SetupError(f"run {run_dir}: {error.strerror}; the history recorded so far is kept") from None
+
+
+def save_log(run_dir: Path, requests: Iterable[LoggedRequest]) -> None:
+    """Save the committed log."""
+    save(run_dir, LOG, encode_log(requests))
 
 
 def save_events(run_dir: Path, events: Sequence[ClusterEvent]) -> None:
     """Save what the nodes did, in the form in which real clusters do (`harness.clusters.real.events`).
 
     The run's clock begins when the cluster is ready; what nodes did before has the time 0.
-
-    Raises:
-        SetupError: the directory cannot be written any more; the history in it is kept.
     """
     ready = next((n for n in range(len(events) - 1, 0, -1) if events[n].at_ms < events[n - 1].at_ms), 0)
     rows = [
@@ -160,21 +165,10 @@ def save_events(run_dir: Path, events: Sequence[ClusterEvent]) -> None:
         | {name: value for name, value in event.details.items() if type(value) in (int, str, bool)}
         for n, event in enumerate(events)
     ]
-    try:
-        (run_dir / EVENTS).parent.mkdir(exist_ok=True)
-        (run_dir / EVENTS).write_bytes(b"".join(msgspec.json.encode(row) + b"\n" for row in rows))
-    except OSError as error:
-        raise SetupError(f"run {run_dir}: {error.strerror}; the history recorded so far is kept") from None
+    save(run_dir, EVENTS, b"".join(msgspec.json.encode(row) + b"\n" for row in rows))
 
 
 def seal(run_dir: Path, results: dict[str, Any], report: str) -> None:
-    """Save the results and the report.
-
-    Raises:
-        SetupError: the directory cannot be written any more; the history in it is kept.
-    """
-    try:
-        (run_dir / RESULTS).write_bytes(msgspec.json.format(msgspec.json.encode(results), indent=2) + b"\n")
-        (run_dir / REPORT).write_text(report + "\n", encoding="utf-8")
-    except OSError as error:
-        raise SetupError(f"run {run_dir}: {error.strerror}; the history recorded so far is kept") from None
+    """Save the results and the report."""
+    save(run_dir, RESULTS, msgspec.json.format(msgspec.json.encode(results), indent=2) + b"\n")
+    save(run_dir, REPORT, report + "\n")

@@ -8,6 +8,7 @@ from typing import Any, Protocol, runtime_checkable
 
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.verdict.checks import Check
 
 Ask = Callable[[str, Any, Any], Awaitable[tuple[str, Any]]]
 
@@ -25,6 +26,9 @@ class Conductor(Protocol):
 
     async def conduct(self, cluster: Cluster, ask: Ask) -> None:
         """Run the test. `ask` takes an operation, key and value, and returns the outcome and the value or the error."""
+
+    def check(self) -> Check:
+        """Judge how the test ended."""
 
 
 async def conduct(

@@ -23,6 +23,8 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.run import runner, trace
+from splitbrain.harness.run.by_test import Conductor
+from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.run.runner import Progress
 from splitbrain.harness.verdict import judge, plot, report
 from splitbrain.harness.verdict.checks import Check
@@ -75,14 +77,27 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execut
         recorder.close()
     if live is not None:
         plan = msgspec.structs.replace(plan, ops=tuple(record.performed))
-        (run_dir / store.PLAN).write_bytes(plans.encode(plan))
+        store.save(run_dir, store.PLAN, plans.encode(plan))
     log = judge.log_of(record)
     if plan.config.with_log and not isinstance(log, str):
         store.save_log(run_dir, log)
     if plan.config.cluster == "sim":  # real clusters have saved what their nodes logged
         store.save_events(run_dir, record.events)
     checks = judge.judge(components, recorder, record, confirm="all")
-    result = report.results(plan, recorder, record, checks, run_dir, time.monotonic() - started_s)
+    if isinstance(live, Conductor):
+        checks = (live.check(), *checks)
+    return seal(plan, run_dir, recorder, record, checks, wall_s=time.monotonic() - started_s)
+
+
+def seal(
+    plan: Plan, run_dir: Path, recorder: Recorder, record: RunRecord, checks: Sequence[Check], *, wall_s: float
+) -> Execution:
+    """Write the results and the report of a run that has been checked.
+
+    Raises:
+        DisagreementError: the checkers disagree; the run is stored with the verdict unknown.
+    """
+    result = report.results(plan, recorder, record, checks, run_dir, wall_s)
     text = report.text(result, checks)
     store.seal(run_dir, result, text)
     for check in checks:

@@ -83,6 +83,7 @@ def run(
     """
     runner = _Runner(plan, cluster, system, recorder, progress)
     runner.live = live
+    runner.result.is_test_driven = isinstance(live, by_test.Conductor)
     if plan.config.stop_when_broken and isinstance(cluster, Insight):
         cluster.end_when_violated()
     try:

@@ -27,7 +27,7 @@ from splitbrain.harness.clusters.sim import SimCluster
 from splitbrain.harness.components import resolve
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import files
+from splitbrain.harness.record import files, store
 from splitbrain.harness.record.older import same_line
 from splitbrain.harness.record.recorder import MemoryRecorder
 from splitbrain.harness.run import runner
@@ -238,9 +238,5 @@ def save_again(run_dir: Path, plan: Plan, result: Mapping[str, Any]) -> None:
 
 
 def _write(run_dir: Path, found: Trace) -> None:
-    if found == Trace():
-        return
-    try:
-        (run_dir / files.TRACE).write_bytes(msgspec.json.encode(found) + b"\n")
-    except OSError as error:
-        raise SetupError(f"run {run_dir}: {error.strerror}; the history recorded so far is kept") from None
+    if found != Trace():
+        store.save(run_dir, files.TRACE, msgspec.json.encode(found) + b"\n")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 
 import msgspec
 
@@ -78,17 +79,27 @@ def _check_kind(asked: FaultKind) -> None:
         )
 
 
+@dataclass(slots=True)
+class Injection:
+    """A fault that was injected, with the virtual times of its start and its heal."""
+
+    event: FaultEvent
+    description: str
+    start_ns: int
+    stop_ns: int | None = None
+
+
 class Conductor:
     """The test, and the faults beside it.
 
     Attributes:
         events: the faults, once the test has added its nodes and waits for the first time.
-        injected: how many of them have struck.
+        injections: those that were injected, by their ids.
     """
 
     def __init__(self, world: World, choose: Callable[[], Events], observer: Observer | None = None) -> None:
         self.events: Events = ()
-        self.injected = 0
+        self.injections: dict[str, Injection] = {}
         self._world = world
         self._choose = choose
         self._observer = observer
@@ -124,7 +135,11 @@ class Conductor:
         for at_ms, starts, event in sorted(steps, key=lambda step: (step[0], step[1])):
             await asyncio.sleep(max(0.0, at_ms / 1000 - self._world.loop.time()))
             done = await (nemesis.inject(event) if starts else nemesis.heal(event))
-            self.injected += bool(starts) and not done.errors
+            now_ns = self._world.loop.now_us * 1000
+            if starts and not done.errors:
+                self.injections[event.id] = Injection(event, done.description, now_ns)
+            elif not starts and event.id in self.injections:
+                self.injections[event.id].stop_ns = now_ns
             if self._observer is not None:
                 self._observer(FAULT, f"begins: {done.description}" if starts else done.description)
         if steps:  # it starts whatever does not run, also what has ended by itself

@@ -1,9 +1,7 @@
-"""One seed of a scenario, run and judged.
+"""One seed of a scenario, run and judged by `harness.scenario.checks`.
 
-Rules of this module
-    1. A run is invalid when the test raises or never ends, or when the operations that it recorded do not fit
-       `Sim.model`. What the programs on the nodes raise is theirs: a process that exits, told in the report.
-    2. A run in which a program was refused something, or a fault could not be injected, is never valid.
+An exception in a node's program ends that process, and is noted in the report. If a program used something that is not
+simulated, it would have behaved differently on a real machine, so its failure is unknown rather than invalid.
 """
 
 from __future__ import annotations
@@ -21,7 +19,11 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.checkers.history import Op
 from splitbrain.harness.errors import ConfigError, InternalError, Interrupted, SplitbrainError, Valid
 from splitbrain.harness.interrupts import interruptible
-from splitbrain.harness.scenario.conduct import LIMIT_S, Conductor, Events, check_kinds, drawn, fitted
+from splitbrain.harness.scenario.checks import check_answers, check_faults, check_properties, check_test
+from splitbrain.harness.verdict.checks import Check, merged
+from splitbrain.nemesis.plan.composition import kinds_in, parse
+from splitbrain.nemesis.plan.schedule import kind_of
+from splitbrain.harness.scenario.conduct import LIMIT_S, Conductor, Events, Injection, check_kinds, drawn, fitted
 from splitbrain.harness.scenario.given import Scenario, Sim, Test
 from splitbrain.harness.scenario.values import Place
 from splitbrain.harness.scenario.watch import Watcher
@@ -59,6 +61,11 @@ class Ran:
         model: what the operations had to fit.
         reached: for each `splitbrain.sometimes` that the program came to, whether it ever held.
         broken_at: where the first `splitbrain.always` did not hold.
+        checks: what the verdict and the lines come from.
+        nodes: the names of the nodes.
+        injections: the faults that were injected.
+        late: the numbers of the events that were late.
+        orders: how many orders of events a search ran, this one included.
     """
 
     seed: int
@@ -74,12 +81,29 @@ class Ran:
     model: str | None = None
     reached: Mapping[str, bool] = field(default_factory=dict)
     broken_at: Place | None = field(default=None, repr=False, compare=False)
+    checks: tuple[Check, ...] = field(default=(), repr=False, compare=False)
+    nodes: tuple[str, ...] = ()
+    injections: tuple[Injection, ...] = field(default=(), repr=False, compare=False)
+    late: tuple[int, ...] = ()
+    orders: int = 1
+
+    def with_checks(self, checks: Sequence[Check]) -> Ran:
+        """Return this run with the verdict and the lines of these checks."""
+        valid = merged(checks)
+        # Beside a failure, it does not matter what else the run missed.
+        shown = [
+            check
+            for check in checks
+            if check.valid != "valid" and (valid != "invalid" or check.name not in ("stats", "faults"))
+        ]
+        lines = tuple(line for check in shown for line in check.lines)
+        return replace(self, valid=valid, lines=lines[:LINES_MAX], checks=tuple(checks))
 
 
 def run(
     scenario: Scenario, seed: int, *, kinds: Sequence[str] = (), limit_s: float | None = None,
     arg: str | None = None, events: Events | None = None, watcher: Watcher | None = None,
-    lateness: DelaySchedule | None = None,
+    lateness: DelaySchedule | None = None, require_effect: bool = True,
 ) -> Ran:  # fmt: skip
     """Run one seed of a scenario under faults of these kinds for about `limit_s`, or for as long as the test takes.
 
@@ -92,6 +116,7 @@ def run(
         events: these faults in place of drawn ones.
         watcher: hears of everything that happens.
         lateness: chooses events that are late.
+        require_effect: the run is unknown if kinds are named and no fault is injected. One seed need not have them all.
 
     Raises:
         NotSimulated: a program asked for something that is not simulated.
@@ -113,9 +138,9 @@ def run(
         conductor = Conductor(
             world, functools.partial(choose, world), watcher.saw if watcher is not None else None
         )
-        ran = _attempt(scenario, Sim(world, arg), conductor, most_s, watcher, is_faulty=bool(kinds))
+        ran = _attempt(scenario, Sim(world, arg), conductor, most_s, watcher)
         if ran is not None:
-            return ran
+            return _with_faults(ran, kinds, require_effect=require_effect) if kinds else ran
         if watcher is None:  # its output was shown
             sys.stderr.write(
                 "note: hosts shared what an installed package keeps; the seed runs again without that\n"
@@ -129,9 +154,16 @@ def run(
     )
 
 
-def _attempt(
-    scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float, watcher: Watcher | None, *, is_faulty: bool
-) -> Ran | None:  # fmt: skip
+def _with_faults(ran: Ran, kinds: Sequence[str], *, require_effect: bool) -> Ran:
+    """Add the check of the named kinds of fault."""
+    injected = {kind_of(injection.event) for injection in ran.injections}
+    missing = [kind for kind in kinds_in(map(parse, kinds)) if kind not in injected]
+    if not injected:
+        ran = replace(ran, notes=(f"no fault was injected: the test was over after {ran.sim_seconds:g} s", *ran.notes))
+    return ran.with_checks((*ran.checks, check_faults(missing, is_required=require_effect and not injected)))
+
+
+def _attempt(scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float, watcher: Watcher | None) -> Ran | None:
     """A run, or None if it has to be repeated, since its hosts shared memory."""
     world = sim.world
     ran = None
@@ -140,7 +172,7 @@ def _attempt(
             watcher.watching(world) if watcher is not None else contextlib.nullcontext(),
             world.isolated(scenario),
         ):
-            ran = _run(scenario, sim, conductor, most_s, is_faulty=is_faulty)
+            ran = _run(scenario, sim, conductor, most_s)
     except (NotSimulated, ConfigError):
         if world.memory is None or not world.memory.needs_rerun:
             raise
@@ -149,7 +181,7 @@ def _attempt(
         return None
     ran = replace(ran, notes=(*ran.notes, *world.memory.shared))
     if world.memory.mixed:  # another process would have gone another way
-        ran = replace(ran, valid="unknown", lines=(*ran.lines, *world.memory.mixed))
+        ran = ran.with_checks([*map(_doubted, ran.checks), Check("isolation", "unknown", tuple(world.memory.mixed))])
     return ran
 
 
@@ -160,13 +192,10 @@ def length(scenario: Scenario, arg: str | None = None) -> float:
     return max(LENGTH_S_MIN, float(f"{ran.sim_seconds:.2g}"))
 
 
-def _run(scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float, *, is_faulty: bool) -> Ran:
-    world = sim.world
+def _run(scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float) -> Ran:
+    world, claims = sim.world, sim.claims
     with world.patched():
         test = _test_of(rebind(scenario), sim)
-    claims = sim.claims
-    lines: list[str] = []
-    valid: Valid = "valid"
     failure: BaseException | None = None
     try:
         # An exception in the midst of a program could be caught by it.
@@ -175,43 +204,40 @@ def _run(scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float, *, i
     except (NotSimulated, ConfigError, Interrupted, KeyboardInterrupt):
         raise
     except BaseException as error:  # noqa: BLE001 - whatever the test raises is its verdict, `sys.exit` too
-        is_ours = isinstance(error, InternalError) and not isinstance(error, SimDeadlock)
-        valid = "unknown" if is_ours else "invalid"
         failure = cause(error)
-        what = "the run was given up" if is_ours else f"the test failed: {type(failure).__name__}"
-        lines.append(f"{what}{_said(failure)}")
-    if claims.broken:
-        lines += claims.broken.values()
-        valid = "invalid"
-    if world.unsupported:
-        lines += (f"{host} was refused something and went on: {what}" for host, what in world.unsupported)
-        valid = "unknown"  # on a real machine the program would have gone another way
-    if problems := conductor.problems():
-        lines += problems
-        valid = "invalid" if valid == "invalid" else "unknown"
+    checks = [check_test(failure), check_properties(claims.broken)]
+    unsupported = [f"{host} was refused something and went on: {what}" for host, what in world.unsupported]
+    if unsupported:
+        checks = [_doubted(check) for check in checks]
+    problems = (*unsupported, *conductor.problems())
+    checks.append(Check("harness", "unknown" if problems else "valid", problems))
     if sim.model is not None:
         Tripwire.disarm()  # the checker uses numpy and numba
         from splitbrain.harness.verdict.linearizable import check_model  # noqa: PLC0415 - most tests have no model
 
-        check = check_model(sim.ops, _model_of(sim.model), of_user=True)
-        if check.valid != "valid":
-            lines += check.lines
-            valid = "invalid" if "invalid" in (valid, check.valid) else "unknown"
-        elif sim.ops and not conductor.injected and all(op.type in ("invoke", "info") for op in sim.ops):
-            lines.append(
-                f"none of the {len(sim.ops) // 2} operations was answered, so nothing was checked: call done() on what "
-                "sim.operation gives"
-            )
-            valid = "invalid" if valid == "invalid" else "unknown"
-    seconds = world.loop.now_us / 1e6
-    notes = (*_notes(world), *_looseness(sim))
-    if is_faulty and not conductor.injected:
-        notes = (f"no fault struck: the test was over after {seconds:g} s", *notes)
+        checks += [check_model(sim.ops, _model_of(sim.model), of_user=True), check_answers(sim.ops)]
     return Ran(
-        world.streams.seed, valid, tuple(lines[:LINES_MAX]), sim.ops, conductor.injected, seconds, notes,
-        world.loop.trace_sha256, conductor.events, failure, sim.model, claims.reached,
-        claims.place,
-    )  # fmt: skip
+        seed=world.streams.seed,
+        valid="unknown",
+        lines=(),
+        ops=sim.ops,
+        faults=len(conductor.injections),
+        sim_seconds=world.loop.now_us / 1e6,
+        notes=(*_notes(world), *_looseness(sim)),
+        trace=world.loop.trace_sha256,
+        events=conductor.events,
+        error=failure,
+        model=sim.model,
+        reached=claims.reached,
+        broken_at=claims.place,
+        nodes=tuple(world.nodes),
+        injections=tuple(conductor.injections.values()),
+    ).with_checks(checks)
+
+
+def _doubted(check: Check) -> Check:
+    """Turn a failure that the simulator itself may have caused into unknown."""
+    return Check(check.name, "unknown", check.lines) if check.valid == "invalid" else check
 
 
 def _test_of(scenario: Any, sim: Sim) -> Test:
@@ -261,14 +287,6 @@ def cause(error: BaseException) -> BaseException:
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]
     return error
-
-
-def _said(error: BaseException) -> str:
-    """Its message; of a bare `assert`, which has none, the line."""
-    if str(error) or not isinstance(error, AssertionError):
-        return f": {error}" if str(error) else ""
-    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if is_user_file(frame.filename)]
-    return f": {frames[-1].line}" if frames and frames[-1].line else ""
 
 
 def raised(error: BaseException) -> str:

@@ -18,6 +18,7 @@ import msgspec
 from splitbrain.harness.scenario.conduct import Events
 from splitbrain.harness.scenario.execute import Ran
 from splitbrain.harness.shrink.ddmin import ddmin
+from splitbrain.harness.verdict.signature import signature
 from splitbrain.harness.sim.isolation.modules import is_user_file
 
 RUNS_MAX = 300
@@ -82,12 +83,5 @@ class _Search:
                 return
 
 
-def _mark(ran: Ran) -> tuple[Any, ...]:
-    """What makes two failures the same."""
-    if ran.error is None:
-        return (ran.valid,)
-    frames = traceback.extract_tb(ran.error.__traceback__)
-    place = next(
-        ((frame.filename, frame.lineno) for frame in reversed(frames) if is_user_file(frame.filename)), None
-    )
-    return (ran.valid, type(ran.error).__name__, place)
+def _mark(ran: Ran) -> tuple[str, str]:
+    return ran.valid, signature(ran.checks, "")

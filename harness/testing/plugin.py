@@ -62,8 +62,9 @@ def pytest_runtest_call(item: Any) -> Iterator[None]:
         seed=item.config.getoption("--splitbrain-seed"),
         seeds=item.config.getoption("--splitbrain-seeds"),
         first=_saved(item),
-        tell=_Progress(item).tell,
-        refuse=lambda sentence: pytest.fail.Exception(sentence, pytrace=False),
+        store=Path(str(item.config.rootdir)) / "store",
+        on_progress=_Progress(item).show,
+        make_error=lambda message: pytest.fail.Exception(message, pytrace=False),
         watch=tuple(name.rpartition(".")[2] for name in item.config.getoption("--splitbrain-watch")),
     )
     token = session.set(asked)
@@ -86,7 +87,7 @@ class _Progress:
         self._capture = item.config.pluginmanager.getplugin("capturemanager")
         self._next_s = time.monotonic() + QUIET_S
 
-    def tell(self, done: int, of: int) -> None:
+    def show(self, done: int, of: int) -> None:
         """Show it, at most twice a second."""
         if self._writer is None or time.monotonic() < self._next_s:
             return

@@ -10,11 +10,13 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 from splitbrain.checkers import History, Op
 from splitbrain.checkers.history import paired_places
 from splitbrain.harness.record.facts import FaultRecord
+from splitbrain.harness.requirements import TEST_WAS_OVER
 
 NEVER_NS = 2**63
 INDEXES_MAX = 1_000
@@ -89,14 +91,24 @@ class Overlaps:
         return Overlap(len(found), dict(sorted(by_outcome.items())), indexes)
 
 
-def without_effect(kinds: Sequence[str], faults: Sequence[FaultRecord], overlaps: Overlaps) -> dict[str, str]:
-    """Kinds that had no effect, and in which way."""
+def without_effect(
+    kinds: Sequence[str], faults: Sequence[FaultRecord], overlaps: Overlaps, *, is_test_driven: bool = False
+) -> dict[str, str]:
+    """Return the kinds that had no effect, each with the reason.
+
+    A user's test may wait while a fault is active, and look afterwards at what is left. So in a run that a test drives,
+    a fault counts as active until the end.
+    """
     missing: dict[str, str] = {}
     for kind in kinds:
         mine = [fault for fault in faults if fault.kind == kind]
+        if is_test_driven:
+            mine = [replace(fault, stopped_ns=None) for fault in mine]
         injected = [fault for fault in mine if fault.started_ns is not None]
         overlapped = [fault for fault in injected if overlaps.count(fault)]
-        if not mine:
+        if is_test_driven and not overlapped:
+            missing[kind] = "the test asked nothing after it had begun" if injected else TEST_WAS_OVER
+        elif not mine:
             missing[kind] = "none was planned: the run is too short for it, or has too few nodes"
         elif not injected:
             missing[kind] = _why_not_injected(mine)

@@ -13,8 +13,7 @@
                    the history fits the model and the system's own log (`--with-log`, `checkers.linear.committed`)
     harness        the harness did all it was asked to: faults injected and healed, final reads made, no node died by
                    itself, not interrupted
-    faults         every kind of fault had an effect; where that is required (`require_effect`; `splitbrain run` does
-                   so for kinds that are asked for by name) it may be unknown
+    faults         every kind of fault had an effect; unknown otherwise, if that is required (`harness.requirements`)
 
 Merged as invalid > unknown > valid. A checker that crashes is ``unknown``, and says with what.
 """
@@ -42,6 +41,7 @@ from splitbrain.harness.plan import liveness
 from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.requirements import fault_kinds
 from splitbrain.harness.verdict import availability, effect
 from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import Span
@@ -180,8 +180,8 @@ def check_availability(spans: Sequence[Span], config: Config, record: RunRecord)
 
 def check_effect(spans: Sequence[Span], config: Config, record: RunRecord) -> Check:
     """Did every kind of fault do something? Only where that is required it matters for the verdict."""
-    kinds = kinds_in(parse(one) for one in config.faults) or _kinds_by_hand(record)
-    missing = effect.without_effect(kinds, record.faults, effect.Overlaps(spans))
+    kinds = fault_kinds(config) or _kinds_by_hand(record)
+    missing = effect.without_effect(kinds, record.faults, effect.Overlaps(spans), is_test_driven=record.is_test_driven)
     lines = tuple(f"fault {kind} had no effect: {why}" for kind, why in missing.items())
     valid: Valid = "unknown" if missing and config.require_effect else "valid"
     return Check("faults", valid, lines, {"without_effect": missing})

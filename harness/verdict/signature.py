@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from splitbrain.checkers.words import BEFORE
 from splitbrain.harness.own_code import short
-from splitbrain.harness.verdict.checks import Check, merged
+from splitbrain.harness.verdict.checks import Check
 
 ANOMALY_CHARS = 160
 #: Of a linearizability violation that could not be classified within the bound of the search.
@@ -41,18 +41,15 @@ class Signature(NamedTuple):
 
 
 def signature(checks: Sequence[Check], system: str) -> str:
-    """Return the signature of a run, or "" if it is valid.
+    """Return the signature of a run, or "" if it is valid."""
+    failing = by_relevance(checks)
+    return str(Signature(short(failing[0].name), anomaly_of(failing[0]), short(system))) if failing else ""
 
-    It is that of the first check with the run's verdict. Among unknown checks a crash comes first, since it usually
-    causes the others.
-    """
-    verdict = merged(checks)
-    if verdict == "valid":
-        return ""
-    deciding = [check for check in checks if check.valid == verdict]
-    crashes = [check for check in deciding if verdict == "unknown" and "anomaly" in check.details]
-    check = (crashes or deciding)[0]
-    return str(Signature(short(check.name), anomaly_of(check), short(system)))
+
+def by_relevance(checks: Sequence[Check]) -> list[Check]:
+    """Return the checks that are not valid: the invalid ones, then a crash, which causes other unknowns, then those."""
+    failing = [check for check in checks if check.valid != "valid"]
+    return sorted(failing, key=lambda check: 0 if check.valid == "invalid" else 1 if "anomaly" in check.details else 2)
 
 
 def anomaly_of(check: Check) -> str:

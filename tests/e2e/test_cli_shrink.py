@@ -7,7 +7,8 @@ import sys
 import pytest
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.sweep.one import Task, run_one
+from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects import run_task
 from tests.tiers import found_within
 
 
@@ -25,7 +26,7 @@ def failing(tmp_path_factory):
     cwd = tmp_path_factory.mktemp("shrink")
     config = Config(bug="stale-read", time_limit_s=6.0)
     result = found_within(
-        30, lambda seed: run_one(Task(config, 1 + seed, keep=False)), until=lambda one: one.broken
+        30, lambda seed: run_task(Task(config, 1 + seed, keep=False)), until=lambda one: one.broken
     )
     run = splitbrain(
         "run", "--bug", "stale-read", "--time-limit", 6, "--seed", result.seed, "--json", cwd=cwd

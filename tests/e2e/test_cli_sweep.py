@@ -14,7 +14,7 @@ import pytest
 from rich.console import Console
 
 from splitbrain.harness.commands.sweep import UNTIL_UNKNOWN_S, _kept_until_s
-from splitbrain.harness.sweep import results
+from splitbrain.harness.campaign import results_file as results
 
 
 def splitbrain(*args, cwd):

@@ -13,7 +13,7 @@ import pytest
 import splitbrain
 from splitbrain.checkers import Op, linear, write_history
 from splitbrain.harness.cli import main
-from splitbrain.harness.sweep import pool
+from splitbrain.harness.campaign import pool
 
 SHORT = ["--time-limit", "6", "--seed", "1"]
 STALE_READ = [

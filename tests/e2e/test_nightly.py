@@ -17,7 +17,9 @@ from splitbrain.harness.nightly import night as nights
 from splitbrain.harness.nightly.findings import GIVEN_UP_AFTER, Finding, Night, Tally
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.record.files import taken
-from splitbrain.harness.sweep.one import Result, Task, run_one
+from splitbrain.harness.subjects.base import Result
+from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects import run_task
 from splitbrain.harness.verdict.checks import Check
 from tests.tiers import failing_plan
 
@@ -92,7 +94,7 @@ def without_clients(folder, **config):
     """Save a failure of nodes in which no client does anything, as `shrink` leaves it."""
     asked = Config(nodes=2, faults=(), time_limit_s=0.001, bug="vote-not-persisted", **config)
     plan = msgspec.structs.replace(plans.draw(asked, 1), ops=(), final=())
-    found = run_one(Task(plan.config, plan.seed, keep=False, plan=plan))
+    found = run_task(Task(plan.config, plan.seed, keep=False, plan=plan))
     assert (found.valid, found.ops) == ("invalid", 0)
     failure = corpus.Failure(suite="registers", signature=found.signature, since="2026-01-02", found_by="0.1")
     return corpus.save(folder, failure, plan, "an old story")
@@ -221,7 +223,7 @@ def test_an_interrupted_night_keeps_what_it_found(tmp_path):
     assert (done.interrupted, done.valid, seen) == (True, "invalid", [1])
     assert "no order is possible" in reports.markdown(done), "why, though there was no time for a story"
     (saved,) = corpus.read_all(wanted.failures)
-    assert run_one(Task(saved.plan.config, saved.plan.seed, keep=False, plan=saved.plan)).valid == "invalid"
+    assert run_task(Task(saved.plan.config, saved.plan.seed, keep=False, plan=saved.plan)).valid == "invalid"
 
 
 def test_two_nights_at_once_in_one_folder(night, tmp_path, capsys):
@@ -238,7 +240,7 @@ def test_a_failure_that_cannot_be_stored_is_one_all_the_same(tmp_path):
         nodes=3, rate_hz=150, time_limit_s=3, keys=2, faults=("partition-leader",), fault_interval_s=1,
         bug="stale-read", store=str(tmp_path / "full/store"),
     )  # fmt: skip
-    result = run_one(Task(config, failing_plan(config).seed))
+    result = run_task(Task(config, failing_plan(config).seed))
     assert (result.valid, result.run_dir) == ("invalid", None)
     assert "the run is not stored" in result.evidence[-1]
 

@@ -5,7 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.sweep.one import Task, run_one
+from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects import run_task
 from splitbrain.harness.systems.raft.disks import DiskLook, lost_in_restart
 from splitbrain.harness.systems.raft.snapshots import compared
 from splitbrain.raft.api import Put, Request
@@ -80,7 +81,7 @@ def test_a_node_is_looked_at_when_its_term_or_its_snapshot_is_new():
 )
 def test_nodes_that_nobody_restarts_show_what_a_restart_would_break(bug, says):
     config = Config(bug=bug, time_limit_s=2.0, recovery_s=1.0, nodes=3, faults=())
-    assert run_one(Task(config, 1, keep=False)).evidence[0].startswith(says)
+    assert run_task(Task(config, 1, keep=False)).evidence[0].startswith(says)
 
 
 class OldOrderKept(KeyValue):

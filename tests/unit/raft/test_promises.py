@@ -6,7 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.sweep.one import Task, run_one
+from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects import run_task
 from splitbrain.harness.systems.raft.leadership import Leadership
 from splitbrain.harness.systems.raft.promises import Promises
 from splitbrain.raft.bugs.snapshots import KeepsWrongTail
@@ -33,7 +34,7 @@ COMPACTED = {"snapshot_entries": 15, "snapshot_trailing": 0}
 
 def broken_by(bug, **settings):
     config = Config(bug=bug, **{"time_limit_s": 5.0, "recovery_s": 1.0, "nodes": 3, "faults": (), **settings})
-    result = run_one(Task(config, 1, keep=False))
+    result = run_task(Task(config, 1, keep=False))
     assert "invariants" in result.broken
     return result.evidence[0]
 
@@ -176,7 +177,7 @@ def test_what_no_client_may_notice_is_seen_in_the_node(bug, settings, says):
     config = Config(bug=bug, **{"time_limit_s": 5.0, "recovery_s": 1.0, "rate_hz": 100.0, **settings})
     result = found_within(
         30,
-        lambda seed: run_one(Task(config, seed, keep=False)),
+        lambda seed: run_task(Task(config, seed, keep=False)),
         until=lambda result: any(re.match(says, line) for line in result.evidence),
     )
     assert "invariants" in result.broken

@@ -15,8 +15,10 @@ from splitbrain.harness.run.execute import checked
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.shrink.attempt import attempt
 from splitbrain.harness.shrink.shrinker import Budget, shrink
-from splitbrain.harness.sweep.hunt import INSIDE
-from splitbrain.harness.sweep.one import Task, plan_of, run_one
+from splitbrain.harness.campaign.hunt import INSIDE
+from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.cluster import ClusterSubject
+from splitbrain.harness.subjects import run_task
 from splitbrain.nemesis.plan.faults import FaultError, Kill, Partition
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.trigger import Trigger
@@ -97,10 +99,10 @@ def test_hasty_changes_set_off_faults_as_other_changes_do():
 def test_clients_see_a_bug_under_its_focus_and_nothing_without_the_bug(monkeypatch, name, bug):
     monkeypatch.setattr(search, "ROUND", (getattr(focus, name),))
     tasks = (
-        Task(Config(bug=bug), seed, keep=False, stated=("bug",), looks_inside=False)
+        Task(Config(bug=bug), seed, keep=False, stated=("bug",), monitors_invariants=False)
         for seed in range(0, 200, 2)
     )
-    plan = plan_of(next(task for task in tasks if set(run_one(task).broken) - INSIDE))
+    plan = ClusterSubject().draw(next(task for task in tasks if set(run_task(task).broken) - INSIDE))
     right = attempt(replace(plan, config=replace(plan.config, bug=None)))
     assert (right.error, right.violations) == (None, ())
 

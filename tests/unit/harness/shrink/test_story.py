@@ -17,7 +17,8 @@ from splitbrain.harness.shrink import edits, faults, story
 from splitbrain.harness.shrink.attempt import DIED, INVARIANT, LIVENESS, Violation
 from splitbrain.harness.shrink.trace import Done, Event, Leads
 from splitbrain.harness.shrink.why import ANY_ORDER, INVARIANTS, PROMISES, why
-from splitbrain.harness.sweep.one import Task, run_one
+from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects import run_task
 from splitbrain.harness.systems.raft import simulated
 from splitbrain.nemesis.plan.faults import Kill, Membership, Partition, Pause
 from splitbrain.nemesis.plan.impacts import Now, resolve
@@ -179,7 +180,7 @@ def test_a_run_in_which_a_node_died_by_itself_is_stored_and_becomes_one_operatio
 ):
     monkeypatch.setattr(simulated, "_node_class", lambda *_: Dies)
     config = Config(nodes=3, time_limit_s=0.5, rate_hz=40.0, faults=(), recovery_s=0.0, store=str(tmp_path))
-    result = run_one(Task(config, 3))
+    result = run_task(Task(config, 3))
     assert (result.valid, result.broken) == ("unknown", (DIED,))
     assert result.run_dir is not None
     assert main(["shrink", result.run_dir, "--json"]) == 2

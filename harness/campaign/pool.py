@@ -31,11 +31,13 @@ from concurrent.futures import (
 from multiprocessing import connection, get_context, get_start_method
 from queue import Empty, SimpleQueue
 from types import FrameType
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, Generic, NamedTuple, TypeVar, cast
 
-from splitbrain.harness.interrupts import answer, held, postponed
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.interrupts import UNINTERRUPTED, answer, held, postponed
 
 UNDER_WAY_EACH = 2
+JOBS_MAX = 10_000
 POLL_S = 0.5
 PARENT_POLL_S = 1.0
 HEAL_TIMEOUT_S = 30.0
@@ -49,12 +51,30 @@ T = TypeVar("T")
 R = TypeVar("R")
 MakeExecutor = Callable[[], Executor]
 
-#: A worker that is told to end does first to its end what it does with this lock: a run directory is whole, or gone.
-UNBROKEN = threading.RLock()
-
 # Kept: simulations replace the functions of the module.
 _now_s = time.monotonic
 _told: SimpleQueue[None] = SimpleQueue()  # and no event, whose lock a second signal would wait for
+
+
+class Workers(NamedTuple):
+    """How many tasks run at a time, and the factory of the executor that runs them."""
+
+    jobs: int
+    make: MakeExecutor
+
+
+def job_count(jobs: int | None, default: int | None = None) -> int:
+    """Validate `--jobs`; without it and without a default, one for each core."""
+    if jobs is None:
+        return default or os.cpu_count() or 1
+    if not 1 <= jobs <= JOBS_MAX:
+        raise ConfigError(f"jobs is {jobs}; give a number of worker processes from 1 to {JOBS_MAX}")
+    return jobs
+
+
+def local_workers(jobs: int) -> Workers:
+    """Return so many worker processes on this machine."""
+    return Workers(jobs, local(jobs))
 
 
 def local(jobs: int) -> MakeExecutor:
@@ -109,7 +129,7 @@ def _end_with(parent: int) -> None:
     interrupted: object = _on_told
     while _now_s() < deadline_s:
         handler = signal.getsignal(signal.SIGTERM)
-        if handler is _on_told and UNBROKEN.acquire(timeout=0.1):
+        if handler is _on_told and UNINTERRUPTED.acquire(timeout=0.1):
             break
         if handler is not _on_told and handler is not interrupted:
             interrupted = handler

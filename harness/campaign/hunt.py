@@ -20,19 +20,21 @@ from __future__ import annotations
 
 import itertools
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
-from splitbrain.harness.shrink.attempt import DIED
 from splitbrain.harness.shrink.shrinker import Budget, shrink
-from splitbrain.harness.sweep.one import Task, config_of, run_one
+from splitbrain.harness.campaign.loop import run_tasks
+from splitbrain.harness.subjects.base import CRASH, Task
+from splitbrain.harness.subjects.cluster import config_of
 
 #: Checks that look into nodes, or at time; all others need nothing but what clients saw.
-INSIDE = frozenset({"invariants", "liveness", DIED})
+INSIDE = frozenset({"invariants", "liveness", CRASH})
 SURVIVAL_SHARE = 1 / 6  # of the budget, for mutants that are to survive it
 
 State = Literal["dead", "missed", "survived", "killed", "failed"]
@@ -109,16 +111,16 @@ def hunt(prey: Prey) -> Trophy:
     runs = 0
     failing: Task | None = None
     passed_s = first_s = 0.0
-    for seed in itertools.count():
-        task = Task(
-            prey.config,
-            seed,
-            keep=False,
-            stated=("bug",),
-            looks_inside=first is None,
-            most_s=budget_s - passed_s,
-        )
-        result = run_one(task)
+    task = Task(prey.config, 0, keep=False, stated=("bug",))
+
+    def tasks() -> Iterator[Task]:
+        nonlocal task
+        for seed in itertools.count():
+            task = replace(task, seed=seed, monitors_invariants=first is None, cpu_limit_s=budget_s - passed_s)
+            yield task
+
+    for result in run_tasks(tasks()):
+        seed = result.seed
         runs += 1
         before_s, passed_s = passed_s, time.process_time() - started_s
         if result.broken:

@@ -8,8 +8,10 @@ Rules of this module
 
 from __future__ import annotations
 
+import contextlib
 import datetime as dt
 import os
+from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Self
@@ -20,7 +22,8 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.own_code import short
 from splitbrain.harness.record.store import unwritable
-from splitbrain.harness.sweep.one import Result
+from splitbrain.harness.subjects.base import DISAGREEMENT, Result
+from splitbrain.harness.verdict.stored import signature_of
 
 SAME_SECOND_MAX = 1000
 
@@ -104,7 +107,7 @@ def resume(path: Path) -> ResultsFile:
         whole = data[: data.rfind(b"\n") + 1]
         lines = whole.splitlines()
         header = msgspec.json.decode(lines[0] if lines else b"", type=Header)
-        done = tuple(msgspec.json.decode(line, type=Result) for line in lines[1:])
+        done = _migrated([msgspec.json.decode(line, type=Result) for line in lines[1:]], header.config.system)
         if len(whole) < len(data):
             os.truncate(path, len(whole))
         return ResultsFile(path, header, done)
@@ -114,3 +117,17 @@ def resume(path: Path) -> ResultsFile:
         raise ConfigError(
             f"sweep {path}: not the results file of a sweep: {error}; give another file"
         ) from None
+
+
+def _migrated(results: Sequence[Result], system: str) -> tuple[Result, ...]:
+    """Give the failures that an earlier release found today's signatures, so that one bug stays one group."""
+    migrated = []
+    for result in results:
+        name = result.signature
+        if name and name != DISAGREEMENT and not name.endswith(f" ({short(system)})"):
+            name = f"{name} ({short(system)})"
+            if result.run_dir is not None:
+                with contextlib.suppress(OSError, ValueError, KeyError):  # the run may have been removed
+                    name = signature_of(Path(result.run_dir))
+        migrated.append(msgspec.structs.replace(result, signature=name))
+    return tuple(migrated)

@@ -9,7 +9,7 @@ import msgspec
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
 from splitbrain.harness.shrink.attempt import attempt
-from splitbrain.harness.sweep.reached import Observer
+from splitbrain.harness.subjects.coverage import Observer
 
 SMALL = Config(nodes=3, concurrency=3, time_limit_s=1.0, rate_hz=20.0, recovery_s=0.3)
 
@@ -33,9 +33,9 @@ def test_looking_at_a_run_changes_nothing_and_sees_the_same_again():
 def test_the_same_states_have_the_same_numbers_in_another_process():
     code = (
         "import json; from splitbrain.harness.config import Config;"
-        "from splitbrain.harness.sweep.one import Task, run_one;"
+        "from splitbrain.harness.subjects import Task, run_task;"
         "c = Config(nodes=3, concurrency=3, time_limit_s=1.0, rate_hz=20.0, recovery_s=0.3);"
-        "print(json.dumps(run_one(Task(c, 3, keep=False)).features))"
+        "print(json.dumps(run_task(Task(c, 3, keep=False)).features))"
     )
     found = {
         subprocess.run(

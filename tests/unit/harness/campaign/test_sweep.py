@@ -18,10 +18,13 @@ from splitbrain.harness.interrupts import held, interruptible, postponed
 from splitbrain.harness.plan.swarm import swarmed
 from splitbrain.harness.shrink.attempt import DIED
 from splitbrain.harness.sim.kernel.loop import SimLoop
-from splitbrain.harness.sweep import pool, results
-from splitbrain.harness.sweep.board import Board
-from splitbrain.harness.sweep.one import Result, Task, failed, run_one
-from splitbrain.harness.sweep.results import Header
+from splitbrain.harness.campaign import pool, results_file as results
+from splitbrain.harness.campaign.board import Board
+from splitbrain.harness.subjects.base import Result
+from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.base import failed
+from splitbrain.harness.subjects import run_task
+from splitbrain.harness.campaign.results_file import Header
 from splitbrain.raft.node import Node
 
 SMALL = Config(time_limit_s=0.5, rate_hz=20.0, recovery_s=0.5)
@@ -141,7 +144,7 @@ def test_tasks_are_taken_as_there_is_room_for_them():
 
 
 def test_one_seed_runs_to_a_result_and_repeats_itself():
-    first, second = (msgspec.structs.replace(run_one(Task(SMALL, 7)), wall_seconds=0) for _ in range(2))
+    first, second = (msgspec.structs.replace(run_task(Task(SMALL, 7)), wall_seconds=0) for _ in range(2))
     assert first == second
     assert first.seed == 7
     assert first.ops > 0
@@ -149,7 +152,7 @@ def test_one_seed_runs_to_a_result_and_repeats_itself():
 
 
 def test_what_cannot_be_run_is_unknown_and_says_why():
-    result = run_one(Task(msgspec.structs.replace(SMALL, workload="nonsense"), 1))
+    result = run_task(Task(msgspec.structs.replace(SMALL, workload="nonsense"), 1))
     assert result.valid == "unknown"
     assert "nonsense" in result.evidence[0]
 
@@ -264,7 +267,7 @@ def test_a_node_in_an_endless_loop_ends_and_the_sweep_does_too(monkeypatch):
 
     monkeypatch.setattr(SimLoop, "patience_s", 0.1)
     monkeypatch.setattr(Node, "_snapshot_is_due", goes_round)
-    result = run_one(Task(msgspec.structs.replace(SMALL, faults=(), nodes=3), 1, keep=False))
+    result = run_task(Task(msgspec.structs.replace(SMALL, faults=(), nodes=3), 1, keep=False))
     assert DIED in result.broken
 
 

@@ -12,9 +12,10 @@ from splitbrain.harness.clusters.sim import base
 from splitbrain.harness.commands.hunt import HEADER, markdown, told
 from splitbrain.harness.config import Config
 from splitbrain.harness.shrink.attempt import DIED
-from splitbrain.harness.sweep import pool
-from splitbrain.harness.sweep.hunt import Find, Prey, Trophy, hunt, summary
-from splitbrain.harness.sweep.one import Task, run_one
+from splitbrain.harness.campaign import pool
+from splitbrain.harness.campaign.hunt import Find, Prey, Trophy, hunt, summary
+from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects import run_task
 from splitbrain.raft.bugs import BUGS
 
 
@@ -32,16 +33,16 @@ def test_a_bug_is_found_by_its_history():
 def test_replicas_that_differ_are_found_although_no_client_read_them():
     """A read that counts changes a number that no client is told."""
     config = Config(bug="read-changes-state", time_limit_s=5.0, faults=(), recovery_s=1.0)
-    result = run_one(Task(config, 1, keep=False))
+    result = run_task(Task(config, 1, keep=False))
     assert result.broken == ("invariants",)
     assert "have applied the same entries up to" in result.evidence[0]
-    assert run_one(Task(Config(time_limit_s=5.0, faults=(), recovery_s=1.0), 1, keep=False)).valid == "valid"
+    assert run_task(Task(Config(time_limit_s=5.0, faults=(), recovery_s=1.0), 1, keep=False)).valid == "valid"
 
 
 @pytest.mark.parametrize("bug", ["uncommitted-bytes-leak", "inflight-leak"])
 def test_a_cluster_that_answers_reads_and_no_writes_makes_no_progress(bug):
     config = Config(bug=bug, time_limit_s=5.0, faults=(), liveness=True)
-    result = run_one(Task(config, 1, keep=False))
+    result = run_task(Task(config, 1, keep=False))
     assert result.broken == ("liveness",)
     assert any("and none to " in line for line in result.evidence)
 
@@ -98,7 +99,7 @@ def test_what_is_no_bug_survives():
     ids=["a learner lags when a new leader is to promote it", "the run ends just after a restore"],
 )
 def test_what_is_no_bug_survives_rare_moments(seed, config):
-    assert run_one(Task(config, seed, keep=False)).valid == "valid"
+    assert run_task(Task(config, seed, keep=False)).valid == "valid"
 
 
 def test_the_summary_counts_bugs_only():
@@ -194,7 +195,7 @@ def test_what_cannot_be_hunted_is_refused(capsys, args, says):
 
 
 def test_a_run_is_interrupted_when_the_budget_is_spent():
-    result = run_one(Task(Config(time_limit_s=600), 1, keep=False, most_s=1.0))
+    result = run_task(Task(Config(time_limit_s=600), 1, keep=False, cpu_limit_s=1.0))
     assert result.valid == "unknown"
     assert any(line.startswith("interrupted at ") for line in result.evidence)
 
@@ -202,6 +203,6 @@ def test_a_run_is_interrupted_when_the_budget_is_spent():
 def test_a_run_whose_messages_multiply_is_given_up(monkeypatch):
     monkeypatch.setattr(base, "CALLBACKS_MAX_PER_S", 100)
     monkeypatch.setattr(base, "CALLBACKS_MAX_PER_OP", 1)
-    result = run_one(Task(Config(time_limit_s=5.0, faults=()), 1, keep=False))
+    result = run_task(Task(Config(time_limit_s=5.0, faults=()), 1, keep=False))
     assert result.valid == "unknown"
     assert "the run was given up after 1," in result.evidence[0]

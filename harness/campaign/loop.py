@@ -1,0 +1,102 @@
+"""The loop that runs seeds, in this process or on workers."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable, Generator, Iterable, Iterator
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from splitbrain.harness.campaign.tally import Tally
+from splitbrain.harness.requirements import campaign_faults, for_single_run
+from splitbrain.harness.subjects import run_task
+from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task, failed
+
+if TYPE_CHECKING:
+    from splitbrain.harness.campaign.pool import Workers
+
+STORED_MAX = 100  # run directories of one campaign; later failures are listed with their seeds
+
+Work = Callable[[Task], Result]
+
+
+@dataclass(slots=True)
+class Campaign:
+    """One configuration under many seeds.
+
+    Attributes:
+        task: the template of all tasks; its seed is replaced.
+        stated: the settings that the user set, if the task does not list them.
+        is_single_run: the user asked for one particular seed. It is judged alone, by the rules of a run.
+        stops_at_failure: start no seed after one that is not valid. Seeds start in order, so the lowest is found.
+        until_s: start no seed after so many seconds.
+        tally: the results so far, and their verdict.
+    """
+
+    task: Task
+    stated: tuple[str, ...] = ()
+    is_single_run: bool = False
+    stops_at_failure: bool = False
+    until_s: float | None = None
+    tally: Tally = field(init=False)
+
+    def __post_init__(self) -> None:
+        config, stated = self.task.config, self.task.stated or self.stated
+        if self.is_single_run:
+            self.task = replace(self.task, config=for_single_run(config, stated))
+            self.tally = Tally(requires_properties=False)
+        else:
+            self.tally = Tally(required_faults=campaign_faults(config, stated))
+
+    def run(
+        self,
+        seeds: Iterable[int],
+        workers: Workers | None = None,
+        *,
+        work: Work = run_task,
+        idle: Callable[[], None] = lambda: None,
+    ) -> Generator[Result, None, None]:
+        """Run seeds, count their results and yield them; see `run_tasks`."""
+        with contextlib.closing(run_tasks(self._tasks(seeds), workers, work=work, idle=idle)) as results:
+            for result in results:
+                yield self.tally.add(result)
+
+    def _tasks(self, seeds: Iterable[int]) -> Iterator[Task]:
+        started_s = time.monotonic()
+        for seed in seeds:
+            if self.stops_at_failure and self.tally.has_failure:
+                return
+            if self.until_s is not None and time.monotonic() - started_s >= self.until_s:
+                return
+            yield replace(self.task, seed=seed, keep=self.task.keep and self.tally.stored < STORED_MAX)
+
+
+def run_tasks(
+    tasks: Iterable[Task],
+    workers: Workers | None = None,
+    *,
+    work: Work = run_task,
+    idle: Callable[[], None] = lambda: None,
+) -> Generator[Result, None, None]:
+    """Yield results as they arrive. After a disagreement of the checkers no verdict can be trusted, so it ends the loop.
+
+    Args:
+        tasks: asked for the next task when a worker is free.
+        workers: None runs the tasks in this process.
+        work: runs one task.
+        idle: called about twice a second while the workers are busy.
+    """
+    if workers is None:
+        results = (work(task) for task in tasks)
+    else:
+        from splitbrain.harness.campaign import pool  # noqa: PLC0415 - slow to load
+
+        results = pool.results(tasks, *workers, work=work, failed=failed, idle=idle)
+    with contextlib.closing(results):
+        for result in results:
+            yield result
+            if result.signature == DISAGREEMENT:
+                return

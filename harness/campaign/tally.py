@@ -1,0 +1,157 @@
+"""The results of a campaign, and its verdict.
+
+A campaign is invalid if any seed is. Otherwise it is valid only if it tested what it was asked to. It is unknown if
+
+    - a seed is unknown, except for a thin one (`Result.is_thin`) among enough others;
+    - no seed ran, or it was interrupted;
+    - a required kind of fault took effect in no seed (`harness.requirements`);
+    - a `splitbrain.sometimes` held in no seed.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, field
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.words import counted
+from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, Valid
+from splitbrain.harness.subjects.base import DISAGREEMENT, Result
+
+GROUPS_MAX = 500
+SEEDS_KEPT = 1_000  # of each group
+THIN_SHARE_MAX = 0.5
+
+
+@dataclass(slots=True)
+class Group:
+    """The seeds with one signature.
+
+    Attributes:
+        first: the result of the lowest of them.
+        run_dir: of any of them that was stored.
+    """
+
+    first: Result
+    count: int = 0
+    seeds: list[int] = field(default_factory=list)
+    run_dir: str | None = None
+
+
+@dataclass(slots=True)
+class Tally:
+    """Counts of results.
+
+    Attributes:
+        required_faults: kinds that must take effect in some seed.
+        requires_any_fault: at least one fault, of any kind, must take effect.
+        requires_properties: every `splitbrain.sometimes` must hold in some seed.
+        thin: how many of the unknown seeds are thin.
+        stored: how many results have a run directory.
+        without_faults: in how many seeds no fault was injected.
+        reached: the state coverage of all seeds.
+        effects: for each kind of fault, "" if it took effect in some seed, else why it did not.
+    """
+
+    required_faults: tuple[str, ...] = ()
+    requires_any_fault: bool = False
+    requires_properties: bool = True
+    is_interrupted: bool = False
+    seeds: int = 0
+    by_verdict: Counter[Valid] = field(default_factory=Counter)
+    thin: int = 0
+    stored: int = 0
+    ops: int = 0
+    faults: int = 0
+    without_faults: int = 0
+    sim_seconds: float = 0.0
+    wall_seconds: float = 0.0
+    recovered_ms_max: float | None = None
+    reached: set[int] = field(default_factory=set)
+    effects: dict[str, str] = field(default_factory=dict)
+    properties: dict[str, bool] = field(default_factory=dict)
+    groups: dict[str, Group] = field(default_factory=dict)
+
+    def add(self, result: Result) -> Result:
+        """Count a result, and return it with only those features that no earlier seed reached."""
+        self.seeds += 1
+        self.by_verdict[result.valid] += 1
+        self.thin += result.is_thin
+        self.stored += result.run_dir is not None
+        self.ops += result.ops
+        self.faults += result.faults
+        self.without_faults += not result.faults
+        self.sim_seconds += result.sim_seconds
+        self.wall_seconds += result.wall_seconds
+        if result.recovered_ms is not None:
+            self.recovered_ms_max = max(result.recovered_ms, self.recovered_ms_max or 0.0)
+        for kind, why in result.effects.items():
+            self.effects[kind] = why and self.effects.get(kind, why)
+        for name, held in result.properties.items():
+            self.properties[name] = held or self.properties.get(name, False)
+        self._group(result)
+        new = tuple(dict.fromkeys(feature for feature in result.features if feature not in self.reached))
+        self.reached.update(new)
+        return replace(result, features=new, new_features=len(new))
+
+    def _group(self, result: Result) -> None:
+        # Unknown seeds may fill the table, but must not hide a failure.
+        groups_max = GROUPS_MAX * (2 if result.valid == "invalid" or result.signature == DISAGREEMENT else 1)
+        if not result.signature or (result.signature not in self.groups and len(self.groups) >= groups_max):
+            return
+        group = self.groups.setdefault(result.signature, Group(result))
+        if (result.is_thin, result.seed) < (group.first.is_thin, group.first.seed):
+            group.first = result
+        group.count += 1
+        if len(group.seeds) < SEEDS_KEPT:
+            group.seeds.append(result.seed)
+        group.run_dir = group.run_dir or result.run_dir
+
+    @property
+    def has_failure(self) -> bool:
+        """Whether some seed rules out a pass, whatever the other seeds do."""
+        return self.by_verdict["invalid"] + self.by_verdict["unknown"] > self.thin
+
+    def failures(self) -> list[Group]:
+        """Return the groups that rule out a pass: invalid ones first, then by their lowest seed."""
+        groups = [group for group in self.groups.values() if not group.first.is_thin or self._is_too_thin]
+        return sorted(
+            groups, key=lambda group: (group.first.valid != "invalid", group.first.is_thin, group.first.seed)
+        )
+
+    @property
+    def _is_too_thin(self) -> bool:
+        return self.thin > THIN_SHARE_MAX * self.seeds
+
+    def gaps(self) -> list[str]:
+        """Return what the campaign as a whole did not test, as messages."""
+        if not self.seeds:
+            return ["no seed ran"]
+        seeds = counted(self.seeds, "seed")
+        gaps = [
+            f"fault {kind} had no effect in any of {seeds}: {why}"
+            for kind in self.required_faults
+            if (why := self.effects.get(kind, "no run had it"))
+        ]
+        if self.requires_any_fault and "" not in self.effects.values():
+            gaps.append(f"no fault had an effect in any of {seeds}")
+        if self.requires_properties and (never := [name for name, held in self.properties.items() if not held]):
+            gaps.append(f"in none of {seeds} did this hold: {', '.join(never)}")
+        if self._is_too_thin:
+            gaps.append(
+                f"in {self.thin} of {seeds} some kind of operation never succeeded; raise the rate or the time limit"
+            )
+        return gaps
+
+    @property
+    def valid(self) -> Valid:
+        """The verdict of the campaign; see the module."""
+        if self.by_verdict["invalid"]:
+            return "invalid"
+        return "unknown" if self.has_failure or self.is_interrupted or self.gaps() else "valid"
+
+    @property
+    def exit_code(self) -> int:
+        """The exit code of a command that ran this campaign."""
+        return EXIT_INTERNAL if DISAGREEMENT in self.groups else EXIT_CODES[self.valid]

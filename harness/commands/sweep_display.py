@@ -1,0 +1,142 @@
+"""The progress and the summary of a sweep: a live table on a terminal, plain lines elsewhere, and JSON."""
+
+from __future__ import annotations
+
+import time
+from typing import Any, Self
+
+from rich.console import Group as Rows
+from rich.live import Live
+from rich.progress_bar import ProgressBar
+from rich.table import Table
+from rich.text import Text
+
+from splitbrain.checkers.text import one_line
+from splitbrain.harness.campaign.tally import Group, Tally
+from splitbrain.harness.console import Console
+from splitbrain.harness.errors import JSON_VALID
+from splitbrain.harness.record import files
+from splitbrain.harness.subjects.base import Result
+
+SEEDS_SHOWN = 6
+GROUPS_SHOWN = 12
+PLAIN_INTERVAL_S = 5.0
+
+
+class SweepDisplay:
+    """Shows a tally; a context manager for as long as seeds run.
+
+    Args:
+        tally: may hold the results of a resumed sweep.
+        total: how many seeds there will be; None for a sweep with a time limit.
+    """
+
+    def __init__(self, tally: Tally, total: int | None, console: Console) -> None:
+        self.tally = tally
+        self._total = total
+        self._console = console
+        self._resumed = tally.seeds
+        self._started_s = self._shown_s = time.monotonic()
+        self._live = Live(console=console, refresh_per_second=4, transient=True) if console.is_terminal else None
+
+    def __enter__(self) -> Self:
+        if self._live is not None:
+            self._live.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._live is not None:
+            self._live.stop()
+
+    def announce(self, result: Result) -> None:
+        """Show a result that has just arrived."""
+        if result.valid == "invalid" and self._live is None:
+            where = f"  {result.run_dir}" if result.run_dir else ""
+            self._print(f"seed {result.seed}: invalid, {one_line(result.signature + where)}")
+        self.refresh()
+
+    def refresh(self) -> None:
+        """Redraw the table, or print a line of progress now and then."""
+        if self._live is not None:
+            self._live.update(self._table())
+        elif time.monotonic() - self._shown_s >= PLAIN_INTERVAL_S:
+            self._shown_s = time.monotonic()
+            self._print(self._progress())
+
+    def closing_lines(self) -> list[str]:
+        """Return the groups with what to type next, what was not tested, and the totals."""
+        lines = []
+        groups = self._groups()
+        for group in groups[:GROUPS_SHOWN]:
+            first = group.first
+            seeds = " ".join(map(str, group.seeds[:SEEDS_SHOWN])) + " ..." * (group.count > SEEDS_SHOWN)
+            lines.append(f"{first.valid}: {group.count} x {one_line(first.signature)}  (seeds {seeds})")
+            if first.valid == "unknown":
+                lines.append(f"    {one_line(first.reason)}")
+            if group.run_dir is not None:
+                lines += [f"    {name}: {files.command(name, group.run_dir)}" for name in ("replay", "shrink")]
+        if len(groups) > GROUPS_SHOWN:
+            lines.append(f"and {len(groups) - GROUPS_SHOWN} more kinds in the results file")
+        return [*lines, *(f"unknown: {one_line(gap)}" for gap in self.tally.gaps()), self._progress()]
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the summary for `--json`."""
+        tally = self.tally
+        return {
+            "valid": JSON_VALID[tally.valid],
+            "seeds": tally.seeds,
+            "ops": tally.ops,
+            "faults": tally.faults,
+            "invalid": tally.by_verdict["invalid"],
+            "unknown": tally.by_verdict["unknown"],
+            "untested": tally.gaps(),
+            "sim_seconds": round(tally.sim_seconds, 3),
+            "states_reached": len(tally.reached),
+            "recovered_ms_max": tally.recovered_ms_max,
+            "groups": [
+                {
+                    "signature": group.first.signature,
+                    "valid": JSON_VALID[group.first.valid],
+                    "count": group.count,
+                    "seeds": group.seeds[:SEEDS_SHOWN],
+                    "run_dir": group.run_dir,
+                }
+                for group in self._groups()
+            ],
+            "resumed": self._resumed,
+            "interrupted": tally.is_interrupted,
+            "seeds_per_minute": round(self._per_minute(), 1),
+            "wall_seconds": round(time.monotonic() - self._started_s, 3),
+        }
+
+    def _groups(self) -> list[Group]:
+        """Return the invalid groups first, and the more frequent first."""
+        groups = self.tally.groups.values()
+        return sorted(groups, key=lambda one: (one.first.valid != "invalid", -one.count, one.first.signature))
+
+    def _per_minute(self) -> float:
+        elapsed_s = time.monotonic() - self._started_s
+        return (self.tally.seeds - self._resumed) * 60 / elapsed_s if elapsed_s > 0 else 0.0
+
+    def _progress(self) -> str:
+        tally = self.tally
+        of = f" of {self._total}" if self._total is not None else ""
+        slowest = tally.recovered_ms_max
+        recovery = f", slowest recovery {slowest / 1000:.2f} s" if slowest is not None else ""
+        return (
+            f"{tally.seeds}{of} seeds, {self._per_minute():.0f} a minute, {tally.faults} faults injected, "
+            f"{tally.ops} operations, {len(tally.reached)} states reached, "
+            f"{tally.by_verdict['invalid']} invalid, {tally.by_verdict['unknown']} unknown{recovery}"
+        )
+
+    def _table(self) -> Rows:
+        table = Table("verdict", "times", "what", "first seeds", box=None, pad_edge=False)
+        for group in self._groups()[:GROUPS_SHOWN]:
+            first = group.first
+            row = (first.valid, str(group.count), first.signature, " ".join(map(str, group.seeds[:SEEDS_SHOWN])))
+            table.add_row(*(Text(cell, style="red" if first.valid == "invalid" else "yellow") for cell in row))
+        bar = ProgressBar(total=self._total or 1, completed=self.tally.seeds if self._total else 0, width=40)
+        return Rows(bar, Text(self._progress()), *([table] if self.tally.groups else []))
+
+    def _print(self, line: str) -> None:
+        self._console.print(line, highlight=False, markup=False, soft_wrap=True)

@@ -1,0 +1,49 @@
+"""Which faults must take effect for a test to pass.
+
+A fault that the user names is part of the test: without it the verdict is unknown. One run must show an effect of every
+named kind. A campaign must show one in at least one of its seeds, since any single seed may miss it.
+`Config.require_effect` overrides this: True requires the effect in every run, False in none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+import msgspec
+
+from splitbrain.harness.config import DEFAULT_FAULTS, Config
+from splitbrain.nemesis.plan.composition import kinds_in, parse
+
+TEST_WAS_OVER = "the test was over before it began; let the test last longer"
+
+
+def fault_kinds(config: Config) -> tuple[str, ...]:
+    """Return the kinds of fault in a configuration, including those inside compositions.
+
+    >>> fault_kinds(Config(faults=("any(kill,partition)", "pause")))
+    ('kill', 'partition', 'pause')
+    """
+    return tuple(kinds_in(map(parse, config.faults)))
+
+
+def campaign_faults(config: Config, stated: Collection[str] = ()) -> tuple[str, ...]:
+    """Return the kinds that must take effect in some seed of a campaign; `stated` are the settings that the user set."""
+    return fault_kinds(config) if config.require_effect is not False and _names_faults(config, stated) else ()
+
+
+def for_single_run(config: Config, stated: Collection[str] = (), *, has_fault_plan: bool = False) -> Config:
+    """Decide `require_effect` for a run that stands alone. A composition may leave out kinds, so it requires none."""
+    if config.require_effect is not None:
+        return config
+    is_composed = any("(" in fault for fault in config.faults)
+    is_required = (_names_faults(config, stated) and not is_composed) if config.faults else has_fault_plan
+    return msgspec.structs.replace(config, require_effect=is_required)
+
+
+def for_campaign(config: Config) -> Config:
+    """Decide `require_effect` for one seed of a campaign, which is judged as a whole."""
+    return msgspec.structs.replace(config, require_effect=bool(config.require_effect))
+
+
+def _names_faults(config: Config, stated: Collection[str]) -> bool:
+    return config.faults != DEFAULT_FAULTS or "faults" in stated or config.scenario is not None

@@ -1,0 +1,78 @@
+"""The checks of a scenario's run.
+
+    test           the test returned: it neither raised an exception nor hung
+    property       every `splitbrain.always` held
+    harness        the simulator supported all that the programs did, and injected all faults
+    linearizable   the recorded operations fit `Sim.model`, if one is set
+    stats          with a model, some operation was answered
+    faults         some of the named faults were injected
+"""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Mapping, Sequence
+
+from splitbrain.checkers.history import Op
+from splitbrain.harness.errors import InternalError
+from splitbrain.harness.requirements import TEST_WAS_OVER
+from splitbrain.harness.sim.isolation.modules import is_user_file
+from splitbrain.harness.sim.kernel.loop import SimDeadlock
+from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.signature import normalize
+
+
+def check_test(error: BaseException | None) -> Check:
+    """Judge what the test raised.
+
+    The anomaly is the exception and the user's source line, which stay the same when values change or lines move. The
+    message of an assertion is left out, because pytest rewrites it.
+    """
+    if error is None:
+        return Check("test", "valid")
+    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if is_user_file(frame.filename)]
+    source = (frames[-1].line or "") if frames else ""
+    is_assertion = isinstance(error, AssertionError)
+    message = str(error) or (source if is_assertion else "")
+    detail = f": {message}" if message else ""
+    if is_pytest_outcome(error):
+        return Check("test", "unknown", (f"the test did not run to its end: {type(error).__name__}{detail}",))
+    if isinstance(error, InternalError) and not isinstance(error, SimDeadlock):
+        return Check("test", "unknown", (f"the run was given up{detail}",))
+    name = type(error).__name__
+    anomaly = name if is_assertion and source else f"{name}{normalize(detail)}"
+    anomaly += f" at `{source}`" if source else ""
+    return Check("test", "invalid", (f"the test failed: {name}{detail}",), {"anomaly": anomaly})
+
+
+def is_pytest_outcome(error: BaseException | None) -> bool:
+    """Whether the test called `pytest.skip` or the like, which is no failure."""
+    names = {kind.__name__ for kind in type(error).__mro__}
+    return "OutcomeException" in names and "Failed" not in names
+
+
+def check_properties(broken: Mapping[str, str]) -> Check:
+    """Judge the properties; `broken` holds a message for the name of each one that did not hold."""
+    if not broken:
+        return Check("property", "valid")
+    return Check("property", "invalid", tuple(broken.values()), {"anomaly": next(iter(broken))})
+
+
+def check_answers(ops: Sequence[Op]) -> Check:
+    """Require that the model had something to check."""
+    if any(op.type in ("ok", "fail") for op in ops):
+        return Check("stats", "valid")
+    why = (
+        f"none of the {len(ops) // 2} operations was answered, so nothing was checked: call done() on what "
+        "sim.operation gives"
+        if ops
+        else "sim.model is set, but no operation was recorded, so nothing was checked: use sim.operation"
+    )
+    return Check("stats", "unknown", (why,))
+
+
+def check_faults(missing: Sequence[str], *, is_required: bool) -> Check:
+    """Report the named kinds of fault that were not injected; if one was required, the run is unknown."""
+    lines = tuple(f"fault {kind} had no effect: {TEST_WAS_OVER}" for kind in missing)
+    details = {"without_effect": dict.fromkeys(missing, TEST_WAS_OVER)}
+    return Check("faults", "unknown" if is_required else "valid", lines, details)

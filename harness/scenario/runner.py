@@ -1,0 +1,98 @@
+"""A scenario bound to its configuration: runs a seed, or searches the orders of its events.
+
+The search is delay-bounded (`harness.sim.kernel.delay_bounding`). It runs the order without late events first, then
+every order with one, with two, and so on, so the first failure has the fewest. An event is made late only if that
+changes the order in which some host sees events.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from splitbrain.checkers.words import counted
+from splitbrain.harness.config import Config, ScenarioConfig
+from splitbrain.harness.scenario.conduct import Events
+from splitbrain.harness.scenario.execute import Ran, run
+from splitbrain.harness.scenario.given import Scenario
+from splitbrain.harness.scenario.watch import Watcher
+from splitbrain.harness.sim.isolation.memory import expect_scenario
+from splitbrain.harness.sim.kernel.delay_bounding import DelaySchedule
+from splitbrain.harness.verdict.checks import Check
+
+
+@dataclass(frozen=True, slots=True)
+class ScenarioRunner:
+    """A scenario function with its configuration."""
+
+    function: Scenario
+    config: Config
+
+    @property
+    def settings(self) -> ScenarioConfig:
+        """The part of the configuration that only scenarios have."""
+        assert self.config.scenario is not None, "the configuration of a scenario"
+        return self.config.scenario
+
+    def run(
+        self,
+        seed: int,
+        events: Events | None = None,
+        watcher: Watcher | None = None,
+        delays: DelaySchedule | None = None,
+    ) -> Ran:
+        """Run one seed; the programs' output is shown unless a watcher captures it."""
+        settings = self.settings
+        if delays is None and settings.late:
+            delays = DelaySchedule(settings.late)
+        if events is None and settings.fault_plan is not None:
+            from splitbrain.harness.plan.documents import read_faults  # noqa: PLC0415 - slow to load
+
+            events = read_faults(Path(settings.fault_plan))
+        expect_scenario(self.function)
+        ran = run(
+            self.function,
+            seed,
+            kinds=self.config.faults,
+            limit_s=settings.time_limit_s,
+            arg=settings.arg,
+            events=events,
+            watcher=watcher,
+            lateness=delays,
+            require_effect=bool(self.config.require_effect),
+        )
+        return replace(ran, late=settings.late)
+
+    def search(self, seed: int, events: Events | None, on_order: Callable[[int], None]) -> Ran:
+        """Return the first order that is not valid, else the one without late events; unknown if time ran out."""
+        late_max, seconds = self.settings.search or 0, self.settings.search_time_s
+        deadline_s = time.process_time() + seconds
+        delays = DelaySchedule()
+        first = self.run(seed, events, Watcher(), delays)
+        if first.valid != "valid":
+            return first
+        orders, reached = 1, dict(first.reached)
+        pending: deque[tuple[tuple[int, ...], Sequence[int]]] = deque([((), delays.choices())] * bool(late_max))
+        while pending:
+            prefix, choices = pending.popleft()
+            for choice in choices:
+                if time.process_time() > deadline_s:
+                    why = (
+                        f"not covered: {counted(orders, 'order')} with at most {counted(late_max, 'late event')} took "
+                        f"{seconds:g} s, and there are more; shorten the test, lower `search`, or raise --search-time"
+                    )
+                    return replace(first, orders=orders).with_checks((*first.checks, Check("search", "unknown", (why,))))
+                late = (*prefix, choice)
+                delays = DelaySchedule(late)
+                ran = self.run(seed, events, Watcher(), delays)
+                orders += 1
+                on_order(orders)
+                if ran.valid != "valid":
+                    return replace(ran, late=late, orders=orders)
+                reached |= {name: held or reached.get(name, False) for name, held in ran.reached.items()}
+                if len(late) < late_max:
+                    pending.append((late, delays.choices()))
+        return replace(first, orders=orders, reached=reached)

@@ -1,0 +1,49 @@
+"""Subjects: the things under test, behind one interface.
+
+    base           `Subject`, and what goes in and out: `Task` and `Result`
+    cluster        a workload on a cluster of any kind, Maelstrom's included
+    scenario       an asyncio program in the simulator
+    cluster_test   an async test that drives a cluster
+    settings       flags over file over decorator over defaults
+
+A `Config` describes any of them, and a `Plan` any of their runs. So run directories, sweeps, nightly suites and the
+regression corpus are the same for all.
+"""
+
+from __future__ import annotations
+
+import time
+
+import msgspec
+
+from splitbrain.harness.config import Config
+from splitbrain.harness.errors import DisagreementError
+from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Subject, Task, failed
+
+
+def subject_of(config: Config) -> Subject:
+    """Return the subject that a configuration describes. Each kind is imported on demand, for a quick start."""
+    if config.scenario is None:
+        from splitbrain.harness.subjects.cluster import ClusterSubject  # noqa: PLC0415
+
+        return ClusterSubject()
+    if config.scenario.on_cluster:
+        from splitbrain.harness.subjects.cluster_test import ClusterTestSubject  # noqa: PLC0415
+
+        return ClusterTestSubject.load(config.scenario.test)
+    from splitbrain.harness.subjects.scenario import ScenarioSubject  # noqa: PLC0415
+
+    return ScenarioSubject.load(config.scenario.test)
+
+
+def run_task(task: Task) -> Result:
+    """Run one seed of any subject. An exception becomes an unknown result that names it."""
+    started_s = time.monotonic()
+    try:
+        result = subject_of(task.config).run(task)
+    except DisagreementError as error:
+        result = Result(task.seed, "unknown", DISAGREEMENT, evidence=(str(error),), run_dir=error.run_dir)
+    except Exception as error:  # noqa: BLE001 - a seed never ends a campaign
+        result = failed(task, f"{type(error).__name__}: {error}")
+    wall_s = round(time.monotonic() - started_s, 3)
+    return msgspec.structs.replace(result, wall_seconds=wall_s, suite=task.suite)

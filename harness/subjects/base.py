@@ -1,0 +1,173 @@
+"""The interface to a thing under test. `Task` and `Result` are plain data: they cross process boundaries."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple, Protocol
+
+import msgspec
+
+from splitbrain.harness.config import Config
+from splitbrain.harness.errors import Valid
+from splitbrain.harness.own_code import short
+from splitbrain.harness.verdict.checks import Check, merged
+from splitbrain.harness.verdict.signature import Signature, by_relevance, normalize, signature
+
+if TYPE_CHECKING:
+    from splitbrain.harness.plan import Plan
+    from splitbrain.harness.run.execute import Execution
+    from splitbrain.harness.run.runner import Progress
+
+EVIDENCE_LINES = {"invalid": 23, "unknown": 3}  # of each check
+#: The signature of a seed on which the graph checker contradicted a fast checker.
+DISAGREEMENT = "internal error: the checkers disagree"
+#: In `Result.broken`: a node ended by itself.
+CRASH = "a node died"
+
+
+class Task(msgspec.Struct, frozen=True):
+    """One seed to run.
+
+    Attributes:
+        config: the configuration, except for the seed.
+        swarm: the seed draws its own mix of faults and rates.
+        keep: a failure gets a run directory.
+        plan: run this plan instead of drawing one.
+        suite: a label that is copied to the result.
+        stated: the settings that the user set; the seed draws the others (`harness.plan.search`). None runs the
+            configuration as it is.
+        monitors_invariants: without the monitor a run is a third faster, and only the history can show a failure.
+        cpu_limit_s: CPU time after which a simulated run is interrupted.
+    """
+
+    config: Config
+    seed: int
+    swarm: bool = False
+    keep: bool = True
+    plan: Plan | None = None
+    suite: str = ""
+    stated: tuple[str, ...] | None = None
+    monitors_invariants: bool = True
+    cpu_limit_s: float | None = None
+
+
+class Result(msgspec.Struct, frozen=True):
+    """The outcome of one seed; also a line of a sweep's results file.
+
+    Attributes:
+        signature: see `harness.verdict.signature`; empty if the run is valid.
+        evidence: the first lines of the checks that are not valid, the deciding one first.
+        run_dir: where the failure is stored, if it is.
+        faults: how many were injected.
+        recovered_ms: with liveness, how long the healed majority took to answer all its clients.
+        features: the states that were reached (`harness.subjects.coverage`); in a file, only the new ones.
+        new_features: how many of them no earlier seed had reached.
+        effects: for each kind of fault in the configuration, "" if it took effect, else why it did not.
+        broken: the names of the invalid checks, and `CRASH`.
+        checks: the verdict of each check; empty if all are valid.
+        answered: how many operations succeeded.
+        properties: for each `splitbrain.sometimes` that the program reached, whether it ever held.
+    """
+
+    seed: int
+    valid: Valid
+    signature: str = ""
+    evidence: tuple[str, ...] = ()
+    run_dir: str | None = None
+    ops: int = 0
+    faults: int = 0
+    sim_seconds: float = 0.0
+    wall_seconds: float = 0.0
+    recovered_ms: float | None = None
+    features: tuple[int, ...] = ()
+    new_features: int = 0
+    suite: str = ""
+    effects: dict[str, str] = {}
+    broken: tuple[str, ...] = ()
+    checks: dict[str, Valid] = {}
+    answered: int = 0
+    properties: dict[str, bool] = {}
+
+    @property
+    def is_failure(self) -> bool:
+        """Whether the run shows a bug: it is invalid, or a node crashed."""
+        return self.valid == "invalid" or CRASH in self.broken
+
+    @property
+    def is_thin(self) -> bool:
+        """Whether the run is unknown only because some kind of operation never succeeded, as in a very short run."""
+        return [name for name, valid in self.checks.items() if valid != "valid"] == ["stats"]
+
+    @property
+    def reason(self) -> str:
+        """Why the run is not valid, in one line."""
+        return reason_in(self.evidence) or self.signature
+
+
+class Reduction(NamedTuple):
+    """A shrunk plan with the timeline of its run."""
+
+    plan: Plan
+    story: str
+    is_interrupted: bool = False
+
+
+class Subject(Protocol):
+    """A thing under test."""
+
+    def draw(self, task: Task) -> Plan:
+        """Return the plan of a task."""
+
+    def validate(self, plan: Plan) -> None:
+        """Raise a `SplitbrainError` if the plan cannot run here, before anything is started or stored."""
+
+    def run(self, task: Task) -> Result:
+        """Run and check one seed; if `Task.keep` is set, store a failure."""
+
+    def execute(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
+        """Run and check a plan, and fill its run directory, page included."""
+
+    def shrink(self, plan: Plan, seconds: float) -> Reduction | None:
+        """Find a smaller plan with the same signature; None if the plan does not fail, or is not deterministic."""
+
+
+def result_of(seed: int, checks: Sequence[Check], system: str) -> Result:
+    """Reduce the checks of a run to a result; the caller adds the figures."""
+    verdict = merged(checks)
+    if verdict == "valid":
+        return Result(seed, verdict)
+    failing = by_relevance(checks)
+    has_crash = any(check.name == "harness" and "anomaly" in check.details for check in checks)
+    return Result(
+        seed,
+        verdict,
+        signature=signature(checks, system),
+        evidence=tuple(line for check in failing for line in check.lines[: EVIDENCE_LINES[check.valid]]),
+        broken=(*(short(check.name) for check in checks if check.valid == "invalid"), *[CRASH] * has_crash),
+        checks={short(check.name): check.valid for check in checks},
+    )
+
+
+def effects_of(kinds: Sequence[str], checks: Sequence[Check]) -> dict[str, str]:
+    """Return `Result.effects` for these kinds of fault."""
+    missing: Mapping[str, str] = next(
+        (check.details["without_effect"] for check in checks if check.name == "faults"), {}
+    )
+    return {kind: missing.get(kind, "") for kind in kinds}
+
+
+def reason_in(evidence: Sequence[str]) -> str:
+    """Return the line of evidence that gives the reason; a checker's first line only says what it checked.
+
+    >>> reason_in(["unknown: Boom", "  the checker Boom raised ValueError: oops"])
+    'the checker Boom raised ValueError: oops'
+    """
+    lines = evidence[1:] if len(evidence) > 1 and evidence[0].startswith("unknown: ") else evidence
+    return lines[0].strip() if lines else ""
+
+
+def failed(task: Task, why: str) -> Result:
+    """Return the result of a task that raised an exception, or whose worker died."""
+    name = Signature("crashed", normalize(why), short(task.config.system))
+    return Result(task.seed, "unknown", str(name), evidence=(why,), suite=task.suite)

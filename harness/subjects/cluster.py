@@ -1,0 +1,165 @@
+"""A workload on a cluster, as a `Subject`.
+
+A deterministic run is made in memory, and a failure is stored by running its plan again. A run on real nodes happens
+once: it is stored as it goes, and removed if it is valid.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from splitbrain.harness import clusters
+from splitbrain.harness import plan as plans
+from splitbrain.harness.clusters.base import Cluster, Insight
+from splitbrain.harness.config import Config
+from splitbrain.harness.errors import JSON_VALID, DisagreementError, InternalError, SetupError, Valid
+from splitbrain.harness.interrupts import UNINTERRUPTED
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.search import varied
+from splitbrain.harness.plan.swarm import swarmed
+from splitbrain.harness.record import store
+from splitbrain.harness.requirements import fault_kinds, for_campaign
+from splitbrain.harness.run.execute import Execution, execute, present
+from splitbrain.harness.run.in_memory import run_in_memory
+from splitbrain.harness.run.progress import QuietProgress
+from splitbrain.harness.run.runner import Progress
+from splitbrain.harness.shrink import story
+from splitbrain.harness.shrink.shrinker import Budget, shrink
+from splitbrain.harness.subjects.base import Reduction, Result, Task, effects_of, result_of
+from splitbrain.harness.subjects.coverage import Observer
+from splitbrain.harness.verdict.checks import Check
+
+
+class ClusterSubject:
+    """A system, a workload and faults, on any kind of cluster; satisfies `Subject`.
+
+    Args:
+        generator: decides during a stored run what clients do, instead of the plan's operations.
+    """
+
+    def __init__(self, generator: object = None) -> None:
+        self._generator = generator
+
+    def draw(self, task: Task) -> Plan:
+        """Return the plan of a task."""
+        return task.plan if task.plan is not None else plans.draw(config_of(task), task.seed)
+
+    def validate(self, plan: Plan) -> None:
+        """Reject a plan that this cluster or machine cannot perform."""
+        clusters.check(plan)
+
+    def run(self, task: Task) -> Result:
+        """Run and check one seed; if `Task.keep` is set, store a failure."""
+        plan = self.draw(task)
+        if plan.config.repeats_itself:
+            return _run_simulated(plan, task)
+        return self._run_stored(plan, keep=task.keep)
+
+    def execute(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
+        """Run and check a plan, and fill its run directory."""
+        execution = self._record(plan, run_dir, progress)
+        present(execution)
+        return execution
+
+    def shrink(self, plan: Plan, seconds: float) -> Reduction | None:
+        """Shrink a plan in the simulator."""
+        shrunk = shrink(plan, Budget(seconds=seconds)) if plan.config.cluster == "sim" else None
+        return shrunk and Reduction(shrunk.plan, story.tell(shrunk.plan), shrunk.interrupted)
+
+    def _record(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
+        return execute(plan, run_dir, progress, live=self._generator)
+
+    def _run_stored(self, plan: Plan, *, keep: bool) -> Result:
+        self.validate(plan)
+        with UNINTERRUPTED:
+            run_dir = store.create(Path(plan.config.store), plan)
+            execution = self._record(plan, run_dir, QuietProgress())
+            result = summarize(execution)
+            if result.valid != "valid" and keep:
+                present(execution)
+                return result
+            store.discard(run_dir)
+        return replace(result, run_dir=None)
+
+
+def config_of(task: Task) -> Config:
+    """Return the configuration of a task's seed, with the settings that the seed draws."""
+    config = for_campaign(task.config)
+    if task.stated is not None:
+        return varied(config, task.seed, task.stated)
+    return swarmed(config, task.seed) if task.swarm else config
+
+
+def summarize(execution: Execution) -> Result:
+    """Reduce a stored run to its result."""
+    figures = execution.result
+    return replace(
+        _result_of(execution.plan, execution.checks),
+        run_dir=str(execution.run_dir),
+        ops=figures["ops"],
+        answered=figures["ok"],
+        faults=figures["faults"],
+        sim_seconds=figures["sim_seconds"],
+    )
+
+
+def _result_of(plan: Plan, checks: Sequence[Check]) -> Result:
+    result = result_of(plan.seed, checks, plan.config.system)
+    return replace(result, effects=effects_of(fault_kinds(plan.config), checks))
+
+
+def _run_simulated(plan: Plan, task: Task) -> Result:
+    observer = Observer()
+
+    def prepare(cluster: Cluster) -> None:
+        if not task.monitors_invariants and isinstance(cluster, Insight):
+            cluster.watch_nothing()
+        else:
+            observer.attach(cluster)
+
+    run = run_in_memory(plan, prepare=prepare, cpu_limit_s=task.cpu_limit_s)
+    checks, ops, record = run.checks(), run.recorder.ops, run.record
+    result = _result_of(plan, checks)
+    if disputed := next((check for check in checks if check.is_disagreement), None):
+        # Storing the run raises the same error, with the run directory.
+        _, problems = _store_failure(plan, result.valid)
+        raise DisagreementError("; ".join([disputed.details["cause"], *problems]))
+    run_dir, problems = _store_failure(plan, result.valid) if result.is_failure and task.keep else (None, ())
+    recovered_ns = record.liveness.recovered_ns if record.liveness is not None else None
+    return replace(
+        result,
+        evidence=(*result.evidence, *problems),
+        run_dir=run_dir,
+        ops=sum(op.type == "invoke" and isinstance(op.process, int) for op in ops),
+        answered=run.recorder.count("ok"),
+        faults=sum(fault.started_ns is not None for fault in record.faults),
+        sim_seconds=record.end_ns / 1e9,
+        recovered_ms=None if recovered_ns is None else round(recovered_ns / 1e6, 3),
+        features=observer.features(ops),
+    )
+
+
+def _store_failure(plan: Plan, verdict: Valid) -> tuple[str | None, tuple[str, ...]]:
+    """Return the run directory of a failure, and what went wrong in storing it; it is a failure either way."""
+    with UNINTERRUPTED:
+        run_dir = None
+        try:
+            run_dir = store.create(Path(plan.config.store), plan)
+            execution = execute(plan, run_dir, QuietProgress())
+        except SetupError as error:
+            if run_dir is not None:
+                store.discard(run_dir)
+            return None, (f"the run is not stored: {error}",)
+        if execution.result["interrupted"]:
+            store.discard(run_dir)
+            return None, ("the run is not stored: it was interrupted",)
+        if execution.result["valid"] != JSON_VALID[verdict]:
+            raise InternalError(f"run {run_dir}: it was {verdict}, and is not when it is run again")
+        try:
+            present(execution)
+        except SetupError as error:
+            return str(run_dir), (f"the run has no page: {error}",)
+        return str(run_dir), ()

@@ -1,0 +1,138 @@
+"""An async test that drives a cluster, as a `Subject`: `splitbrain.simulate(system=...)`.
+
+Each seed is an ordinary run with the test in place of the workload's operations. Faults are injected until the test
+ends. The test must not raise, and the history of its operations must fit the workload's model.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Callable, Coroutine, Sequence
+from pathlib import Path
+from typing import Any, Self
+
+from msgspec.structs import replace
+
+from splitbrain.harness import plan as plans
+from splitbrain.harness.clusters.base import Cluster
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.requirements import for_campaign
+from splitbrain.harness.run.by_test import Ask
+from splitbrain.harness.run.execute import Execution, checked, execute
+from splitbrain.harness.run.runner import Progress
+from splitbrain.harness.scenario.checks import check_test
+from splitbrain.harness.scenario.given import eventually
+from splitbrain.harness.seeds import Streams
+from splitbrain.harness.subjects.base import Reduction, Result, Task
+from splitbrain.harness.subjects.cluster import ClusterSubject
+from splitbrain.harness.subjects.settings import load_test
+from splitbrain.harness.systems.contract import Refused
+from splitbrain.harness.verdict.checks import Check
+
+TEST_LIMIT_FACTOR = 20.0  # how much longer than the faults a test may take
+
+Test = Callable[["Running"], Coroutine[Any, Any, Any]]
+
+
+class Running:
+    """What the test is given in the place of a `Sim`.
+
+    Attributes:
+        world: the cluster: `kill`, `start`, `pause` and `resume` a node by its name.
+        nodes: their names.
+    """
+
+    def __init__(self, plan: Plan, cluster: Cluster, ask: Ask) -> None:
+        self.world = cluster
+        self.nodes: Sequence[str] = plan.nodes
+        self._ask = ask
+        self._streams = Streams(plan.seed)
+
+    async def ask(self, f: str, key: Any = None, value: Any = None) -> Any:
+        """Perform an operation of the workload, as ``ask("write", "x", 1)``, and return what was answered.
+
+        Any number may be under way at once. A `cas` whose condition does not hold returns False.
+
+        Raises:
+            Refused: it certainly did not happen.
+            TimeoutError: nobody knows whether it happened.
+        """
+        outcome, told = await self._ask(f, key, value)
+        if outcome == "ok":
+            return told
+        if outcome == "mismatch":
+            return False
+        raise (TimeoutError if outcome == "info" else Refused)(f"{f} of {key}: {told}")
+
+    def stream(self, name: str) -> random.Random:
+        """A random stream of this seed for the test's own choices."""
+        return self._streams.stream(f"test/{name}")
+
+    async def eventually(self, condition: Callable[[], Any], *, within: float, every: float = 0.1) -> Any:
+        """Wait until a condition holds; see `Sim.eventually`."""
+        return await eventually(condition, within=within, every=every)
+
+
+class _Conductor:
+    """Satisfies `harness.run.by_test.Conductor`."""
+
+    def __init__(self, plan: Plan, test: Test) -> None:
+        self.error: BaseException | None = None
+        self._plan = plan
+        self._test = test
+
+    async def conduct(self, cluster: Cluster, ask: Ask) -> None:
+        """Run the test; what it raises is kept, because the run goes on to its end."""
+        limit_s = self._plan.config.time_limit_s * TEST_LIMIT_FACTOR
+        try:
+            async with asyncio.timeout(limit_s) as limit:
+                await self._test(Running(self._plan, cluster, ask))
+        except (KeyboardInterrupt, asyncio.CancelledError, GeneratorExit):
+            raise
+        except BaseException as error:  # noqa: BLE001 - whatever it raises is its outcome, `pytest.skip` too
+            self.error = (
+                TimeoutError(f"the test took longer than {limit_s:g} s") if limit.expired() else error
+            )
+
+    def check(self) -> Check:
+        """Judge how the test ended."""
+        return check_test(self.error)
+
+
+class ClusterTestSubject(ClusterSubject):
+    """A cluster whose operations a test makes.
+
+    Attributes:
+        error: what the test raised in the most recent run.
+    """
+
+    def __init__(self, test: Test) -> None:
+        super().__init__()
+        self.error: BaseException | None = None
+        self._test = test
+
+    @classmethod
+    def load(cls, test: str) -> Self:
+        """Import the decorated test `FILE.py:NAME` or `MODULE:NAME`."""
+        return cls(load_test(test).function)
+
+    def draw(self, task: Task) -> Plan:
+        """Return the plan of a task, without operations."""
+        if task.plan is not None:
+            return task.plan
+        return replace(plans.draw(checked(for_campaign(task.config)), task.seed), ops=(), final=())
+
+    def run(self, task: Task) -> Result:
+        """Run and check one seed; if `Task.keep` is set, store a failure."""
+        return self._run_stored(self.draw(task), keep=task.keep)
+
+    def shrink(self, plan: Plan, seconds: float) -> Reduction | None:  # noqa: ARG002 - of the protocol
+        """Return None: the test decides what happens, not the plan."""
+        return None
+
+    def _record(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
+        conductor = _Conductor(plan, self._test)
+        execution = execute(plan, run_dir, progress, live=conductor)
+        self.error = conductor.error
+        return execution

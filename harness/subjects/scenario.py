@@ -1,0 +1,127 @@
+"""An asyncio program in the simulator, as a `Subject`.
+
+The nodes of a scenario are known only once it runs, so its faults are drawn during the run. A plan without nodes stands
+for "draw them from the seed"; a stored plan lists the nodes and the faults.
+
+A campaign that passes imports neither plans nor the store, which would double the start-up time of a test.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Self
+
+from msgspec.structs import replace
+
+from splitbrain.harness.config import Config
+from splitbrain.harness.errors import SetupError
+from splitbrain.harness.interrupts import UNINTERRUPTED
+from splitbrain.harness.requirements import fault_kinds, for_campaign
+from splitbrain.harness.scenario import Ran, Scenario
+from splitbrain.harness.scenario.conduct import Events
+from splitbrain.harness.scenario.failure import Failure, explain
+from splitbrain.harness.scenario.runner import ScenarioRunner
+from splitbrain.harness.scenario.watch import Watcher
+from splitbrain.harness.subjects.base import Reduction, Result, Task, effects_of, result_of
+from splitbrain.harness.subjects.settings import load_test
+
+if TYPE_CHECKING:
+    from splitbrain.harness.plan import Plan
+    from splitbrain.harness.run.execute import Execution
+    from splitbrain.harness.run.runner import Progress
+
+
+class ScenarioSubject:
+    """A scenario function; satisfies `Subject`.
+
+    Attributes:
+        watch: variables whose values appear in the timeline of a failure.
+        shows_output: what the programs print is not captured.
+        on_order: called with the number of event orders that a search has run.
+        last: the most recent run of `run`, with the exception that a `Result` cannot hold.
+    """
+
+    def __init__(self, function: Scenario) -> None:
+        self.function = function
+        self.watch: tuple[str, ...] = ()
+        self.shows_output = False
+        self.on_order: Callable[[int], None] = lambda _: None
+        self.last: Ran | None = None
+
+    @classmethod
+    def load(cls, test: str) -> Self:
+        """Import the scenario `FILE.py:NAME` or `MODULE:NAME`."""
+        return cls(load_test(test).function)
+
+    def draw(self, task: Task) -> Plan:
+        """Return the plan of a task."""
+        from splitbrain.harness.subjects.scenario_store import plan_of  # noqa: PLC0415 - see the module
+
+        return task.plan if task.plan is not None else plan_of(task.config, task.seed)
+
+    def validate(self, plan: Plan) -> None:
+        """Accept every plan: the simulator needs nothing of the machine."""
+
+    def run(self, task: Task) -> Result:
+        """Run and check one seed; if `Task.keep` is set, store a failure."""
+        config = task.plan.config if task.plan is not None else for_campaign(task.config)
+        ran = self.last = self.simulate(config, task.seed, _events_of(task.plan), is_quiet=not self.shows_output)
+        result = replace(
+            result_of(ran.seed, ran.checks, config.system),
+            ops=sum(op.type == "invoke" for op in ran.ops),
+            answered=sum(op.type == "ok" for op in ran.ops),
+            faults=ran.faults,
+            sim_seconds=ran.sim_seconds,
+            effects=effects_of(fault_kinds(config), ran.checks),
+            properties=dict(ran.reached),
+        )
+        if not (result.is_failure and task.keep):
+            return result
+        try:
+            return replace(result, run_dir=str(self.store(config, self.explain(config, ran))))
+        except SetupError as error:
+            return replace(result, evidence=(*result.evidence, f"the run is not stored: {error}"))
+
+    def execute(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:  # noqa: ARG002 - too quick to show
+        """Run and check a plan, and fill its run directory."""
+        from splitbrain.harness.subjects.scenario_store import write  # noqa: PLC0415 - see the module
+
+        ran = self.simulate(plan.config, plan.seed, _events_of(plan))
+        return write(plan.config, self.explain(plan.config, ran), run_dir)
+
+    def shrink(self, plan: Plan, seconds: float) -> Reduction | None:
+        """Find the fewest and shortest faults with which the seed fails in the same way."""
+        from splitbrain.harness.subjects.scenario_store import plan_of  # noqa: PLC0415 - see the module
+
+        ran = self.simulate(plan.config, plan.seed, _events_of(plan))
+        if ran.valid != "invalid":
+            return None
+        failure = self.explain(plan.config, ran, shrink_s=seconds)
+        return Reduction(plan_of(plan.config, plan.seed, failure.ran), failure.text())
+
+    def simulate(self, config: Config, seed: int, events: Events | None = None, *, is_quiet: bool = True) -> Ran:
+        """Run one seed, or search its event orders if the configuration asks for that."""
+        runner = ScenarioRunner(self.function, config)
+        if runner.settings.search is not None and not runner.settings.late:
+            return runner.search(seed, events, self.on_order)
+        return runner.run(seed, events, Watcher() if is_quiet else None)
+
+    def explain(self, config: Config, ran: Ran, *, shrink_s: float = 0.0) -> Failure:
+        """Shrink the faults of a run for so much CPU time, and record its timeline."""
+        return explain(ScenarioRunner(self.function, config), ran, watch=self.watch, shrink_s=shrink_s)
+
+    def store(self, config: Config, failure: Failure) -> Path:
+        """Write a new run directory for a failure.
+
+        Raises:
+            SetupError: the store cannot be written.
+        """
+        from splitbrain.harness.subjects.scenario_store import create  # noqa: PLC0415 - see the module
+
+        with UNINTERRUPTED:
+            return create(config, failure).run_dir
+
+
+def _events_of(plan: Plan | None) -> Events | None:
+    return plan.faults if plan is not None and (plan.nodes or plan.faults) else None

@@ -1,0 +1,72 @@
+"""The plan and the run directory of a scenario's run, in the formats of a cluster's run."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from splitbrain.harness import page
+from splitbrain.harness import plan as plans
+from splitbrain.harness.config import Config
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.record import files, store
+from splitbrain.harness.record.facts import FaultRecord, RunRecord
+from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.requirements import for_campaign
+from splitbrain.harness.run.execute import Execution, seal
+from splitbrain.harness.scenario import Ran
+from splitbrain.harness.scenario.failure import Failure
+from splitbrain.harness.sim.messages.disk import DiskParams
+from splitbrain.harness.sim.kernel.network import NetworkParams
+from splitbrain.nemesis.live.proof import Evidence
+from splitbrain.nemesis.plan import schedule
+
+_SIMULATED = Evidence("proved", ("injected by the simulator",))
+
+
+def plan_of(config: Config, seed: int, ran: Ran | None = None) -> Plan:
+    """Return the plan of a seed; with `ran`, one that lists the nodes, faults and late events of that run."""
+    config = replace(for_campaign(config), seed=seed)
+    if ran is not None and config.scenario is not None:
+        search = config.scenario.search if ran.valid != "invalid" else None
+        config = replace(config, scenario=replace(config.scenario, late=ran.late, search=search, fault_plan=None))
+        if not ran.events and ran.valid == "invalid":  # the failure needs no fault, so a replay requires none
+            config = replace(config, require_effect=False)
+    nodes, faults = (ran.nodes, ran.events) if ran is not None else ((), ())
+    return Plan(plans.PLAN_VERSION, seed, config, nodes, NetworkParams(), DiskParams(), faults, (), ())
+
+
+def create(config: Config, failure: Failure) -> Execution:
+    """Store a run in a new directory of the configuration's store."""
+    run_dir = store.create(Path(config.store), plan_of(config, failure.ran.seed, failure.ran))
+    return write(config, failure, run_dir)
+
+
+def write(config: Config, failure: Failure, run_dir: Path) -> Execution:
+    """Fill a run directory.
+
+    Raises:
+        SetupError: it cannot be written.
+        DisagreementError: the checkers disagree on the history.
+    """
+    ran = failure.ran
+    plan = plan_of(config, ran.seed, ran)
+    with store.under_way(run_dir):
+        store.save(run_dir, files.PLAN, plans.encode(plan))
+        store.save(run_dir, files.STORY, failure.text())
+        if ran.events:
+            store.save(run_dir, files.FAULTS, schedule.encode(ran.events))
+        recorder = Recorder(run_dir / files.HISTORY, model=ran.model or "", now_ns=int)
+        try:
+            for op in ran.ops:
+                recorder.append(op)
+        finally:
+            recorder.close()
+        faults = [
+            FaultRecord(one.event, one.description, one.start_ns, one.stop_ns, _SIMULATED) for one in ran.injections
+        ]
+        record = RunRecord(faults=faults, end_ns=int(ran.sim_seconds * 1e9))
+        execution = seal(plan, run_dir, recorder, record, ran.checks, wall_s=0.0)
+        page.save(run_dir)
+    return execution

@@ -1,0 +1,56 @@
+"""One run of any subject, for `splitbrain.run`; the commands `run` and `replay` add a display."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from splitbrain.harness.config import Config
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.record import store
+from splitbrain.harness.requirements import for_single_run
+from splitbrain.harness import plan as plans
+from splitbrain.harness.run.execute import checked
+from splitbrain.harness.run.progress import QuietProgress
+from splitbrain.harness.subjects import subject_of
+from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.cluster import ClusterSubject
+from splitbrain.harness.seeds import fresh_seed
+from splitbrain.harness.verdict.results import Run, run_of
+
+
+def draw(config: Config, stated: Collection[str] = (), fault_plan: Path | None = None) -> Plan:
+    """Draw the plan of a run that stands alone; `stated` are the settings that the user set."""
+    if fault_plan is not None and config.require_effect is None:
+        config = replace(config, require_effect=True)
+    if fault_plan is not None and config.scenario is not None and config.is_scenario:
+        config, fault_plan = replace(config, scenario=replace(config.scenario, fault_plan=str(fault_plan))), None
+    config = for_single_run(config, stated)
+    plan = subject_of(config).draw(Task(config, config.seed if config.seed is not None else fresh_seed()))
+    return plans.with_faults(plan, fault_plan) if fault_plan is not None else plan
+
+
+def prepare(plan: Plan) -> Plan:
+    """Validate a plan for a run that stands alone, and decide which of its faults must take effect."""
+    subject_of(plan.config).validate(plan)
+    return replace(plan, config=for_single_run(plan.config, has_fault_plan=bool(plan.faults)))
+
+
+def run(test: Config | Plan, *, store_in: str | Path | None = None, generator: Any = None) -> Run:
+    """Run a test against a cluster under faults, and judge what was recorded.
+
+    Args:
+        test: a configuration, from which a plan is drawn, or a plan.
+        store_in: the directory in which the run directory is made; by default that of the configuration.
+        generator: decides while the run goes on what clients ask, in the place of the plan's operations.
+
+    Raises:
+        SplitbrainError: the test names something that there is not, or the environment fails.
+    """
+    plan = prepare(test if isinstance(test, Plan) else draw(test if test.is_scenario else checked(test)))
+    run_dir = store.create(Path(store_in if store_in is not None else plan.config.store), plan)
+    subject = subject_of(plan.config) if generator is None else ClusterSubject(generator)
+    return run_of(subject.execute(plan, run_dir, QuietProgress()).result, run_dir)
