@@ -13,9 +13,9 @@ from concurrent.futures import ProcessPoolExecutor
 from random import Random
 
 from splitbrain.harness.config import Config
+from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import config_of
-from splitbrain.harness.subjects import run_task
 from splitbrain.harness.systems import by_name
 from splitbrain.nemesis.plan.kinds import FAULTS
 

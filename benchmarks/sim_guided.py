@@ -28,8 +28,8 @@ import msgspec
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan.search import SHORT_RECOVERY_S, SHORT_S, varied
-from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects import run_task
+from splitbrain.harness.subjects.base import Task
 
 BUGS = ("stale-suffix-retained", "uptodate-wrong-order")
 ARMS = {"random": "#888888", "swarm": "#d9930d", "default": "#2c6fbb", "guided": "#c0392b"}

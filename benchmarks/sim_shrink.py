@@ -23,9 +23,9 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.shrink.attempt import attempt
 from splitbrain.harness.shrink.shrinker import Budget, shrink
+from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import config_of
-from splitbrain.harness.subjects import run_task
 from splitbrain.harness.systems import SYSTEMS
 
 OPERATIONS_MAX, FAULTS_MAX = 12, 5

@@ -64,7 +64,9 @@ class ScenarioConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
         for field, name in (("time_limit_s", "time limit"), ("search_time_s", "search time")):
             value = getattr(self, field)
             if value is not None and not 0 < value <= SCENARIO_S_MAX:
-                message = f"{name} is {value:g}; give a number of seconds above 0, and at most {SCENARIO_S_MAX:g}"
+                message = (
+                    f"{name} is {value:g}; give a number of seconds above 0, and at most {SCENARIO_S_MAX:g}"
+                )
                 raise ConfigError(message, setting=field)
 
 

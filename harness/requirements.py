@@ -27,7 +27,7 @@ def fault_kinds(config: Config) -> tuple[str, ...]:
 
 
 def campaign_faults(config: Config, stated: Collection[str] = ()) -> tuple[str, ...]:
-    """Return the kinds that must take effect in some seed of a campaign; `stated` are the settings that the user set."""
+    """Return the kinds that must take effect in some seed of a campaign; the user set the settings `stated`."""
     return fault_kinds(config) if config.require_effect is not False and _names_faults(config, stated) else ()
 
 

@@ -40,10 +40,10 @@ if TYPE_CHECKING:
     from splitbrain.harness.plan import draw as draw_plan
     from splitbrain.harness.plan import read as read_plan
     from splitbrain.harness.properties import always, buggify, sometimes
-    from splitbrain.harness.subjects.single_run import run
     from splitbrain.harness.scenario import Ran, Sim, Test
     from splitbrain.harness.scenario import run as run_scenario
     from splitbrain.harness.sim.world.host import Host
+    from splitbrain.harness.subjects.single_run import run
     from splitbrain.harness.systems.contract import Node, Refused, System
     from splitbrain.harness.testing.simulate import simulate
     from splitbrain.harness.verdict.results import CheckResult, FaultResult, Run, read_run

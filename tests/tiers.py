@@ -3,8 +3,8 @@
 import pytest
 
 from splitbrain.harness import plan as plans
-from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects import run_task
+from splitbrain.harness.subjects.base import Task
 
 
 def cases(values, *, default):

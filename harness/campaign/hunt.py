@@ -27,9 +27,9 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness import plan as plans
+from splitbrain.harness.campaign.loop import run_tasks
 from splitbrain.harness.config import Config
 from splitbrain.harness.shrink.shrinker import Budget, shrink
-from splitbrain.harness.campaign.loop import run_tasks
 from splitbrain.harness.subjects.base import CRASH, Task
 from splitbrain.harness.subjects.cluster import config_of
 
@@ -116,7 +116,9 @@ def hunt(prey: Prey) -> Trophy:
     def tasks() -> Iterator[Task]:
         nonlocal task
         for seed in itertools.count():
-            task = replace(task, seed=seed, monitors_invariants=first is None, cpu_limit_s=budget_s - passed_s)
+            task = replace(
+                task, seed=seed, monitors_invariants=first is None, cpu_limit_s=budget_s - passed_s
+            )
             yield task
 
     for result in run_tasks(tasks()):

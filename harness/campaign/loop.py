@@ -81,7 +81,7 @@ def run_tasks(
     work: Work = run_task,
     idle: Callable[[], None] = lambda: None,
 ) -> Generator[Result, None, None]:
-    """Yield results as they arrive. After a disagreement of the checkers no verdict can be trusted, so it ends the loop.
+    """Yield results as they arrive. A disagreement of the checkers ends the loop: no verdict can be trusted.
 
     Args:
         tasks: asked for the next task when a worker is free.

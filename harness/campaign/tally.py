@@ -136,7 +136,9 @@ class Tally:
         ]
         if self.requires_any_fault and "" not in self.effects.values():
             gaps.append(f"no fault had an effect in any of {seeds}")
-        if self.requires_properties and (never := [name for name, held in self.properties.items() if not held]):
+        if self.requires_properties and (
+            never := [name for name, held in self.properties.items() if not held]
+        ):
             gaps.append(f"in none of {seeds} did this hold: {', '.join(never)}")
         if self._is_too_thin:
             gaps.append(

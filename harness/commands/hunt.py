@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import contextlib
 import json
-import os
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -14,12 +13,12 @@ import msgspec
 
 from splitbrain.checkers.words import counted
 from splitbrain.harness import systems
+from splitbrain.harness.campaign import hunt, pool
+from splitbrain.harness.campaign.hunt import Find, Prey, Trophy
 from splitbrain.harness.components import unknown_bug
 from splitbrain.harness.config import Config, seconds
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError
-from splitbrain.harness.campaign import hunt, pool
-from splitbrain.harness.campaign.hunt import Find, Prey, Trophy
 
 BUDGET, SHRINK = "60s", "10s"
 LIVENESS = "LV"  # among what a bug breaks

@@ -19,21 +19,19 @@ from rich.markup import escape
 
 from splitbrain.harness import clusters
 from splitbrain.harness import config as configs
-from splitbrain.harness import plan as plans
+from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.clusters.maelstrom.cluster import LOGS
 from splitbrain.harness.clusters.maelstrom.journal import Journal
 from splitbrain.harness.clusters.maelstrom.network import DISTRIBUTIONS
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress
 from splitbrain.harness.console import Console
-from splitbrain.harness.errors import EXIT_CODES, EXIT_VALID, ConfigError
+from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.run.execute import Execution, checked
 from splitbrain.harness.seeds import fresh_seed
-from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.cluster import ClusterSubject, summarize
-from splitbrain.harness.verdict import report
 from splitbrain.harness.workloads.maelstrom import WORKLOADS
 from splitbrain.harness.workloads.maelstrom import by_name as workload_by_name
 from splitbrain.harness.workloads.maelstrom.topologies import TOPOLOGIES
@@ -155,7 +153,9 @@ def main(args: argparse.Namespace) -> int:
             console.print(_efficiency(execution.result), highlight=False, soft_wrap=True)
         return summarize(execution)
 
-    campaign = Campaign(Task(config, first), ("faults",), is_single_run=args.test_count == 1, stops_at_failure=True)
+    campaign = Campaign(
+        Task(config, first), ("faults",), is_single_run=args.test_count == 1, stops_at_failure=True
+    )
     for _ in campaign.run(range(first, first + args.test_count), work=run_and_print):
         pass
     if args.test_count > 1 and not campaign.tally.has_failure:

@@ -29,13 +29,13 @@ import msgspec
 from splitbrain.checkers.catalogue import CheckerCall
 from splitbrain.harness import plan as plans
 from splitbrain.harness import systems, workloads
-from splitbrain.harness.config import Config
-from splitbrain.harness.errors import Interrupted, SetupError
-from splitbrain.harness.run.execute import Execution, execute
-from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.loop import Campaign
+from splitbrain.harness.config import Config
+from splitbrain.harness.errors import Interrupted, SetupError
 from splitbrain.harness.own_code import short
+from splitbrain.harness.run.execute import execute
+from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.cluster import summarize
 from splitbrain.harness.systems.contract import OPERATIONS

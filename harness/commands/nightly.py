@@ -9,9 +9,9 @@ import sys
 from pathlib import Path
 
 from splitbrain.checkers.words import counted
-from splitbrain.harness.campaign import pool
 from splitbrain.harness.archive import prune
 from splitbrain.harness.archive.listing import shown_size
+from splitbrain.harness.campaign import pool
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError, SetupError, SplitbrainError
 from splitbrain.harness.nightly import night, reports, settings

@@ -14,7 +14,6 @@ from rich.markup import escape
 
 from splitbrain.checkers.formats import unpack
 from splitbrain.checkers.text import one_line
-from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress

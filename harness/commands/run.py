@@ -9,7 +9,6 @@ import sys
 from pathlib import Path
 from typing import Any
 
-import msgspec
 from rich.markup import escape
 
 from splitbrain.checkers.check import setting
@@ -17,14 +16,13 @@ from splitbrain.checkers.text import one_line
 from splitbrain.checkers.words import counted
 from splitbrain.harness import clusters, systems
 from splitbrain.harness import config as configs
-from splitbrain.harness import plan as plans
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
 from splitbrain.harness.own_code import short
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.search import stated_in
-from splitbrain.harness.run.execute import Execution, checked, execute, present
+from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.run.progress import LiveProgress, PlainProgress
 from splitbrain.harness.subjects import settings, single_run, subject_of
 from splitbrain.harness.verdict import report
@@ -262,6 +260,8 @@ def print_summary(execution: Execution, console: Console) -> None:
         soft_wrap=True,
     )
     if verdict == "invalid":
-        console.print(f"failure: {one_line(result['signature'])}", highlight=False, markup=False, soft_wrap=True)
+        console.print(
+            f"failure: {one_line(result['signature'])}", highlight=False, markup=False, soft_wrap=True
+        )
     console.print(f"stored in {one_line(result['run_dir'])}", highlight=False, markup=False, soft_wrap=True)
     console.print(f"[bold]seed {result['seed']}[/]", highlight=False)

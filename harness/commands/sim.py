@@ -14,15 +14,15 @@ from typing import Any, NamedTuple, TextIO
 from splitbrain.checkers.text import shell_command
 from splitbrain.checkers.words import counted
 from splitbrain.harness.campaign.loop import Campaign
-from splitbrain.harness.campaign.tally import Group, Tally
+from splitbrain.harness.campaign.tally import Group
 from splitbrain.harness.config import SCENARIO_S_MAX, Config
 from splitbrain.harness.errors import JSON_VALID, ConfigError, SetupError, Valid
 from splitbrain.harness.record import files
+from splitbrain.harness.requirements import for_campaign
 from splitbrain.harness.scenario import Ran, difference
 from splitbrain.harness.scenario.failure import SHRINK_S
 from splitbrain.harness.seeds import seed_range
 from splitbrain.harness.subjects import settings, subject_of
-from splitbrain.harness.requirements import for_campaign
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.scenario import ScenarioSubject
 
@@ -279,7 +279,9 @@ class _Command:
         groups = tally.failures()
         if not self._args.keep_going:  # workers may have found more, but which ones depends on timing
             groups = sorted(groups, key=lambda group: (group.first.is_thin, group.first.seed))[:1]
-        reports = [self._explain(group, self._args.budget / len(groups)) for group in groups] or [self._overall()]
+        reports = [self._explain(group, self._args.budget / len(groups)) for group in groups] or [
+            self._overall()
+        ]
         for place, report in enumerate(reports):
             self._print_report(report, _listed(groups[place]) if len(groups) > 1 else self._headline(report))
         if len(groups) > 1:
@@ -291,7 +293,9 @@ class _Command:
         result, subject = group.first, self._subject
         if subject is None:
             run_dir = Path(result.run_dir) if result.run_dir else None
-            return _Report(result.seed, result.valid, result.evidence, result.evidence, result.signature, (), run_dir)
+            return _Report(
+                result.seed, result.valid, result.evidence, result.evidence, result.signature, (), run_dir
+            )
         config, ran = for_campaign(self._config), subject.last
         if ran is None or ran.seed != result.seed:
             ran = subject.simulate(config, result.seed)
@@ -329,7 +333,11 @@ class _Command:
 
     def _totals(self) -> str:
         tally = self._tally
-        counts = (counted(tally.seeds, "seed"), counted(tally.ops, "operation"), counted(tally.faults, "fault"))
+        counts = (
+            counted(tally.seeds, "seed"),
+            counted(tally.ops, "operation"),
+            counted(tally.faults, "fault"),
+        )
         return f"{', '.join(counts)}, {tally.sim_seconds:.1f} virtual seconds"
 
     def _print_report(self, report: _Report, headline: str) -> None:

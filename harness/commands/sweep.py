@@ -5,31 +5,25 @@ from __future__ import annotations
 import argparse
 import contextlib
 import json
-import os
 import sys
-import time
-from collections.abc import Callable, Iterator
 from concurrent.futures import Executor
 from pathlib import Path
-from typing import Any, NamedTuple
 
 import msgspec
-from rich.live import Live
 
 from splitbrain.checkers.text import shell_command
-from splitbrain.harness import clusters, systems
-from splitbrain.harness import plan as plans
-from splitbrain.harness.commands import run
-from splitbrain.harness.config import seconds
-from splitbrain.harness.console import Console
-from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, JSON_VALID, ConfigError, SetupError
-from splitbrain.harness.seeds import seed_range
+from splitbrain.harness import systems
 from splitbrain.harness.campaign import dask, pool, results_file
 from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.campaign.results_file import Header, ResultsFile
+from splitbrain.harness.commands import run
 from splitbrain.harness.commands.sweep_display import SweepDisplay
+from splitbrain.harness.config import seconds
+from splitbrain.harness.console import Console
+from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.seeds import seed_range
 from splitbrain.harness.subjects import subject_of
-from splitbrain.harness.subjects.base import Result, Task
+from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.settings import load_test
 
 SEEDS_DEFAULT = "0:100"
@@ -94,7 +88,9 @@ def main(args: argparse.Namespace) -> int:
         if until_s is None:
             until_s = _kept_until_s(file.header, console)
         # Clusters of real nodes want the machine for themselves, or time-outs tell more of it than of the system.
-        workers = _workers(stack, args, pool.job_count(args.jobs, None if file.header.config.cluster == "sim" else 1))
+        workers = _workers(
+            stack, args, pool.job_count(args.jobs, None if file.header.config.cluster == "sim" else 1)
+        )
         display = _sweep(file, workers, until_s, run.stated_by(args), console)
         tally = display.tally
         lines = display.closing_lines()

@@ -37,7 +37,9 @@ class SweepDisplay:
         self._console = console
         self._resumed = tally.seeds
         self._started_s = self._shown_s = time.monotonic()
-        self._live = Live(console=console, refresh_per_second=4, transient=True) if console.is_terminal else None
+        self._live = (
+            Live(console=console, refresh_per_second=4, transient=True) if console.is_terminal else None
+        )
 
     def __enter__(self) -> Self:
         if self._live is not None:
@@ -74,7 +76,9 @@ class SweepDisplay:
             if first.valid == "unknown":
                 lines.append(f"    {one_line(first.reason)}")
             if group.run_dir is not None:
-                lines += [f"    {name}: {files.command(name, group.run_dir)}" for name in ("replay", "shrink")]
+                lines += [
+                    f"    {name}: {files.command(name, group.run_dir)}" for name in ("replay", "shrink")
+                ]
         if len(groups) > GROUPS_SHOWN:
             lines.append(f"and {len(groups) - GROUPS_SHOWN} more kinds in the results file")
         return [*lines, *(f"unknown: {one_line(gap)}" for gap in self.tally.gaps()), self._progress()]
@@ -133,8 +137,15 @@ class SweepDisplay:
         table = Table("verdict", "times", "what", "first seeds", box=None, pad_edge=False)
         for group in self._groups()[:GROUPS_SHOWN]:
             first = group.first
-            row = (first.valid, str(group.count), first.signature, " ".join(map(str, group.seeds[:SEEDS_SHOWN])))
-            table.add_row(*(Text(cell, style="red" if first.valid == "invalid" else "yellow") for cell in row))
+            row = (
+                first.valid,
+                str(group.count),
+                first.signature,
+                " ".join(map(str, group.seeds[:SEEDS_SHOWN])),
+            )
+            table.add_row(
+                *(Text(cell, style="red" if first.valid == "invalid" else "yellow") for cell in row)
+            )
         bar = ProgressBar(total=self._total or 1, completed=self.tally.seeds if self._total else 0, width=40)
         return Rows(bar, Text(self._progress()), *([table] if self.tally.groups else []))
 

@@ -92,7 +92,11 @@ class SuiteCampaign:
     @property
     def unclear(self) -> dict[str, int]:
         """The reasons of the unknown runs, each with its count."""
-        return {group.first.reason: group.count for group in self.tally.failures() if group.first.valid == "unknown"}
+        return {
+            group.first.reason: group.count
+            for group in self.tally.failures()
+            if group.first.valid == "unknown"
+        }
 
     @property
     def without_evidence(self) -> str:

@@ -12,7 +12,6 @@ from __future__ import annotations
 import contextlib
 import datetime as dt
 import functools
-import os
 import time
 import traceback
 from collections import Counter
@@ -22,12 +21,12 @@ from pathlib import Path
 import msgspec
 
 import splitbrain
-from splitbrain.harness.config import Config
-from splitbrain.harness.errors import SetupError
-from splitbrain.harness.nightly import corpus
 from splitbrain.checkers.words import counted
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.loop import run_tasks
+from splitbrain.harness.config import Config
+from splitbrain.harness.errors import SetupError
+from splitbrain.harness.nightly import corpus
 from splitbrain.harness.nightly.corpus import Failure, Saved
 from splitbrain.harness.nightly.findings import Finding, Night, State, SuiteCampaign
 from splitbrain.harness.nightly.settings import Settings, Suite
@@ -186,13 +185,17 @@ def _today(saved: Saved, suite: Suite) -> Plan:
 def passes(result: Result, check: str) -> bool:
     """Whether a run shows that this check passes.
 
-    A shrunk run is often too small for a verdict of all checks. It counts if the harness did all that the plan asks for,
-    and if the check had something to look at: an answer to a client, or the nodes themselves.
+    A shrunk run is often too small for a verdict of all checks. It counts if the harness did all that the plan asks
+    for, and if the check had something to look at: an answer to a client, or the nodes themselves.
     """
     if result.valid != "unknown":
         return result.valid == "valid"
     has_evidence = check in ("invariants", "test", "property") or result.answered > 0
-    return not result.broken and result.checks.get(check) == result.checks.get("harness") == "valid" and has_evidence
+    return (
+        not result.broken
+        and result.checks.get(check) == result.checks.get("harness") == "valid"
+        and has_evidence
+    )
 
 
 def _look_again(desk: _Desk, saved: Saved, result: Result) -> Finding:
@@ -266,13 +269,19 @@ def _tasks(
     under_way: dict[tuple[str, int], Task],
 ) -> Iterator[Task]:
     """The next run goes to the suite that had least of its share; each gets one, however late it is."""
-    chances = {campaign.suite.name: Streams(seed).stream(f"nightly/{campaign.suite.name}") for campaign in campaigns}
+    chances = {
+        campaign.suite.name: Streams(seed).stream(f"nightly/{campaign.suite.name}") for campaign in campaigns
+    }
     given: Counter[str] = Counter()
     while True:
         is_late = time.monotonic() >= ends_s
-        waiting = [campaign for campaign in campaigns if runs_max is None or given[campaign.suite.name] < runs_max]
         waiting = [
-            campaign for campaign in waiting if not (is_late and given[campaign.suite.name]) and not campaign.is_given_up
+            campaign for campaign in campaigns if runs_max is None or given[campaign.suite.name] < runs_max
+        ]
+        waiting = [
+            campaign
+            for campaign in waiting
+            if not (is_late and given[campaign.suite.name]) and not campaign.is_given_up
         ]
         if not waiting:
             return
@@ -317,9 +326,15 @@ def _new(desk: _Desk, result: Result, task: Task) -> Finding:
         result.run_dir, seconds=result.wall_seconds,
     )  # fmt: skip
     failure = Failure(
-        suite=result.suite, signature=result.signature, since=day, found_by=splitbrain.__version__, version=corpus.VERSION
+        suite=result.suite,
+        signature=result.signature,
+        since=day,
+        found_by=splitbrain.__version__,
+        version=corpus.VERSION,
     )
-    finding.saved = desk.kept(lambda: corpus.save(desk.settings.failures, failure, subject_of(task.config).draw(task)))
+    finding.saved = desk.kept(
+        lambda: corpus.save(desk.settings.failures, failure, subject_of(task.config).draw(task))
+    )
     finding.name = finding.saved.name if finding.saved is not None else finding.name
     return finding
 

@@ -25,14 +25,11 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness import clusters
 from splitbrain.harness import config as configs
-from splitbrain.harness import plan as plans
 from splitbrain.harness.archive.prune import bytes_of
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan.search import stated_in
-from splitbrain.harness.run.execute import checked
 from splitbrain.harness.subjects import settings as subject_settings
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Task

@@ -144,7 +144,9 @@ def save(run_dir: Path, name: str, content: bytes | str) -> None:
     """
     try:
         (run_dir / name).parent.mkdir(exist_ok=True)
-        (run_dir / name).write_bytes(content.encode("utf-8", "replace") if isinstance(content, str) else content)
+        (run_dir / name).write_bytes(
+            content.encode("utf-8", "replace") if isinstance(content, str) else content
+        )
     except OSError as error:
         raise SetupError(f"run {run_dir}: {error.strerror}; the history recorded so far is kept") from None
 

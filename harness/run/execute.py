@@ -21,10 +21,10 @@ from splitbrain.harness.errors import ConfigError, DisagreementError
 from splitbrain.harness.interrupts import interruptible
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
+from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.run import runner, trace
 from splitbrain.harness.run.by_test import Conductor
-from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.run.runner import Progress
 from splitbrain.harness.verdict import judge, plot, report
 from splitbrain.harness.verdict.checks import Check
@@ -90,7 +90,13 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execut
 
 
 def seal(
-    plan: Plan, run_dir: Path, recorder: Recorder, record: RunRecord, checks: Sequence[Check], *, wall_s: float
+    plan: Plan,
+    run_dir: Path,
+    recorder: Recorder,
+    record: RunRecord,
+    checks: Sequence[Check],
+    *,
+    wall_s: float,
 ) -> Execution:
     """Write the results and the report of a run that has been checked.
 

@@ -25,7 +25,6 @@ from splitbrain.checkers.formats.unpack import open_lines, stored
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.sim import SimCluster
 from splitbrain.harness.components import resolve
-from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, store
 from splitbrain.harness.record.older import same_line

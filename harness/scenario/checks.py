@@ -1,11 +1,11 @@
 """The checks of a scenario's run.
 
-    test           the test returned: it neither raised an exception nor hung
-    property       every `splitbrain.always` held
-    harness        the simulator supported all that the programs did, and injected all faults
-    linearizable   the recorded operations fit `Sim.model`, if one is set
-    stats          with a model, some operation was answered
-    faults         some of the named faults were injected
+test           the test returned: it neither raised an exception nor hung
+property       every `splitbrain.always` held
+harness        the simulator supported all that the programs did, and injected all faults
+linearizable   the recorded operations fit `Sim.model`, if one is set
+stats          with a model, some operation was answered
+faults         some of the named faults were injected
 """
 
 from __future__ import annotations

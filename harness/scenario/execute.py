@@ -20,20 +20,27 @@ from splitbrain.checkers.history import Op
 from splitbrain.harness.errors import ConfigError, InternalError, Interrupted, SplitbrainError, Valid
 from splitbrain.harness.interrupts import interruptible
 from splitbrain.harness.scenario.checks import check_answers, check_faults, check_properties, check_test
-from splitbrain.harness.verdict.checks import Check, merged
-from splitbrain.nemesis.plan.composition import kinds_in, parse
-from splitbrain.nemesis.plan.schedule import kind_of
-from splitbrain.harness.scenario.conduct import LIMIT_S, Conductor, Events, Injection, check_kinds, drawn, fitted
+from splitbrain.harness.scenario.conduct import (
+    LIMIT_S,
+    Conductor,
+    Events,
+    Injection,
+    check_kinds,
+    drawn,
+    fitted,
+)
 from splitbrain.harness.scenario.given import Scenario, Sim, Test
 from splitbrain.harness.scenario.values import Place
 from splitbrain.harness.scenario.watch import Watcher
 from splitbrain.harness.sim.isolation.memory import expect_rerun
-from splitbrain.harness.sim.isolation.modules import is_user_file, rebind
+from splitbrain.harness.sim.isolation.modules import rebind
 from splitbrain.harness.sim.isolation.usage import Tripwire
 from splitbrain.harness.sim.kernel.delay_bounding import DelaySchedule
-from splitbrain.harness.sim.kernel.loop import SimDeadlock
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.world import World
+from splitbrain.harness.verdict.checks import Check, merged
+from splitbrain.nemesis.plan.composition import kinds_in, parse
+from splitbrain.nemesis.plan.schedule import kind_of
 
 if TYPE_CHECKING:
     from splitbrain.checkers.models import Model
@@ -100,7 +107,7 @@ class Ran:
         return replace(self, valid=valid, lines=lines[:LINES_MAX], checks=tuple(checks))
 
 
-def run(
+def run(  # noqa: PLR0913 - a released signature
     scenario: Scenario, seed: int, *, kinds: Sequence[str] = (), limit_s: float | None = None,
     arg: str | None = None, events: Events | None = None, watcher: Watcher | None = None,
     lateness: DelaySchedule | None = None, require_effect: bool = True,
@@ -159,11 +166,15 @@ def _with_faults(ran: Ran, kinds: Sequence[str], *, require_effect: bool) -> Ran
     injected = {kind_of(injection.event) for injection in ran.injections}
     missing = [kind for kind in kinds_in(map(parse, kinds)) if kind not in injected]
     if not injected:
-        ran = replace(ran, notes=(f"no fault was injected: the test was over after {ran.sim_seconds:g} s", *ran.notes))
+        ran = replace(
+            ran, notes=(f"no fault was injected: the test was over after {ran.sim_seconds:g} s", *ran.notes)
+        )
     return ran.with_checks((*ran.checks, check_faults(missing, is_required=require_effect and not injected)))
 
 
-def _attempt(scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float, watcher: Watcher | None) -> Ran | None:
+def _attempt(
+    scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float, watcher: Watcher | None
+) -> Ran | None:
     """A run, or None if it has to be repeated, since its hosts shared memory."""
     world = sim.world
     ran = None
@@ -181,7 +192,9 @@ def _attempt(scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float, 
         return None
     ran = replace(ran, notes=(*ran.notes, *world.memory.shared))
     if world.memory.mixed:  # another process would have gone another way
-        ran = ran.with_checks([*map(_doubted, ran.checks), Check("isolation", "unknown", tuple(world.memory.mixed))])
+        ran = ran.with_checks(
+            [*map(_doubted, ran.checks), Check("isolation", "unknown", tuple(world.memory.mixed))]
+        )
     return ran
 
 
@@ -215,7 +228,9 @@ def _run(scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float) -> R
         Tripwire.disarm()  # the checker uses numpy and numba
         from splitbrain.harness.verdict.linearizable import check_model  # noqa: PLC0415 - most tests have no model
 
-        checks += [check_model(sim.ops, _model_of(sim.model), of_user=True), check_answers(sim.ops)]
+        model = _model_of(sim.model)
+        checks += [check_model(sim.ops, model, of_user=True)] if sim.ops else []
+        checks.append(check_answers(sim.ops))
     return Ran(
         seed=world.streams.seed,
         valid="unknown",

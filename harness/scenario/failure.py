@@ -46,7 +46,9 @@ class Failure:
         return "".join(f"{line}\n" for line in self.lines())
 
 
-def explain(runner: ScenarioRunner, failed: Ran, *, watch: Sequence[str] = (), shrink_s: float = SHRINK_S) -> Failure:
+def explain(
+    runner: ScenarioRunner, failed: Ran, *, watch: Sequence[str] = (), shrink_s: float = SHRINK_S
+) -> Failure:
     """Explain a run.
 
     Args:

@@ -75,16 +75,20 @@ class ScenarioRunner:
         if first.valid != "valid":
             return first
         orders, reached = 1, dict(first.reached)
-        pending: deque[tuple[tuple[int, ...], Sequence[int]]] = deque([((), delays.choices())] * bool(late_max))
+        pending: deque[tuple[tuple[int, ...], Sequence[int]]] = deque(
+            [((), delays.choices())] * bool(late_max)
+        )
         while pending:
             prefix, choices = pending.popleft()
             for choice in choices:
                 if time.process_time() > deadline_s:
                     why = (
-                        f"not covered: {counted(orders, 'order')} with at most {counted(late_max, 'late event')} took "
-                        f"{seconds:g} s, and there are more; shorten the test, lower `search`, or raise --search-time"
+                        f"not covered: {counted(orders, 'order')} with at most {counted(late_max, 'late event')} "
+                        f"took {seconds:g} s, and there are more; shorten the test, search less, or raise --search-time"
                     )
-                    return replace(first, orders=orders).with_checks((*first.checks, Check("search", "unknown", (why,))))
+                    return replace(first, orders=orders).with_checks(
+                        (*first.checks, Check("search", "unknown", (why,)))
+                    )
                 late = (*prefix, choice)
                 delays = DelaySchedule(late)
                 ran = self.run(seed, events, Watcher(), delays)

@@ -9,9 +9,7 @@ Theory of operation
 from __future__ import annotations
 
 import time
-import traceback
 from collections.abc import Callable
-from typing import Any
 
 import msgspec
 
@@ -19,7 +17,6 @@ from splitbrain.harness.scenario.conduct import Events
 from splitbrain.harness.scenario.execute import Ran
 from splitbrain.harness.shrink.ddmin import ddmin
 from splitbrain.harness.verdict.signature import signature
-from splitbrain.harness.sim.isolation.modules import is_user_file
 
 RUNS_MAX = 300
 SHORTEST_MS = 10

@@ -67,7 +67,7 @@ class ClusterSubject:
     def shrink(self, plan: Plan, seconds: float) -> Reduction | None:
         """Shrink a plan in the simulator."""
         shrunk = shrink(plan, Budget(seconds=seconds)) if plan.config.cluster == "sim" else None
-        return shrunk and Reduction(shrunk.plan, story.tell(shrunk.plan), shrunk.interrupted)
+        return Reduction(shrunk.plan, story.tell(shrunk.plan), shrunk.interrupted) if shrunk else None
 
     def _record(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
         return execute(plan, run_dir, progress, live=self._generator)

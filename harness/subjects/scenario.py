@@ -66,7 +66,9 @@ class ScenarioSubject:
     def run(self, task: Task) -> Result:
         """Run and check one seed; if `Task.keep` is set, store a failure."""
         config = task.plan.config if task.plan is not None else for_campaign(task.config)
-        ran = self.last = self.simulate(config, task.seed, _events_of(task.plan), is_quiet=not self.shows_output)
+        ran = self.last = self.simulate(
+            config, task.seed, _events_of(task.plan), is_quiet=not self.shows_output
+        )
         result = replace(
             result_of(ran.seed, ran.checks, config.system),
             ops=sum(op.type == "invoke" for op in ran.ops),
@@ -100,7 +102,9 @@ class ScenarioSubject:
         failure = self.explain(plan.config, ran, shrink_s=seconds)
         return Reduction(plan_of(plan.config, plan.seed, failure.ran), failure.text())
 
-    def simulate(self, config: Config, seed: int, events: Events | None = None, *, is_quiet: bool = True) -> Ran:
+    def simulate(
+        self, config: Config, seed: int, events: Events | None = None, *, is_quiet: bool = True
+    ) -> Ran:
         """Run one seed, or search its event orders if the configuration asks for that."""
         runner = ScenarioRunner(self.function, config)
         if runner.settings.search is not None and not runner.settings.late:

@@ -17,8 +17,8 @@ from splitbrain.harness.requirements import for_campaign
 from splitbrain.harness.run.execute import Execution, seal
 from splitbrain.harness.scenario import Ran
 from splitbrain.harness.scenario.failure import Failure
-from splitbrain.harness.sim.messages.disk import DiskParams
 from splitbrain.harness.sim.kernel.network import NetworkParams
+from splitbrain.harness.sim.messages.disk import DiskParams
 from splitbrain.nemesis.live.proof import Evidence
 from splitbrain.nemesis.plan import schedule
 
@@ -30,7 +30,9 @@ def plan_of(config: Config, seed: int, ran: Ran | None = None) -> Plan:
     config = replace(for_campaign(config), seed=seed)
     if ran is not None and config.scenario is not None:
         search = config.scenario.search if ran.valid != "invalid" else None
-        config = replace(config, scenario=replace(config.scenario, late=ran.late, search=search, fault_plan=None))
+        config = replace(
+            config, scenario=replace(config.scenario, late=ran.late, search=search, fault_plan=None)
+        )
         if not ran.events and ran.valid == "invalid":  # the failure needs no fault, so a replay requires none
             config = replace(config, require_effect=False)
     nodes, faults = (ran.nodes, ran.events) if ran is not None else ((), ())
@@ -64,7 +66,8 @@ def write(config: Config, failure: Failure, run_dir: Path) -> Execution:
         finally:
             recorder.close()
         faults = [
-            FaultRecord(one.event, one.description, one.start_ns, one.stop_ns, _SIMULATED) for one in ran.injections
+            FaultRecord(one.event, one.description, one.start_ns, one.stop_ns, _SIMULATED)
+            for one in ran.injections
         ]
         record = RunRecord(faults=faults, end_ns=int(ran.sim_seconds * 1e9))
         execution = seal(plan, run_dir, recorder, record, ran.checks, wall_s=0.0)

@@ -97,7 +97,8 @@ def configure(test: str, settings: Mapping[str, Any], beside: Path | None = None
     known = (*_SHARED, *_OWN, "time_limit_s")
     if unknown := next((name for name in settings if name not in known), None):
         raise ConfigError(
-            f"{unknown} does not apply to a scenario, which starts its own nodes; leave it out", setting=unknown
+            f"{unknown} does not apply to a scenario, which starts its own nodes; leave it out",
+            setting=unknown,
         )
     shared = {name: settings[name] for name in _SHARED if name in settings}
     config = configs.load(None, {"faults": (), **shared, "system": test, "workload": SCENARIO_WORKLOAD})

@@ -8,17 +8,17 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
 from splitbrain.harness.requirements import for_single_run
-from splitbrain.harness import plan as plans
 from splitbrain.harness.run.execute import checked
 from splitbrain.harness.run.progress import QuietProgress
+from splitbrain.harness.seeds import fresh_seed
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
-from splitbrain.harness.seeds import fresh_seed
 from splitbrain.harness.verdict.results import Run, run_of
 
 
@@ -27,7 +27,10 @@ def draw(config: Config, stated: Collection[str] = (), fault_plan: Path | None =
     if fault_plan is not None and config.require_effect is None:
         config = replace(config, require_effect=True)
     if fault_plan is not None and config.scenario is not None and config.is_scenario:
-        config, fault_plan = replace(config, scenario=replace(config.scenario, fault_plan=str(fault_plan))), None
+        config, fault_plan = (
+            replace(config, scenario=replace(config.scenario, fault_plan=str(fault_plan))),
+            None,
+        )
     config = for_single_run(config, stated)
     plan = subject_of(config).draw(Task(config, config.seed if config.seed is not None else fresh_seed()))
     return plans.with_faults(plan, fault_plan) if fault_plan is not None else plan

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
-from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass
 from pathlib import Path
@@ -105,7 +105,9 @@ def simulate(
         settings: of that run, as ``cluster="docker"`` or ``nodes=5``; see `Config`.
     """
     if system is None and (unknown := [name for name in settings if name != "require_effect"]):
-        raise ConfigError(f"splitbrain.simulate: {', '.join(unknown)}: only a test with a `system` has such settings")
+        raise ConfigError(
+            f"splitbrain.simulate: {', '.join(unknown)}: only a test with a `system` has such settings"
+        )
     if "seed" in settings:
         raise ConfigError("splitbrain.simulate: a test runs many seeds; leave `seed` out, or give `seeds`")
     if system is not None:
@@ -178,7 +180,11 @@ def _body(test: AsyncTest, args: Sequence[Any], kwargs: Sequence[tuple[str, Any]
 def _run_campaign(config: Config, seeds: int, work: Work) -> Campaign:
     """Run the seeds that failed before, then the others, until one fails."""
     asked = session.get() or Session()
-    order = [asked.seed] if asked.seed is not None else [*dict.fromkeys([*asked.first, *range(asked.seeds or seeds)])]
+    order = (
+        [asked.seed]
+        if asked.seed is not None
+        else [*dict.fromkeys([*asked.first, *range(asked.seeds or seeds)])]
+    )
     campaign = Campaign(
         Task(config, 0, keep=False), ("faults",), is_single_run=asked.seed is not None, stops_at_failure=True
     )
@@ -206,7 +212,9 @@ def _run_scenario(scenario: Any, config: Config, seeds: int) -> BaseException | 
             lines.append(f"stored in {subject.store(replace(config, store=str(asked.store)), failure)}")
         except SetupError as error:
             lines.append(f"the run is not stored: {error}")
-    return _explained(failure.ran.error or _error("\n".join([*failure.ran.lines, *failure.place])), ran.seed, lines)
+    return _explained(
+        failure.ran.error or _error("\n".join([*failure.ran.lines, *failure.place])), ran.seed, lines
+    )
 
 
 def _run_on_cluster(scenario: Any, config: Config, seeds: int) -> BaseException | None:

@@ -47,7 +47,6 @@ from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.linearizable import check_model, crashed, details
 from splitbrain.harness.verdict.signature import crash_anomaly
-from splitbrain.nemesis.plan.composition import kinds_in, parse
 
 PROBLEMS_SHOWN = 10
 
@@ -181,7 +180,9 @@ def check_availability(spans: Sequence[Span], config: Config, record: RunRecord)
 def check_effect(spans: Sequence[Span], config: Config, record: RunRecord) -> Check:
     """Did every kind of fault do something? Only where that is required it matters for the verdict."""
     kinds = fault_kinds(config) or _kinds_by_hand(record)
-    missing = effect.without_effect(kinds, record.faults, effect.Overlaps(spans), is_test_driven=record.is_test_driven)
+    missing = effect.without_effect(
+        kinds, record.faults, effect.Overlaps(spans), is_test_driven=record.is_test_driven
+    )
     lines = tuple(f"fault {kind} had no effect: {why}" for kind, why in missing.items())
     valid: Valid = "unknown" if missing and config.require_effect else "valid"
     return Check("faults", valid, lines, {"without_effect": missing})

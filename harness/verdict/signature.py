@@ -49,7 +49,9 @@ def signature(checks: Sequence[Check], system: str) -> str:
 def by_relevance(checks: Sequence[Check]) -> list[Check]:
     """Return the checks that are not valid: the invalid ones, then a crash, which causes other unknowns, then those."""
     failing = [check for check in checks if check.valid != "valid"]
-    return sorted(failing, key=lambda check: 0 if check.valid == "invalid" else 1 if "anomaly" in check.details else 2)
+    return sorted(
+        failing, key=lambda check: 0 if check.valid == "invalid" else 1 if "anomaly" in check.details else 2
+    )
 
 
 def anomaly_of(check: Check) -> str:

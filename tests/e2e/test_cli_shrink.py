@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects import run_task
+from splitbrain.harness.subjects.base import Task
 from tests.tiers import found_within
 
 

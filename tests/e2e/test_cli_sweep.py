@@ -13,8 +13,8 @@ import msgspec
 import pytest
 from rich.console import Console
 
-from splitbrain.harness.commands.sweep import UNTIL_UNKNOWN_S, _kept_until_s
 from splitbrain.harness.campaign import results_file as results
+from splitbrain.harness.commands.sweep import UNTIL_UNKNOWN_S, _kept_until_s
 
 
 def splitbrain(*args, cwd):

@@ -12,8 +12,8 @@ import pytest
 
 import splitbrain
 from splitbrain.checkers import Op, linear, write_history
-from splitbrain.harness.cli import main
 from splitbrain.harness.campaign import pool
+from splitbrain.harness.cli import main
 
 SHORT = ["--time-limit", "6", "--seed", "1"]
 STALE_READ = [

@@ -12,14 +12,13 @@ from splitbrain.checkers import own_code
 from splitbrain.harness import plan as plans
 from splitbrain.harness.cli import main
 from splitbrain.harness.config import Config
-from splitbrain.harness.nightly import again, corpus, reports, settings
+from splitbrain.harness.nightly import corpus, reports, settings
 from splitbrain.harness.nightly import night as nights
-from splitbrain.harness.nightly.findings import GIVEN_UP_AFTER, Finding, Night, Tally
+from splitbrain.harness.nightly.findings import GIVEN_UP_AFTER, Finding, Night, SuiteCampaign
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.record.files import taken
-from splitbrain.harness.subjects.base import Result
-from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects import run_task
+from splitbrain.harness.subjects.base import Result, Task, result_of
 from splitbrain.harness.verdict.checks import Check
 from tests.tiers import failing_plan
 
@@ -116,7 +115,8 @@ def test_only_the_check_that_failed_makes_a_failure_fixed():
     good = {"linearizable": "valid", "invariants": "valid", "stats": "unknown", "harness": "valid"}
 
     def is_fixed(name, answers=1, **other):
-        return again.passes([Check(*one) for one in (good | other).items()], name, answers)
+        result = result_of(1, [Check(*one) for one in (good | other).items()], "raft")
+        return nights.passes(msgspec.structs.replace(result, answered=answers), name)
 
     assert is_fixed("linearizable")
     assert not is_fixed("linearizable", answers=0)
@@ -246,15 +246,15 @@ def test_a_failure_that_cannot_be_stored_is_one_all_the_same(tmp_path):
 
 
 def test_a_suite_that_never_starts_is_given_up():
-    tally = Tally(None)
+    campaign = SuiteCampaign(Suite("a", 1.0, Config(faults=())))
     for number in range(GIVEN_UP_AFTER):
-        assert not tally.is_given_up
-        tally.add(
+        assert not campaign.is_given_up
+        campaign.add(
             Result(number, "unknown", "crashed: n# ended", (f"n1 ended with exit code 3 in run {number}",))
         )
-    assert tally.is_given_up
-    assert list(tally.unclear.values()) == [GIVEN_UP_AFTER]
-    assert tally.without_evidence == "no run came to its first operation"
+    assert campaign.is_given_up
+    assert list(campaign.unclear.values()) == [GIVEN_UP_AFTER]
+    assert campaign.tally.valid == "unknown"
 
 
 def test_a_failure_that_was_found_elsewhere_finds_the_code_of_its_user(tmp_path, monkeypatch):
@@ -278,29 +278,29 @@ def test_the_page_fits_where_it_is_shown():
 def test_a_fault_that_never_did_anything_is_told_whatever_else_went_well():
     """A night that was asked for kills and had none says nothing about them."""
     suite = Suite("a", 1.0, Config(faults=("partition", "kill")))
-    tally = Tally(suite)
-    tally.add(Result(1, "valid", ops=9, faults=2, effects={"partition": "", "kill": "nothing proved it"}))
-    assert (tally.valid, tally.without_evidence.partition(";")[0]) == (
+    campaign = SuiteCampaign(suite)
+    campaign.add(Result(1, "valid", ops=9, faults=2, effects={"partition": "", "kill": "nothing proved it"}))
+    assert (campaign.tally.valid, campaign.without_evidence.partition(";")[0]) == (
         "unknown",
-        "fault kill had no effect in any run: nothing proved it",
+        "fault kill had no effect in any of 1 seed: nothing proved it",
     )
-    tally.add(Result(2, "valid", ops=9, faults=2, effects={"kill": ""}))
-    assert (tally.valid, tally.without_evidence) == ("valid", "")
-    tally.add(Result(3, "valid", ops=9, faults=2, effects={"kill": "nothing proved it"}))
-    assert tally.valid == "valid"
+    campaign.add(Result(2, "valid", ops=9, faults=2, effects={"kill": ""}))
+    assert (campaign.tally.valid, campaign.without_evidence) == ("valid", "")
+    campaign.add(Result(3, "valid", ops=9, faults=2, effects={"kill": "nothing proved it"}))
+    assert campaign.tally.valid == "valid"
 
-    unnamed = Tally(Suite("a", 1.0, Config()))
+    unnamed = SuiteCampaign(Suite("a", 1.0, Config()))
     unnamed.add(Result(1, "valid", ops=9, faults=2, effects={"kill": "nothing proved it"}))
-    assert (unnamed.valid, unnamed.without_evidence.partition(";")[0]) == (
+    assert (unnamed.tally.valid, unnamed.without_evidence.partition(";")[0]) == (
         "unknown",
-        "no fault had an effect",
+        "no fault had an effect in any of 1 seed",
     )
 
 
 def test_runs_without_a_verdict_are_an_error_beside_failures():
-    tally = Tally(Suite("a", 1.0, Config(faults=())))
-    tally.add(Result(1, "invalid", "wrong", ops=9))
-    tally.add(Result(2, "unknown", "slow", ("the check took too long",), ops=9))
-    root = ET.fromstring(reports.junit(Night(1, "2026-01-01T00:00:00+00:00", [tally], ended=True)))
+    campaign = SuiteCampaign(Suite("a", 1.0, Config(faults=())))
+    campaign.add(Result(1, "invalid", "wrong", ops=9))
+    campaign.add(Result(2, "unknown", "slow", ("the check took too long",), ops=9))
+    root = ET.fromstring(reports.junit(Night(1, "2026-01-01T00:00:00+00:00", [campaign], ended=True)))
     assert "the check took too long" in root.find(".//error").text
     assert (root.get("errors"), list(root.iter("skipped"))) == ("1", [])

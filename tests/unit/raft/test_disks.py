@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects import run_task
+from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.systems.raft.disks import DiskLook, lost_in_restart
 from splitbrain.harness.systems.raft.snapshots import compared
 from splitbrain.raft.api import Put, Request

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects import run_task
+from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.systems.raft.leadership import Leadership
 from splitbrain.harness.systems.raft.promises import Promises
 from splitbrain.raft.bugs.snapshots import KeepsWrongTail

@@ -14,8 +14,8 @@ from splitbrain.checkers import History, Op
 from splitbrain.checkers.catalogue import CheckerCall, run_checker
 from splitbrain.harness.config import Config
 from splitbrain.harness.record.older import same_values
-from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects import run_task
+from splitbrain.harness.subjects.base import Task
 
 
 def check(*operations):

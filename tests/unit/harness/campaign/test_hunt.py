@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.campaign import pool
+from splitbrain.harness.campaign.hunt import Find, Prey, Trophy, hunt, summary
 from splitbrain.harness.cli import main
 from splitbrain.harness.clusters.sim import base
 from splitbrain.harness.commands.hunt import HEADER, markdown, told
 from splitbrain.harness.config import Config
 from splitbrain.harness.shrink.attempt import DIED
-from splitbrain.harness.campaign import pool
-from splitbrain.harness.campaign.hunt import Find, Prey, Trophy, hunt, summary
-from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects import run_task
+from splitbrain.harness.subjects.base import Task
 from splitbrain.raft.bugs import BUGS
 
 

@@ -8,23 +8,25 @@ import threading
 import time
 import types
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgspec
 import pytest
 
+from splitbrain.harness.campaign import pool
+from splitbrain.harness.campaign import results_file as results
+from splitbrain.harness.campaign.results_file import Header
+from splitbrain.harness.campaign.tally import Tally
+from splitbrain.harness.commands import sweep_display
 from splitbrain.harness.config import Config
+from splitbrain.harness.console import Console
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.interrupts import held, interruptible, postponed
 from splitbrain.harness.plan.swarm import swarmed
 from splitbrain.harness.shrink.attempt import DIED
 from splitbrain.harness.sim.kernel.loop import SimLoop
-from splitbrain.harness.campaign import pool, results_file as results
-from splitbrain.harness.campaign.board import Board
-from splitbrain.harness.subjects.base import Result
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.base import failed
 from splitbrain.harness.subjects import run_task
-from splitbrain.harness.campaign.results_file import Header
+from splitbrain.harness.subjects.base import Result, Task, failed
 from splitbrain.raft.node import Node
 
 SMALL = Config(time_limit_s=0.5, rate_hz=20.0, recovery_s=0.5)
@@ -272,37 +274,53 @@ def test_a_node_in_an_endless_loop_ends_and_the_sweep_does_too(monkeypatch):
 
 
 def test_failures_are_grouped_and_the_worst_verdict_counts():
-    board = Board(4)
+    tally = Tally()
     for seed, (valid, signature) in enumerate(
         [("valid", ""), ("unknown", "slow"), ("invalid", "lost"), ("invalid", "lost")]
     ):
-        board.add(Result(seed, valid, signature=signature, faults=2))
-    assert board.worst == "invalid"
-    assert [(g.signature, g.count, g.seeds) for g in board.sorted_groups()] == [
+        tally.add(Result(seed, valid, signature=signature, faults=2))
+    assert tally.valid == "invalid"
+    assert [(g.first.signature, g.count, g.seeds) for g in tally.failures()] == [
         ("lost", 2, [2, 3]),
         ("slow", 1, [1]),
     ]
-    assert board.faults == 8
+    assert tally.faults == 8
 
 
 def test_a_sweep_without_seeds_or_that_was_interrupted_is_not_valid():
-    assert Board(0).worst == "unknown"
-    board = Board(2)
-    board.add(Result(1, "valid"))
-    assert board.worst == "valid"
-    board.interrupted = True
-    assert board.worst == "unknown"
-    board.add(Result(2, "invalid"))
-    assert board.worst == "invalid"
+    tally = Tally()
+    assert tally.valid == "unknown"
+    tally.add(Result(1, "valid"))
+    assert tally.valid == "valid"
+    tally.is_interrupted = True
+    assert tally.valid == "unknown"
+    tally.add(Result(2, "invalid"))
+    assert tally.valid == "invalid"
 
 
-def test_seeds_a_minute_are_those_of_this_time():
-    board = Board(4)
-    for seed in range(3):
-        board.add(Result(seed, "valid"))
-    board.resumed = 2
-    assert board.per_minute(30.0) == 2.0
-    assert "3 of 4 seeds, 2 a minute" in board.line(30.0)
+def test_thin_seeds_do_no_harm_while_they_are_few_and_only_thin():
+    thin = Result(1, "unknown", "stats", checks={"stats": "unknown", "harness": "valid"})
+    tally = Tally()
+    verdicts = []
+    for result in (thin, Result(2, "valid"), thin, Result(4, "valid")):
+        tally.add(result)
+        verdicts.append(tally.valid)
+    assert verdicts == ["unknown", "valid", "unknown", "valid"]
+    tally.add(Result(5, "unknown", "stats", checks={"stats": "unknown", "harness": "unknown"}))
+    assert tally.valid == "unknown"
+
+
+def test_seeds_a_minute_are_those_of_this_time(monkeypatch):
+    now_s = [0.0]
+    monkeypatch.setattr(sweep_display, "time", SimpleNamespace(monotonic=lambda: now_s[0]))
+    tally = Tally()
+    for seed in range(2):
+        tally.add(Result(seed, "valid"))
+    display = sweep_display.SweepDisplay(tally, 4, Console())
+    tally.add(Result(2, "valid"))
+    now_s[0] = 30.0
+    assert display.to_json()["seeds_per_minute"] == 2.0
+    assert "3 of 4 seeds, 2 a minute" in display.closing_lines()[-1]
 
 
 def test_swarmed_configurations_differ_by_seed_and_keep_what_the_user_named():

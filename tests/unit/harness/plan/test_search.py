@@ -12,9 +12,9 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.config import Config, validate
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.search import FEW_OPS, LONGER_S, RARELY_DONE, SHORT_S, varied
+from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
-from splitbrain.harness.subjects import run_task
 from splitbrain.harness.systems import by_name
 from splitbrain.harness.systems.tuning import tuned
 from splitbrain.nemesis.plan.kinds import FAULTS

@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from splitbrain.harness import plan as plans
+from splitbrain.harness.campaign.hunt import INSIDE
 from splitbrain.harness.cli import main
 from splitbrain.harness.config import Config, validate
 from splitbrain.harness.errors import ConfigError
@@ -15,10 +16,9 @@ from splitbrain.harness.run.execute import checked
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.shrink.attempt import attempt
 from splitbrain.harness.shrink.shrinker import Budget, shrink
-from splitbrain.harness.campaign.hunt import INSIDE
+from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
-from splitbrain.harness.subjects import run_task
 from splitbrain.nemesis.plan.faults import FaultError, Kill, Partition
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.trigger import Trigger

@@ -17,8 +17,8 @@ from splitbrain.harness.shrink import edits, faults, story
 from splitbrain.harness.shrink.attempt import DIED, INVARIANT, LIVENESS, Violation
 from splitbrain.harness.shrink.trace import Done, Event, Leads
 from splitbrain.harness.shrink.why import ANY_ORDER, INVARIANTS, PROMISES, why
-from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects import run_task
+from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.systems.raft import simulated
 from splitbrain.nemesis.plan.faults import Kill, Membership, Partition, Pause
 from splitbrain.nemesis.plan.impacts import Now, resolve

@@ -10,10 +10,12 @@ import pytest
 
 import splitbrain
 from splitbrain.harness.scenario import run
-from splitbrain.harness.scenario.failure import Settings, explain
+from splitbrain.harness.scenario.failure import explain
+from splitbrain.harness.scenario.runner import ScenarioRunner
 from splitbrain.harness.scenario.values import Recorder, Wanted
 from splitbrain.harness.scenario.watch import Watcher
 from splitbrain.harness.sim.kernel.loop import SimDeadlock
+from splitbrain.harness.subjects.settings import configure
 
 
 class Purse:
@@ -46,16 +48,16 @@ async def lost_update(sim):
     assert purse.balance == 40
 
 
-def first_failure(scenario, **settings):
-    return next(
-        one
-        for seed in range(100)
-        if (one := Settings(**settings).run(scenario, seed, watcher=Watcher())).error
-    )
+def runner_of(scenario):
+    return ScenarioRunner(scenario, configure("tests:scenario", {}))
+
+
+def first_failure(scenario):
+    return next(one for seed in range(100) if (one := runner_of(scenario).run(seed, watcher=Watcher())).error)
 
 
 def test_the_story_of_a_race_marks_where_it_parts_from_a_seed_that_passes():
-    failure = explain(lost_update, first_failure(lost_update), Settings())
+    failure = explain(runner_of(lost_update), first_failure(lost_update))
     assert "assert purse.balance == 40" in failure.place[-2]
     assert failure.place[-1].startswith("    where purse.balance = ")
     marked = [line for line in failure.story if "a seed that passes has self.balance = " in line]
@@ -166,7 +168,7 @@ def test_the_first_answer_of_a_kind_is_told_however_often_it_comes_again():
 
         await sim.eventually(never, within=20)
 
-    story = explain(waits, Settings().run(waits, 0, watcher=Watcher()), Settings()).story
+    story = explain(runner_of(waits), runner_of(waits).run(0, watcher=Watcher())).story
     changed = [line for line in story if "hears from n1: b'new'" in line]
     assert 1 <= float(changed[0].split()[0]) < 1.1
     assert not any("sim = " in line for line in story)
