@@ -77,18 +77,26 @@ def unwritable(store: Path, error: OSError) -> SetupError:
     return SetupError(f"store {store}: cannot be written ({error.strerror}); choose another with --store DIR")
 
 
-def create(store: Path, plan: Plan) -> Path:
+def create(store: Path, plan: Plan, *, digest: str | None = None) -> Path:
     """Make the run's directory and save the plan in it.
+
+    The name begins with the time. With a `digest` of the whole run it has that instead, so that repeating the run
+    reuses its directory.
 
     Raises:
         SetupError: the store cannot be written.
     """
     config = plan.config
     now = dt.datetime.now(tz=dt.UTC)
-    name = f"{now:%Y%m%dT%H%M%S}-{short(config.system)}-{short(config.workload)}-seed{plan.seed}"
+    name = f"{short(config.system)}-{short(config.workload)}-seed{plan.seed}"
     try:
         store.mkdir(parents=True, exist_ok=True)
-        run_dir = _mkdir_unused(store, name)
+        run_dir = (
+            store / f"{name}-{digest}" if digest else _mkdir_unused(store, f"{now:%Y%m%dT%H%M%S}-{name}")
+        )
+        if digest:
+            shutil.rmtree(run_dir, ignore_errors=True)  # it may have been compressed since
+            run_dir.mkdir(exist_ok=True)
     except OSError as error:
         raise unwritable(store, error) from None
     try:

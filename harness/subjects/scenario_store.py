@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -22,6 +23,7 @@ from splitbrain.harness.sim.messages.disk import DiskParams
 from splitbrain.nemesis.live.proof import Evidence
 from splitbrain.nemesis.plan import schedule
 
+DIGEST_CHARS = 8
 _SIMULATED = Evidence("proved", ("injected by the simulator",))
 
 
@@ -40,8 +42,14 @@ def plan_of(config: Config, seed: int, ran: Ran | None = None) -> Plan:
 
 
 def create(config: Config, failure: Failure) -> Execution:
-    """Store a run in a new directory of the configuration's store."""
-    run_dir = store.create(Path(config.store), plan_of(config, failure.ran.seed, failure.ran))
+    """Store a run in the configuration's store. A test that fails in the same way again adds no directory."""
+    plan = plan_of(config, failure.ran.seed, failure.ran)
+    content = plans.encode(plan) + f"{failure.ran.trace}{failure.ran.ops}{failure.ran.lines}".encode(
+        errors="replace"
+    )
+    run_dir = store.create(
+        Path(config.store), plan, digest=hashlib.sha256(content).hexdigest()[:DIGEST_CHARS]
+    )
     return write(config, failure, run_dir)
 
 

@@ -82,8 +82,12 @@ def load(file: Path | None, options: Mapping[str, Any], *, beside: Path | None =
     if not isinstance(test, str):
         raise ConfigError(f"scenario is {test!r}; give FILE.py:NAME or MODULE:NAME", setting="scenario")
     beside = file.parent if file is not None else beside
-    test = own_code.absolute(test, beside)
-    return configure(test, {**load_test(test).settings, **given}, beside)
+    located = own_code.absolute(test, beside)
+    try:
+        declared = load_test(located).settings
+    except ConfigError as error:
+        raise ConfigError(str(error).replace(located, test, 1), setting="scenario") from error
+    return configure(located, {**declared, **given}, beside)
 
 
 def configure(test: str, settings: Mapping[str, Any], beside: Path | None = None) -> Config:

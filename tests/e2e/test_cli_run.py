@@ -373,7 +373,7 @@ def test_a_run_that_was_interrupted_after_it_began_says_where_it_is(capsys, monk
     def interrupted(_execution):
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("splitbrain.harness.commands.run.present", interrupted)
+    monkeypatch.setattr("splitbrain.harness.subjects.cluster.present", interrupted)
     code, _, err = splitbrain(capsys, "run", "--store", str(tmp_path), "--seed", "1", *SHORT)
     (run_dir,) = tmp_path.glob("*-seed1")
     assert code == 2

@@ -245,7 +245,9 @@ def under_pytest(tmp_path_factory):
         "--rootdir=.",
     ]
     subprocess.run(argv, cwd=folder, capture_output=True, check=False, timeout=300)
-    stored = {run.system.rpartition(":")[2]: run for run in map(splitbrain.read_run, folder.glob("store/2*"))}
+    stored = {
+        run.system.rpartition(":")[2]: run for run in map(splitbrain.read_run, folder.glob("store/*-seed*"))
+    }
     answers = {}
     for case in ET.parse(folder / "junit.xml").iter("testcase"):
         name, failure = case.get("name"), case.find("failure")

@@ -10,13 +10,13 @@ from html.parser import HTMLParser
 from xml.etree import ElementTree as ET
 
 import pytest
-from splitbrain.harness.run.start import run
 
 from splitbrain.checkers import History, Op, check_linearizable, encode_header, encode_op
 from splitbrain.harness import cli, page
 from splitbrain.harness.archive.packing import pack
 from splitbrain.harness.config import Config
 from splitbrain.harness.page import charts, nodes, operations, words
+from splitbrain.harness.subjects.single_run import run
 from tests.tiers import failing_plan
 
 MS = 1_000_000

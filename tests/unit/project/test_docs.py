@@ -11,11 +11,11 @@ from unittest.mock import Mock
 
 import msgspec
 import pytest
-from splitbrain.harness.run.start import run as start
 
 from splitbrain.checkers.models import MODELS
 from splitbrain.harness.cli import main, parser
 from splitbrain.harness.config import Config
+from splitbrain.harness.subjects.single_run import run as start
 from splitbrain.harness.systems import adapters, by_name
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.raft.bugs import BUGS

@@ -77,14 +77,14 @@ def store_until_told_to_end(task):
         while not run_dir.exists():
             time.sleep(0.005)
         return Result(task.seed, "valid")
-    lock, is_waited_for = pool.UNBROKEN, threading.Event()
+    lock, is_waited_for = pool.UNINTERRUPTED, threading.Event()
 
     def acquire(timeout):
         is_taken = lock.acquire(timeout=timeout)
         is_waited_for.set()
         return is_taken
 
-    pool.UNBROKEN = types.SimpleNamespace(acquire=acquire)  # in this worker only
+    pool.UNINTERRUPTED = types.SimpleNamespace(acquire=acquire)  # in this worker only
     with lock:
         run_dir.mkdir()
         while not is_waited_for.wait(0.01):  # a signal handler runs between the waits

@@ -135,8 +135,8 @@ def fitted_lengths(scenario, seed):
 
 def test_a_run_that_no_fault_struck_says_so():
     found = ran(idle, a_second, kinds=["kill"], limit_s=1000.0)
-    assert found.valid == "valid"
-    assert found.notes[0] == "no fault struck: the test was over after 1 s"
+    assert found.valid == "unknown"
+    assert found.notes[0] == "no fault was injected: the test was over after 1 s"
 
 
 @pytest.mark.parametrize(("model", "valid"), [("register", "valid"), ("etcd-register", "invalid")])

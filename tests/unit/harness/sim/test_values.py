@@ -186,7 +186,7 @@ def test_a_deadlock_is_told_without_the_frames_of_the_simulator():
 
     with pytest.raises(SimDeadlock, match=r"in waits") as caught:
         waits()
-    assert caught.traceback[-1].name == "run_it"
+    assert caught.traceback[-1].name == "run_test"
 
 
 def test_a_simulated_test_is_not_called_in_a_running_loop():

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import signal
-import warnings
 
 import pytest
 
@@ -64,12 +63,12 @@ def test_what_the_test_raises_is_raised(tmp_path):
         test()
 
 
-def test_each_fault_that_did_nothing_is_told(tmp_path):
+def test_each_fault_that_did_nothing_fails_the_test(tmp_path):
     @on_raft(tmp_path, faults=["kill"])
     async def over(sim):
         await sim.ask("write", "x", 1)
 
-    with pytest.warns(UserWarning, match="the fault kill had no effect: the test was over before"):
+    with pytest.raises(SimulationFailed, match=r"fault kill had no effect .*: the test was over before"):
         over()
 
     @on_raft(tmp_path, faults=["pause", "power-loss", "partition"], seeds=2, fault_interval_s=1.0)
@@ -77,9 +76,15 @@ def test_each_fault_that_did_nothing_is_told(tmp_path):
         await sim.ask("write", "x", 1)
         await asyncio.sleep(5)
 
-    with pytest.warns(UserWarning, match="had no effect: the test asked nothing after it had begun") as told:
+    with pytest.raises(
+        SimulationFailed, match="2 seeds: the test asked nothing after it had begun"
+    ) as caught:
         quiet()
-    assert {str(one.message).split()[2] for one in told} == {"pause", "power-loss", "partition"}
+    assert {line.split()[1] for line in str(caught.value).splitlines()} == {
+        "pause",
+        "power-loss",
+        "partition",
+    }
 
     @on_raft(tmp_path, faults=["pause", "partition"], fault_interval_s=1.0)
     async def asks(sim):
@@ -91,9 +96,7 @@ def test_each_fault_that_did_nothing_is_told(tmp_path):
 
         await sim.eventually(read, within=60)
 
-    with warnings.catch_warnings():
-        warnings.simplefilter("error")
-        asks()
+    asks()
 
 
 def test_faults_that_end_with_an_error_are_no_pass(tmp_path, monkeypatch):

@@ -34,7 +34,7 @@ def test_an_order_that_no_seed_has_is_found_and_explained():
 
 
 def test_what_is_not_covered_is_no_pass(monkeypatch):
-    monkeypatch.setattr(simulate, "SEARCH_S", 0.0)
+    monkeypatch.setattr(simulate, "SEARCH_S", 1e-9)
 
     @splitbrain.simulate(search=3)
     async def test(sim):
