@@ -1,45 +1,42 @@
-r"""The files of one simulated machine: a page cache over a disk that crashes, tears, lies, rots and fills up.
+"""The disk of a simulated host: a page cache over storage that crashes, tears writes, lies, rots and fills up.
 
 Theory of operation
-    What a process reads is the view: it sees every write at once. What survives is built beside it. Each operation
-    goes into a journal with the time at which it is done; `_settle` takes from the journal what is done by now. A
-    write then waits with the others of its file until a sync of that file makes them durable; names (creations,
-    renames, removals) wait until `sync_names`.
+    A process reads the view, which shows every write at once. The durable state is built beside it. Each operation
+    enters a journal with the time at which it completes. A completed write is pending until its file is synced; a
+    creation, rename or removal is pending until `sync_names`. At a crash:
 
-    At a crash
-        - an operation that was not done yet has never happened;
-        - of the writes that wait, each is kept or lost by itself, and one that is kept may be torn: some of its
-          sectors are old. A hole reads as zeros;
-        - of the names that wait, a prefix is kept, as with the journal of a file system;
-        - the view becomes what is left.
+        - an operation that has not completed never happened;
+        - each pending write is kept or lost on its own, and a kept one may be torn at sector boundaries;
+        - a prefix of the pending name changes is kept, as by a journaling file system;
+        - the view becomes the durable state.
 
-    What is wrong with the disk is desired state (`nemesis.target.DiskRule`). A misdirected write is stored wrong and
-    stays right in the page cache: a process meets it when it reads after a restart.
+    Syncing a new file does not make its name durable. Here the synced bytes always survive, but the name may not:
 
-Rules of this module
-    1. A call returns at once although a sync takes virtual time: the disk does one thing after the other, and is done
-       with all it was asked at `end_us`. Who called from an executor is answered then, who called from a coroutine
-       stands still until then (`blocks`).
-    2. Chance comes from the disk's own dice.
+    >>> from splitbrain.harness.seeds import Streams
+    >>> class Clock:
+    ...     now_us = 0
+    >>> def after_crash(seed, syncs_names):
+    ...     files = SimFiles(Clock, Streams(seed).stream("disk"))
+    ...     files.append("log", b"synced")
+    ...     files.sync("log")
+    ...     if syncs_names:
+    ...         files.sync_names()
+    ...     files.crash(files.end_us)
+    ...     return files.read("log") if files.names() else b"gone"
+    >>> [sorted({after_crash(seed, syncs_names) for seed in range(20)}) for syncs_names in (False, True)]
+    [[b'gone', b'synced'], [b'synced']]
 
->>> from splitbrain.harness.seeds import Streams
->>> class Clock:
-...     now_us = 0
->>> files = SimFiles(Clock, Streams(1).dice("disk/n1", Clock))
->>> files.append("log", b"synced ")
->>> files.sync("log"); files.sync_names()
->>> Clock.now_us = 10_000
->>> files.append("log", b"not synced")
->>> files.crash()
-['log lacks writes']
->>> files.read("log")[:7]
-b'synced '
+    Faults are set by a `nemesis.target.DiskRule`. A misdirected write is correct in the page cache, so a process sees
+    the damage only after a restart.
+
+    A call returns at once although a sync takes virtual time. The disk works in order, and is idle again at `end_us`.
+    A caller in an executor gets its result then; any other caller is blocked until then (`blocks`).
 """
 
 from __future__ import annotations
 
 import itertools
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -49,19 +46,19 @@ from splitbrain.nemesis.target import HEALTHY_DISK, CrashPoint, Damage, DiskRule
 
 SECTOR_BYTES = 512
 SYNC_MIN_US, SYNC_MEAN_US = 100, 400
-TORN = 0.3  # of the unsynced writes that a crash keeps, so many are torn
+TORN_PROBABILITY = 0.3  # the probability that a pending write which survives a crash is torn
 
 
 class _Write(NamedTuple):
-    """Bytes at a place, of one inode."""
+    """Bytes at an offset of an inode."""
 
     inode: int
     at: int
     data: bytes
 
 
-class _Cut(NamedTuple):
-    """Everything from a place on is gone."""
+class _Truncate(NamedTuple):
+    """The truncation of an inode."""
 
     inode: int
     size: int
@@ -72,7 +69,7 @@ class _Sync(NamedTuple):
 
 
 class _Name(NamedTuple):
-    """A name now means this inode, or nothing."""
+    """The binding of a name to an inode, or its removal."""
 
     name: str
     inode: int | None
@@ -80,7 +77,7 @@ class _Name(NamedTuple):
 
 
 class _Moved(NamedTuple):
-    """All names that begin so now begin otherwise, in one step: a directory was renamed."""
+    """The atomic rename of a directory: all names with the prefix `old` get the prefix `new`."""
 
     old: str
     new: str
@@ -90,35 +87,34 @@ class _SyncNames(NamedTuple):
     pass
 
 
-_Step = _Write | _Cut | _Sync | _Name | _Moved | _SyncNames
+_Step = _Write | _Truncate | _Sync | _Name | _Moved | _SyncNames
 
 
 class SimFiles:
-    """The files of one disk; has what `raft.wal.Disk` asks for, and what faults need.
+    """The files of one disk; a `raft.wal.Disk`. Writes and syncs raise `DiskError` under a fault.
 
-    Names are flat. `paths` builds directories on them: a name that ends with a slash is one.
+    Names are flat. `harness.sim.fs.tree` builds directories on them, as names that end with a slash.
 
     Attributes:
-        blocks: called when a call takes time, unless it is made `in_call`.
-        in_call: an executor is calling, and waits by itself.
-        took_time: something has taken time since this was last made False.
-        reached: is told of crash points.
-        bytes_written, syncs: since the start.
-        troubles: how often which field of the rule has struck.
+        blocks: is called after a call that takes time, unless `in_call` is set.
+        in_call: whether the caller is an executor, which does its own waiting.
+        took_time: whether any call has taken time since this was last cleared.
+        reached: is called at each crash point.
+        troubles: how often each field of the rule has taken effect.
     """
 
     def __init__(self, clock: HasTime, rng: HasRandom) -> None:
         self._clock = clock
         self._rng = rng
-        self.blocks: Callable[[], None] = _nobody
+        self.blocks: Callable[[], None] = lambda: None
         self.reached: Callable[[CrashPoint], None] = lambda _point: None
         self.in_call = False
         self.took_time = False
         self.bytes_written = 0
         self.syncs = 0
-        self.troubles: dict[str, int] = {}
+        self.troubles = Counter[str]()
         self._end_us = 0
-        self._stuck_us: int | None = None  # how long what stands still will take, once it goes on
+        self._stalled_us: int | None = None  # the work that has piled up during a stall
         self._waiters: list[Callable[[], None]] = []
         self._rule = HEALTHY_DISK
         self._inodes = itertools.count(1)
@@ -128,78 +124,66 @@ class SimFiles:
         self._durable: dict[int, bytearray] = {}
         self._journal: deque[tuple[int, _Step]] = deque()
         self._stalled: list[tuple[int, _Step]] = []
-        self._waiting: dict[int, list[_Write | _Cut]] = {}
-        self._waiting_names: list[_Name | _Moved] = []
-        self._users: dict[int, int] = {}  # how often each file is open
+        self._pending: dict[int, list[_Write | _Truncate]] = {}
+        self._pending_names: list[_Name | _Moved] = []
+        self._open_counts: dict[int, int] = {}  # how often each file is open
 
     # -- time -------------------------------------------------------------------------------------------------
 
     @property
     def end_us(self) -> int | None:
-        """When the disk is done with all it was asked; None if that is not known, because it is stalled."""
-        return None if self._stuck_us is not None else max(self._end_us, self._clock.now_us)
+        """The time at which the disk completes all requests, or None while it is stalled."""
+        return None if self._stalled_us is not None else max(self._end_us, self._clock.now_us)
 
     def when_unstalled(self, callback: Callable[[], None]) -> None:
         """Call back when `end_us` is known again, unless the process dies first."""
         self._waiters.append(callback)
 
-    def _take(self, us: int) -> None:
+    def _spend(self, us: int) -> None:
         if self._rule.stalled:
-            self._trouble("stalled")
-        if self._stuck_us is not None:
-            self._stuck_us += us
+            self.troubles["stalled"] += 1
+        if self._stalled_us is not None:
+            self._stalled_us += us
         elif self._rule.stalled:
-            self._stuck_us = us
+            self._stalled_us = us
         else:
             self._end_us = max(self._end_us, self._clock.now_us) + us
         self.took_time = True
 
-    def _answer(self) -> None:
-        """What took time is written down: the caller waits, unless it does so by itself."""
+    def _block_caller(self) -> None:
+        """Block the caller until the disk is done, unless it does its own waiting."""
         if not self.in_call:
             self.blocks()
 
-    def _note(self, step: _Step) -> None:
-        if self._stuck_us is not None:
-            self._stalled.append((self._stuck_us, step))
+    def _record(self, step: _Step) -> None:
+        if self._stalled_us is not None:
+            self._stalled.append((self._stalled_us, step))
         else:
             self._journal.append((max(self._end_us, self._clock.now_us), step))
 
     # -- what a process calls ---------------------------------------------------------------------------------
 
     def names(self) -> list[str]:
-        """All files, sorted."""
+        """Return the names of all files, sorted."""
         return sorted(name for name in self._names if not name.endswith("/"))
 
     def read(self, name: str) -> bytes:
-        """A whole file.
-
-        Raises:
-            FileNotFoundError: there is none of that name.
-        """
+        """Return the contents of a file, or raise `FileNotFoundError`."""
         return bytes(self._view[self._inode(name)])
 
     def append(self, name: str, data: bytes) -> None:
-        """Write at the end of a file, which need not exist.
-
-        Raises:
-            DiskError: the disk is full; a part may have been written.
-        """
+        """Append to a file, creating it if necessary; a full disk may take a part before it raises."""
         self.write(name, len(self._view[self._names[name]]) if name in self._names else 0, data)
 
     def write(self, name: str, at: int, data: bytes) -> None:
-        """Write at a place in a file, which need not exist.
-
-        Raises:
-            DiskError: the disk is full; a part may have been written.
-        """
+        """Write at an offset, creating the file if necessary; a full disk may take a part before it raises."""
         self._settle()
         room = self._room(len(data))
         inode = self._names.get(name)
         self._put(self.create(name) if inode is None else inode, at, data, room)
 
     def write_inode(self, inode: int, at: int, data: bytes) -> None:
-        """As `write`, for a file that is open: it may have another name by now, or none."""
+        """Like `write`, for an open file, which may have been renamed or removed."""
         self._settle()
         self._put(inode, at, data, self._room(len(data)))
 
@@ -208,132 +192,124 @@ class SimFiles:
         view = self._view[inode]
         _put(view, at, stored)
         if stored:
-            self._note(self._placed(_Write(inode, at, stored)))
+            self._record(self._maybe_misdirect(_Write(inode, at, stored)))
             self.bytes_written += len(stored)
         if room < len(data):
             raise enospc()
         self.reached("before-sync")
 
     def reserve(self, name: str, size: int) -> bool:
-        """No room is made: here a sync takes as long with it as without."""
+        """Return False: preallocation would not make a simulated sync faster."""
         del name, size
         return False
 
     def sync(self, name: str) -> None:
-        """Make the contents of a file durable.
-
-        Raises:
-            DiskError: EIO; nothing is known to be durable.
-        """
+        """Make the contents of a file durable."""
         self.sync_inode(self._inode(name))
 
     def sync_inode(self, inode: int) -> None:
-        """As `sync`, for a file that is open."""
+        """Like `sync`, for an open file."""
         try:
             self._flush()
             if not self._lies():
-                self._note(_Sync(inode))
+                self._record(_Sync(inode))
         finally:
-            self._answer()
+            self._block_caller()
         self.reached("after-sync")
 
     def sync_names(self) -> None:
-        """Make durable which files there are.
-
-        Raises:
-            DiskError: EIO.
-        """
+        """Make all creations, renames and removals durable."""
         try:
             self._flush()
             if not self._lies():
-                self._note(_SyncNames())
+                self._record(_SyncNames())
         finally:
-            self._answer()
+            self._block_caller()
 
     def rename(self, old: str, new: str) -> None:
-        """Give a file another name, replacing what had it."""
+        """Rename a file, replacing any file that has the new name."""
         inode = self._inode(old)
         self.reached("snapshot")
         if old != new:
             del self._names[old]
             self._forget(self._names.get(new))
             self._names[new] = inode
-            self._note(_Name(new, inode, instead_of=old))
+            self._record(_Name(new, inode, instead_of=old))
 
     def truncate(self, name: str, size: int) -> None:
-        """Cut a file off."""
+        """Shorten a file."""
         self.cut_inode(self._inode(name), size)
 
     def cut_inode(self, inode: int, size: int) -> None:
-        """As `truncate`, for a file that is open."""
+        """Like `truncate`, for an open file."""
         del self._view[inode][size:]
-        self._note(_Cut(inode, size))
+        self._record(_Truncate(inode, size))
 
     def remove(self, name: str) -> None:
         """Remove a file."""
         inode = self._inode(name)
         del self._names[name]
         self._forget(inode)
-        self._note(_Name(name, None))
+        self._record(_Name(name, None))
 
     def close(self) -> None:
-        """Nothing is kept open."""
+        """Do nothing: no real resource is held."""
 
-    # -- what `paths` builds directories and open files of ------------------------------------------------------
+    # -- inodes, for directories and open files ---------------------------------------------------------------
 
     def find(self, name: str) -> int | None:
-        """The file of that name."""
+        """Return the inode of a name, if it exists."""
         return self._names.get(name)
 
     def below(self, prefix: str) -> list[str]:
-        """All names that begin so, directories too."""
+        """Return all names with this prefix, directories included."""
         return sorted(name for name in self._names if name.startswith(prefix))
 
     def content(self, inode: int) -> bytearray:
-        """What a process reads; not to be changed."""
+        """Return the cached contents of an inode; the caller must not modify them."""
         return self._view.get(inode, bytearray())
 
     def create(self, name: str) -> int:
-        """An empty file of a name that nothing has."""
+        """Create an empty file with an unused name, and return its inode."""
         inode = self._names[name] = next(self._inodes)
         self._view[inode] = bytearray()
-        self._note(_Name(name, inode))
+        self._record(_Name(name, inode))
         return inode
 
     def provide(self, name: str, data: bytes) -> None:
-        """A file that has always been there."""
+        """Add a file that is already durable."""
         inode = self._names[name] = self._durable_names[name] = next(self._inodes)
         self._view[inode], self._durable[inode] = bytearray(data), bytearray(data)
 
     def link(self, name: str, new: str) -> None:
         """Give a file a second name."""
         inode = self._names[new] = self._inode(name)
-        self._note(_Name(new, inode))
+        self._record(_Name(new, inode))
 
     def links(self, inode: int) -> int:
-        """How many names a file has."""
-        return sum(1 for one in self._names.values() if one == inode)
+        """Count the names of an inode."""
+        return sum(1 for other in self._names.values() if other == inode)
 
     def move(self, old: str, new: str) -> None:
-        """Let all names that begin so begin otherwise."""
+        """Replace the prefix `old` of all names by `new`, atomically."""
         self._names = _moved(self._names, old, new)
-        self._note(_Moved(old, new))
+        self._record(_Moved(old, new))
 
-    def use(self, inode: int) -> None:
-        """A process has opened it, and can read it when it has no name any more."""
-        self._users[inode] = self._users.get(inode, 0) + 1
+    def acquire(self, inode: int) -> None:
+        """Note that a process has opened the inode, which keeps it readable after its last name is removed."""
+        self._open_counts[inode] = self._open_counts.get(inode, 0) + 1
 
-    def leave(self, inode: int) -> None:
-        """A process has closed it."""
-        left = self._users.pop(inode, 1) - 1
+    def release(self, inode: int) -> None:
+        """Note that a process has closed the inode."""
+        left = self._open_counts.pop(inode, 1) - 1
         if left:
-            self._users[inode] = left
+            self._open_counts[inode] = left
         else:
             self._forget(inode)
 
     def _forget(self, inode: int | None) -> None:
-        """Free what nobody can read any more."""
-        if inode is not None and inode not in self._users and inode not in self._names.values():
+        """Free an inode that has no name and is not open."""
+        if inode is not None and inode not in self._open_counts and inode not in self._names.values():
             self._view.pop(inode, None)
 
     def _inode(self, name: str) -> int:
@@ -342,22 +318,22 @@ class SimFiles:
             raise FileNotFoundError(2, "No such file or directory", name)
         return inode
 
-    # -- trouble ----------------------------------------------------------------------------------------------
+    # -- faults -----------------------------------------------------------------------------------------------
 
     def set_rule(self, rule: DiskRule) -> None:
-        """Make the disk exactly this; what stood still goes on when it is no longer stalled."""
+        """Replace the disk fault; stalled requests continue when the stall ends."""
         self._rule = rule
-        if not rule.stalled and self._stuck_us is not None:
+        if not rule.stalled and self._stalled_us is not None:
             now_us = self._clock.now_us
             self._journal.extend((now_us + later_us, step) for later_us, step in self._stalled)
             self._stalled.clear()
-            self._end_us, self._stuck_us = now_us + self._stuck_us, None
+            self._end_us, self._stalled_us = now_us + self._stalled_us, None
             waiters, self._waiters = self._waiters, []
             for callback in waiters:
                 callback()
 
     def wipe(self) -> None:
-        """Forget everything, while no process runs."""
+        """Erase the disk while no process runs."""
         self.crash()
         self._names, self._view, self._durable_names, self._durable = {}, {}, {}, {}
 
@@ -366,70 +342,63 @@ class SimFiles:
         rule = self._rule
         self.syncs += 1
         if rule.sync_delay_ms:
-            self._trouble("sync_delay_ms")
-        self._take(SYNC_MIN_US + int(skewed(self._rng, SYNC_MEAN_US)) + int(rule.sync_delay_ms * 1000))
+            self.troubles["sync_delay_ms"] += 1
+        self._spend(SYNC_MIN_US + int(skewed(self._rng, SYNC_MEAN_US)) + int(rule.sync_delay_ms * 1000))
         if rule.sync_error and self._rng.random() < rule.sync_error:
-            self._trouble("sync_error")
+            self.troubles["sync_error"] += 1
             raise eio("sync")
 
     def _lies(self) -> bool:
         lies = self._rule.lying_sync > 0 and self._rng.random() < self._rule.lying_sync
         if lies:
-            self._trouble("lying_sync")
+            self.troubles["lying_sync"] += 1
         return lies
 
     def _room(self, size: int) -> int:
-        """How many of so many bytes fit."""
+        """Return how many of these bytes fit."""
         error = self._rule.write_error
         if error and size and self._rng.random() < error:
-            self._trouble("write_error")
+            self.troubles["write_error"] += 1
             return below(self._rng, size)
         return size
 
-    def _placed(self, write: _Write) -> _Write:
-        """Where the write really goes."""
-        astray = self._rule.misdirect
-        if not astray or self._rng.random() >= astray:
+    def _maybe_misdirect(self, write: _Write) -> _Write:
+        """Apply a misdirected write."""
+        probability = self._rule.misdirect
+        if not probability or self._rng.random() >= probability:
             return write
-        self._trouble("misdirect")
+        self.troubles["misdirect"] += 1
         return write._replace(at=below(self._rng, write.at // SECTOR_BYTES + 1) * SECTOR_BYTES)
 
-    def _trouble(self, what: str) -> None:
-        self.troubles[what] = self.troubles.get(what, 0) + 1
-
     def damage(self, damage: Damage) -> str:
-        """Damage what is durable, once, while no process runs; says what.
-
-        Raises:
-            NothingToDamage: there are no bytes in any file that is meant.
-        """
+        """Damage durable bytes while no process runs, and describe how; raise `NothingToDamage` if there are none."""
         self._settle()
-        found = {
+        files = {
             name: self._durable[inode]
             for name, inode in sorted(self._durable_names.items())
             if matches(damage, name) and self._durable.get(inode)
         }
-        if not found:
+        if not files:
             raise NothingToDamage(
                 f"no file {damage.path!r} with anything in it" if damage.path else "the disk is empty"
             )
         if damage.kind == "truncate":
-            name, data = max(found.items(), key=lambda item: item[0])
+            name, data = max(files.items(), key=lambda item: item[0])
             cut = min(damage.amount, len(data))
             del data[len(data) - cut :]
             done = f"{cut} bytes cut from the end of {name}"
         else:
-            done = ", ".join(self._flip(found, place) for place in damage.places[: damage.amount])
-        # Nobody has the files open: what is read next comes from the disk.
+            done = ", ".join(self._flip(files, place) for place in damage.places[: damage.amount])
+        # No file is open, so the next read comes from the disk.
         self._view |= {
             inode: bytearray(self._durable[inode]) for inode in self._names.values() if inode in self._durable
         }
         return done
 
     @staticmethod
-    def _flip(found: Mapping[str, bytearray], place: float) -> str:
-        at = int(place * 8 * sum(map(len, found.values())))
-        for name, data in found.items():
+    def _flip(files: Mapping[str, bytearray], place: float) -> str:
+        at = int(place * 8 * sum(map(len, files.values())))
+        for name, data in files.items():
             if at < 8 * len(data):
                 data[at // 8] ^= 1 << at % 8
                 return f"bit {at % 8} of byte {at // 8} of {name} flipped"
@@ -439,32 +408,32 @@ class SimFiles:
     # -- what survives ----------------------------------------------------------------------------------------
 
     def _settle(self, at_us: int | None = None) -> None:
-        """Take from the journal what is done by now, or by then."""
+        """Apply the operations of the journal that have completed by now, or by `at_us`."""
         journal, now_us = self._journal, self._clock.now_us if at_us is None else at_us
         while journal and journal[0][0] <= now_us:
-            self._done(journal.popleft()[1])
+            self._complete(journal.popleft()[1])
 
-    def _done(self, step: _Step) -> None:
+    def _complete(self, step: _Step) -> None:
         match step:
-            case _Write() | _Cut():
-                self._waiting.setdefault(step.inode, []).append(step)
+            case _Write() | _Truncate():
+                self._pending.setdefault(step.inode, []).append(step)
             case _Sync():
-                for change in self._waiting.pop(step.inode, ()):
+                for change in self._pending.pop(step.inode, ()):
                     self._store(change)
             case _Name() | _Moved():
-                self._waiting_names.append(step)
+                self._pending_names.append(step)
             case _SyncNames():
-                self._store_names(len(self._waiting_names))
+                self._store_names(len(self._pending_names))
 
-    def _store(self, change: _Write | _Cut) -> None:
+    def _store(self, change: _Write | _Truncate) -> None:
         data = self._durable.setdefault(change.inode, bytearray())
-        if isinstance(change, _Cut):
+        if isinstance(change, _Truncate):
             del data[change.size :]
         else:
             _put(data, change.at, change.data)
 
     def _store_names(self, count: int) -> None:
-        for step in self._waiting_names[:count]:
+        for step in self._pending_names[:count]:
             if isinstance(step, _Moved):
                 self._durable_names = _moved(self._durable_names, step.old, step.new)
                 continue
@@ -474,38 +443,34 @@ class SimFiles:
                 self._durable_names.pop(step.name, None)
             else:
                 self._durable_names[step.name] = step.inode
-        del self._waiting_names[:count]
+        del self._pending_names[:count]
         kept = {*self._durable_names.values(), *self._names.values()}
         for inode in [inode for inode in self._durable if inode not in kept]:
             del self._durable[inode]
 
     def crash(self, at_us: int | None = None) -> list[str]:
-        """The machine has lost its power, now or then: what was not durable is lost, kept or torn.
-
-        Returns:
-            What is otherwise than its programs have seen it, in a few words for each file.
-        """
+        """Cut the power, now or at `at_us`; describe each file that differs from what programs have seen."""
         names, view = self._names, self._view
         self._settle(at_us)
         self._journal.clear()
         self._stalled.clear()
-        for changes in self._waiting.values():
-            self._lose(changes)
-        self._waiting.clear()
-        self._store_names(below(self._rng, len(self._waiting_names) + 1))
-        self._waiting_names.clear()
+        for changes in self._pending.values():
+            self._crash_writes(changes)
+        self._pending.clear()
+        self._store_names(below(self._rng, len(self._pending_names) + 1))
+        self._pending_names.clear()
         self._names = dict(self._durable_names)
         self._view = {
             inode: bytearray(self._durable.setdefault(inode, bytearray())) for inode in self._names.values()
         }
         self._durable = {inode: self._durable[inode] for inode in self._view}
-        self._end_us, self._stuck_us = 0, None
+        self._end_us, self._stalled_us = 0, None
         self._waiters.clear()
-        self._users.clear()
+        self._open_counts.clear()
         return list(self._changed(names, view))
 
     def _changed(self, names: Mapping[str, int], view: Mapping[int, bytearray]) -> Iterator[str]:
-        """How the disk differs from that one."""
+        """Describe how the files differ from an earlier view."""
         for name in sorted({*names, *self._names}):
             before, after = names.get(name), self._names.get(name)
             if after is None:
@@ -517,15 +482,15 @@ class SimFiles:
             elif view.get(before) != self._view[after]:
                 yield f"{name} lacks writes"
 
-    def _lose(self, changes: Sequence[_Write | _Cut]) -> None:
-        """A crash decides about the writes of one file that were not synced."""
+    def _crash_writes(self, changes: Sequence[_Write | _Truncate]) -> None:
+        """Decide which pending writes of one file survive a crash."""
         rng, rule = self._rng, self._rule
         if rule.lose_unsynced:
             first = changes[0]
             if isinstance(first, _Write) and rule.torn_write and rng.random() < rule.torn_write:
                 self._store(first._replace(data=first.data[: below(rng, len(first.data))]))
             return
-        torn = max(TORN, rule.torn_write)
+        torn = max(TORN_PROBABILITY, rule.torn_write)
         for change in changes:
             if rng.random() < 0.5:
                 continue
@@ -535,17 +500,13 @@ class SimFiles:
                 self._store(change)
 
     def _store_sectors(self, write: _Write) -> None:
-        """Of a torn write, each sector is new or old."""
+        """Store a torn write: each of its sectors is new or old."""
         begin, end = write.at, write.at + len(write.data)
         while begin < end:
             border = min(end, (begin // SECTOR_BYTES + 1) * SECTOR_BYTES)
             if self._rng.random() < 0.5:
                 self._store(_Write(write.inode, begin, write.data[begin - write.at : border - write.at]))
             begin = border
-
-
-def _nobody() -> None:
-    """Nobody waits."""
 
 
 def _moved(names: Mapping[str, int], old: str, new: str) -> dict[str, int]:

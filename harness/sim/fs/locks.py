@@ -1,10 +1,7 @@
-"""Locks on the files of simulated hosts: `fcntl.flock` and `fcntl.lockf`.
+"""The table of file locks for `fcntl.flock` and `fcntl.lockf`.
 
-Rules of this module
-    1. As on Linux, `flock` belongs to the open file, and `lockf` to the process, which loses it with the first number
-       of that file that it closes. Neither sees the other.
-    2. A lock ends with its process, however that ends.
-    3. Only whole files are locked.
+As on Linux, a `flock` belongs to the open file. A `lockf` belongs to the process, which loses it when it closes any
+descriptor of the file. The two kinds do not see each other. A lock covers a whole file, and ends with its process.
 """
 
 from __future__ import annotations
@@ -15,30 +12,34 @@ from splitbrain.harness.sim.kernel.protocols import BaseProcess
 
 
 class Locks:
-    """Those of one disk."""
+    """The file locks of one disk."""
 
     def __init__(self) -> None:
-        # By kind and file: who has it, of which process, and whether alone.
+        # By kind and inode, then by owner: its process, and whether the lock is exclusive.
         self._held: dict[tuple[str, int], dict[Any, tuple[BaseProcess, bool]]] = {}
 
-    def take(self, kind: str, inode: int, owner: Any, process: BaseProcess, *, alone: bool) -> bool:
-        """Whether it could be had; who has one already gets the new kind instead."""
+    def take(self, kind: str, inode: int, owner: Any, process: BaseProcess, *, exclusive: bool) -> bool:
+        """Try to take a lock; an owner that already has one converts it."""
         held = self._held.setdefault((kind, inode), {})
-        others = [is_alone for one, (its, is_alone) in held.items() if one is not owner and its.alive]
-        if any(others) or (alone and others):
+        others = [
+            is_exclusive
+            for other, (holder, is_exclusive) in held.items()
+            if other is not owner and holder.alive
+        ]
+        if any(others) or (exclusive and others):
             return False
-        held[owner] = process, alone
+        held[owner] = process, exclusive
         return True
 
-    def free(self, kind: str, inode: int, owner: Any) -> None:
-        """Give it back, if it is held."""
+    def release(self, kind: str, inode: int, owner: Any) -> None:
+        """Release a lock, if it is held."""
         held = self._held.get((kind, inode), {})
         held.pop(owner, None)
         if not held:
             self._held.pop((kind, inode), None)
 
     def closed(self, inode: int, process: BaseProcess, opened: Any) -> None:
-        """A process has closed a number of the file; `opened` if it was the last of that open file."""
+        """Release the locks that closing a descriptor ends; `opened` is given if it was the open file's last."""
         if self._held:
-            self.free("lockf", inode, process)
-            self.free("flock", inode, opened)
+            self.release("lockf", inode, process)
+            self.release("flock", inode, opened)

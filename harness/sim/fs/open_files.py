@@ -1,16 +1,8 @@
-"""`open` and the file functions of `os`, for one process of a simulated host.
+"""The open files of a simulated process, and the file functions of `os` that act on them.
 
-Theory of operation
-    While a world runs, `entropy` puts the functions of `replaced` in the place of the real ones. They ask which process
-    calls: a node's own go to its disk (`paths.Tree`), everybody else's to the real one. The test's host has no
-    simulated disk, so a test reads and writes real files.
-
-    A file that a program has opened is a number of no real file, with a place in it. `open` puts Python's own buffers
-    around it. What is in these when the process is killed was never written.
-
-Rules of this module
-    1. What a killed process still writes, when Python frees its files, goes nowhere.
-    2. What needs the real kernel (`mmap`, named pipes) is refused with a sentence.
+`harness.sim.patches.files` directs a node's calls here. An open file has a descriptor that no real file has. `open`
+wraps it in Python's own buffers, so a kill loses their contents, as in reality. Writes of a dead process, made when
+Python frees its files, are discarded.
 """
 
 from __future__ import annotations
@@ -25,9 +17,9 @@ import weakref
 from collections.abc import Callable, Iterator
 from typing import Any, NoReturn, Self
 
-from splitbrain.harness.sim.fs.tree import NAME_BYTES_MAX, REAL, Tree, missing
+from splitbrain.harness.sim.fs.tree import NAME_BYTES_MAX, REAL, Tree
 from splitbrain.harness.sim.kernel import cpython
-from splitbrain.harness.sim.kernel.failures import Crashed
+from splitbrain.harness.sim.kernel.failures import Crashed, os_error
 from splitbrain.harness.sim.kernel.protocols import BaseProcess
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 
@@ -35,17 +27,17 @@ FILES_MAX = 10_000  # open at once in one process
 DIRECTORY = getattr(os, "O_DIRECTORY", 0)
 UNNAMED = getattr(os, "O_TMPFILE", 0) & ~DIRECTORY
 SYNCED = getattr(os, "O_SYNC", 0) | getattr(os, "O_DSYNC", 0)
-_open_real, _open_number, _readlink = open, os.open, os.readlink
-# What every disk says of its room: 256 GiB, of which half is free.
-ROOM = os.statvfs_result(
+_open_real, _open_fd, _readlink = open, os.open, os.readlink
+# Every disk reports 256 GiB, half of it free.
+DISK_USAGE = os.statvfs_result(
     (4096, 4096, 1 << 26, 1 << 25, 1 << 25, 1 << 24, 1 << 23, 1 << 23, 0, NAME_BYTES_MAX)
 )
 
 
-class Opened:
-    """One open file: what several numbers may stand for.
+class OpenFile:
+    """An open file description, to which several descriptors may refer.
 
-    A real file that is only read is not copied to the disk: its bytes are `given`, until somebody writes to it.
+    A real file that is only read is not copied to the disk. Its bytes are kept in `given` until a process writes to it.
     """
 
     def __init__(
@@ -55,94 +47,90 @@ class Opened:
         self.path = path
         self.flags = flags
         self.is_directory = is_directory
-        self.at = 0
-        self.users = 1
-        self.inode: int | None = None  # its number on the disk, if it is there
+        self.position = 0
+        self.descriptors = 1
+        self.inode: int | None = None  # None while the real file is read
         self._given = given
         self._disk = files.tree.files
         if inode is not None:
             self.copied(inode)
         elif not is_directory:
-            files.tree.reads(path, self)
+            files.tree.add_reader(path, self)
 
     def copied(self, inode: int) -> None:
-        """The file is on the disk now, and stays this one whatever its name will mean."""
+        """Switch to the copy on the simulated disk, whatever the file's name means later."""
         if self.files.process.alive:
             self.inode = inode
-            self._disk.use(inode)
+            self._disk.acquire(inode)
 
-    @property
-    def own(self) -> int:
-        """Its number on the disk, where it is copied if need be."""
-        return self.files.tree.own(self.path) if self.inode is None else self.inode
+    def copy_up(self) -> int:
+        """Return the inode, copying the real file to the simulated disk if necessary."""
+        return self.files.tree.copy_up(self.path) if self.inode is None else self.inode
 
     def _content(self) -> bytes | bytearray:
         return self._given if self.inode is None else self._disk.content(self.inode)
 
     @property
     def reads(self) -> bool:
-        """Whether it may be read."""
         return not self.flags & os.O_WRONLY
 
     @property
     def writes(self) -> bool:
-        """Whether it may be written."""
         return bool(self.flags & (os.O_WRONLY | os.O_RDWR))
 
     @property
     def size(self) -> int:
-        """Of the whole file."""
         return len(self._content())
 
     def read(self, size: int, at: int | None = None) -> bytes:
-        """From a place, or from where it stands."""
+        """Read at an offset, by default at the file position."""
         if self.is_directory:
-            raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR))
+            raise os_error(errno.EISDIR)
         if not self.reads:
-            raise bad_number()
-        begin = self.at if at is None else at
+            raise os_error(errno.EBADF)
+        begin = self.position if at is None else at
         data = bytes(self._content()[begin : begin + size])
         if at is None:
-            self.at += len(data)
+            self.position += len(data)
         return data
 
     def write(self, data: Any, at: int | None = None) -> int:
-        """At a place, or where it stands; at the end if it was opened so."""
+        """Write at an offset, by default at the file position; with `O_APPEND` at the end."""
         if not self.writes:
-            raise bad_number()
+            raise os_error(errno.EBADF)
         sent = bytes(data)
         if not self.files.process.alive:
             return len(sent)
-        begin = self.size if self.flags & os.O_APPEND else (self.at if at is None else at)
+        begin = self.size if self.flags & os.O_APPEND else (self.position if at is None else at)
         before = self.size
         try:
-            self._disk.write_inode(self.own, begin, sent)
+            self._disk.write_inode(self.copy_up(), begin, sent)
             written = len(sent)
-        except OSError:  # a full disk takes a part, and says so the next time
+        except OSError:  # a full disk takes a part, and raises at the next write
             written = max(0, min(len(sent), self.size - max(begin, before)))
             if not written:
                 raise
-        self.files.tree.touch(self.own)
+        self.files.tree.touch(self.copy_up())
         if at is None:
-            self.at = begin + written
+            self.position = begin + written
         if self.flags & SYNCED:
             self.sync()
         return written
 
     def cut(self, size: int) -> None:
-        """Make it exactly so long."""
+        """Truncate or extend the file."""
         if not self.writes:
-            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+            raise os_error(errno.EINVAL)
         if not self.files.process.alive:
             return
         if size > self.size:
-            self._disk.write_inode(self.own, self.size, bytes(size - self.size))
+            self._disk.write_inode(self.copy_up(), self.size, bytes(size - self.size))
         else:
-            self._disk.cut_inode(self.own, size)
-        self.files.tree.touch(self.own)
+            self._disk.cut_inode(self.copy_up(), size)
+        self.files.tree.touch(self.copy_up())
 
     def sync(self) -> None:
-        """Make it durable; of a directory, the names."""
+        """Make the contents durable, or for a directory the names."""
         if not self.files.process.alive:
             return
         if self.is_directory:
@@ -151,40 +139,38 @@ class Opened:
             self._disk.sync_inode(self.inode)
 
     def seek(self, offset: int, whence: int) -> int:
-        """Where it stands now."""
-        at = offset + {os.SEEK_SET: 0, os.SEEK_CUR: self.at, os.SEEK_END: self.size}[whence]
+        at = offset + {os.SEEK_SET: 0, os.SEEK_CUR: self.position, os.SEEK_END: self.size}[whence]
         if at < 0:
-            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
-        self.at = at
+            raise os_error(errno.EINVAL)
+        self.position = at
         return at
 
     def close(self) -> None:
-        """One number less."""
-        self.users -= 1
+        """Drop one descriptor."""
+        self.descriptors -= 1
         if self.inode is not None:
-            self.files.tree.locks.closed(self.inode, self.files.process, None if self.users else self)
-        if not self.users and self.files.process.alive and self.inode is not None:
-            self._disk.leave(self.inode)
+            self.files.tree.locks.closed(self.inode, self.files.process, None if self.descriptors else self)
+        if not self.descriptors and self.files.process.alive and self.inode is not None:
+            self._disk.release(self.inode)
 
 
 class RawFile(io.RawIOBase):
-    """What `open` builds its buffers on."""
+    """The unbuffered file on which `open` builds its buffers."""
 
-    def __init__(self, files: Files, number: int, name: Any, mode: str, *, closes: bool) -> None:
+    def __init__(self, files: Files, fd: int, name: Any, mode: str, *, closes: bool) -> None:
         super().__init__()
         self.name = name
         self.mode = mode
         self._files = files
-        self._number = number
+        self._fd = fd
         self._closes = closes
-        files.at(number)
+        files.at(fd)
 
     @property
-    def _opened(self) -> Opened:
-        return self._files.at(self._number)  # `os.dup2` may have put another one there
+    def _opened(self) -> OpenFile:
+        return self._files.at(self._fd)  # `os.dup2` may have put another one there
 
     def readable(self) -> bool:
-        """As all files, like what follows."""
         return self._opened.reads
 
     def writable(self) -> bool:
@@ -198,7 +184,7 @@ class RawFile(io.RawIOBase):
             raise ValueError("I/O operation on closed file")
         if cpython.is_numpy_probe():
             raise io.UnsupportedOperation("fileno")
-        return self._number
+        return self._fd
 
     def readinto(self, buffer: Any) -> int:
         self._check()
@@ -217,7 +203,7 @@ class RawFile(io.RawIOBase):
 
     def truncate(self, size: int | None = None) -> int:
         self._check()
-        size = self._opened.at if size is None else size
+        size = self._opened.position if size is None else size
         self._opened.cut(size)
         return size
 
@@ -225,7 +211,7 @@ class RawFile(io.RawIOBase):
         if not self.closed:
             super().close()
             if self._closes:
-                self._files.forget(self._number)
+                self._files.forget(self._fd)
 
     def _check(self) -> None:
         if self.closed:
@@ -236,72 +222,72 @@ class RawFile(io.RawIOBase):
 
 
 class Files:
-    """The open files of one process, and what it asks `os` for; methods are named as there."""
+    """The descriptor table of one process, with methods named after the functions of `os`."""
 
     def __init__(self, process: BaseProcess, tree: Tree, next_fd: Callable[[], int]) -> None:
         self._next_fd = next_fd
         self.process = process
         self.tree = tree
         self.cwd = tree.home
-        self.sqlite: str | None = None  # see there
+        self.sqlite: str | None = None  # the name of its SQLite VFS
         self._mask = 0o022
-        self._opened: dict[int, Opened] = {}
+        self._opened: dict[int, OpenFile] = {}
         self._buffers: dict[int, weakref.ref[Any]] = {}  # what `open` returned, by number
 
-    # -- numbers ----------------------------------------------------------------------------------------------
+    # -- descriptors ------------------------------------------------------------------------------------------
 
-    def at(self, number: int) -> Opened:
-        """The open file of that number."""
-        found = self._opened.get(number)
+    def at(self, fd: int) -> OpenFile:
+        """Return the open file of a descriptor."""
+        found = self._opened.get(fd)
         if found is None:
-            raise bad_number()
+            raise os_error(errno.EBADF)
         return found
 
-    def knows(self, number: Any) -> bool:
-        """Whether it is one of these."""
-        return number in self._opened
+    def knows(self, fd: Any) -> bool:
+        """Whether the descriptor is in this table."""
+        return fd in self._opened
 
-    def forget(self, number: int) -> None:
-        """Close the file, if it is open."""
-        opened = self._opened.pop(number, None)
-        self._buffers.pop(number, None)
+    def forget(self, fd: int) -> None:
+        """Close the descriptor, if it is open."""
+        opened = self._opened.pop(fd, None)
+        self._buffers.pop(fd, None)
         if opened is not None:
             opened.close()
 
-    def buffered(self, number: int, file: Any) -> Any:
-        """The same, to be flushed at the end of the process."""
-        self._buffers[number] = weakref.ref(file)
+    def buffered(self, fd: int, file: Any) -> Any:
+        """Register a file object to be flushed when the process exits, and return it."""
+        self._buffers[fd] = weakref.ref(file)
         return file
 
     def flush(self) -> None:
-        """Write what is left in files that the program has not closed, as Python at its end."""
-        for kept in list(self._buffers.values()):
-            file = kept()
+        """Flush the files that the program has not closed, as Python does when it exits."""
+        for reference in list(self._buffers.values()):
+            file = reference()
             if file is not None and not file.closed:
                 with contextlib.suppress(OSError, ValueError):
                     file.flush()
 
-    def take(self, number: int) -> Opened:
-        """The open file, which has no number any more."""
-        return self._opened.pop(number)
+    def take(self, fd: int) -> OpenFile:
+        """Remove a descriptor from the table, and return its file, which stays open."""
+        return self._opened.pop(fd)
 
-    def _add(self, opened: Opened) -> int:
+    def _add(self, opened: OpenFile) -> int:
         if len(self._opened) >= FILES_MAX:
-            raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
-        number = self._next_fd()
-        self._opened[number] = opened
-        return number
+            raise os_error(errno.EMFILE)
+        fd = self._next_fd()
+        self._opened[fd] = opened
+        return fd
 
     def _name(self, path: Any, dir_fd: int | None = None, *, follows: bool = True) -> str:
         if not self.process.alive:
             raise Crashed("it is dead")
         text = os.fsdecode(path)
         if not text:
-            raise missing(text)
+            raise os_error(errno.ENOENT, text)
         base = self.cwd if dir_fd is None else self.tree.real(self.at(dir_fd).path)
         name = self.tree.name(text, base, follows=follows)
         if text.endswith("/") and self.tree.exists(name) and not self.tree.is_directory(name):
-            raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), text)
+            raise os_error(errno.ENOTDIR, text)
         return name
 
     # -- opening ----------------------------------------------------------------------------------------------
@@ -309,31 +295,31 @@ class Files:
     def open(self, path: Any, flags: int, mode: int = 0o777, *, dir_fd: int | None = None) -> int:
         name = self._name(path, dir_fd)
         if dir_fd is None and self.is_real(path):
-            return _open_number(path, self._only_read(name, flags), mode)
+            return _open_fd(path, self._only_read(name, flags), mode)
         if flags & UNNAMED:  # `tempfile` then takes one with a name
-            raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP), self.tree.real(name))
+            raise os_error(errno.EOPNOTSUPP, self.tree.real(name))
         writes = flags & (os.O_WRONLY | os.O_RDWR | os.O_TRUNC)
         if self.tree.is_directory(name):
             if writes or flags & os.O_CREAT:
-                raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), os.fspath(path))
-            return self._add(Opened(self, None, name, flags, is_directory=True))
+                raise os_error(errno.EISDIR, os.fspath(path))
+            return self._add(OpenFile(self, None, name, flags, is_directory=True))
         if not self.tree.exists(name):
             if not flags & os.O_CREAT:
                 raise self.tree.absent(name)
-            return self._add(Opened(self, self.tree.create(name, mode & ~self._mask), name, flags))
+            return self._add(OpenFile(self, self.tree.create(name, mode & ~self._mask), name, flags))
         if flags & DIRECTORY or (flags & os.O_EXCL and flags & os.O_CREAT):
             error = errno.ENOTDIR if flags & DIRECTORY else errno.EEXIST
-            raise OSError(error, os.strerror(error), os.fspath(path))
+            raise os_error(error, os.fspath(path))
         if not writes and self.tree.find(name) is None:
-            return self._add(Opened(self, None, name, flags, given=self.tree.read_real(name)))
-        inode = self.tree.own(name)
+            return self._add(OpenFile(self, None, name, flags, given=self.tree.read_real(name)))
+        inode = self.tree.copy_up(name)
         if flags & os.O_TRUNC:
             self.tree.files.cut_inode(inode, 0)
             self.tree.touch(inode)
-        return self._add(Opened(self, inode, name, flags))
+        return self._add(OpenFile(self, inode, name, flags))
 
     def is_real(self, path: Any) -> bool:
-        """Whether a file is one that programs only read, or none at all but a device."""
+        """Whether the path is a device or an installed file, which the real `os.open` opens."""
         name = self._name(path)
         return self.tree.is_real(name) and self.tree.find(name) is None
 
@@ -343,43 +329,43 @@ class Files:
             raise PermissionError(errno.EACCES, "Sources and installed packages are only read", path)
         return flags
 
-    def close(self, number: int) -> None:
-        self.at(number)
-        self.forget(number)
+    def close(self, fd: int) -> None:
+        self.at(fd)
+        self.forget(fd)
 
-    def dup(self, number: int) -> int:
-        opened = self.at(number)
-        opened.users += 1
+    def dup(self, fd: int) -> int:
+        opened = self.at(fd)
+        opened.descriptors += 1
         return self._add(opened)
 
     # -- of open files ----------------------------------------------------------------------------------------
 
-    def read(self, number: int, length: int) -> bytes:
-        return self.at(number).read(length)
+    def read(self, fd: int, length: int) -> bytes:
+        return self.at(fd).read(length)
 
-    def pread(self, number: int, length: int, offset: int) -> bytes:
-        return self.at(number).read(length, offset)
+    def pread(self, fd: int, length: int, offset: int) -> bytes:
+        return self.at(fd).read(length, offset)
 
-    def write(self, number: int, data: Any) -> int:
-        return self.at(number).write(data)
+    def write(self, fd: int, data: Any) -> int:
+        return self.at(fd).write(data)
 
-    def pwrite(self, number: int, data: Any, offset: int) -> int:
-        return self.at(number).write(data, offset)
+    def pwrite(self, fd: int, data: Any, offset: int) -> int:
+        return self.at(fd).write(data, offset)
 
-    def writev(self, number: int, buffers: Any) -> int:
-        return self.at(number).write(b"".join(buffers))
+    def writev(self, fd: int, buffers: Any) -> int:
+        return self.at(fd).write(b"".join(buffers))
 
-    def pwritev(self, number: int, buffers: Any, offset: int, _flags: int = 0) -> int:
-        return self.at(number).write(b"".join(buffers), offset)
+    def pwritev(self, fd: int, buffers: Any, offset: int, _flags: int = 0) -> int:
+        return self.at(fd).write(b"".join(buffers), offset)
 
-    def readv(self, number: int, buffers: Any) -> int:
-        return _fill(buffers, lambda size: self.at(number).read(size))
+    def readv(self, fd: int, buffers: Any) -> int:
+        return _fill(buffers, lambda size: self.at(fd).read(size))
 
-    def readinto(self, number: int, buffer: Any) -> int:
-        return self.readv(number, [buffer])
+    def readinto(self, fd: int, buffer: Any) -> int:
+        return self.readv(fd, [buffer])
 
-    def preadv(self, number: int, buffers: Any, offset: int, _flags: int = 0) -> int:
-        return _fill(buffers, lambda size: self.at(number).read(size, offset))
+    def preadv(self, fd: int, buffers: Any, offset: int, _flags: int = 0) -> int:
+        return _fill(buffers, lambda size: self.at(fd).read(size, offset))
 
     def sendfile(self, out_fd: int, in_fd: int, offset: int | None, count: int) -> int:
         return self.at(out_fd).write(self.at(in_fd).read(count, offset))
@@ -398,61 +384,61 @@ class Files:
             )
         if fd != fd2:
             opened = self.at(fd)
-            opened.users += 1
+            opened.descriptors += 1
             self._opened[fd2].close()
             self._opened[fd2] = opened
         return fd2
 
-    def get_inheritable(self, number: int) -> bool:
-        self.at(number)
+    def get_inheritable(self, fd: int) -> bool:
+        self.at(fd)
         return False
 
-    def set_inheritable(self, number: int, _inheritable: bool) -> None:  # noqa: FBT001 - as there
-        self.at(number)
+    def set_inheritable(self, fd: int, _inheritable: bool) -> None:  # noqa: FBT001 - as there
+        self.at(fd)
 
-    def fchown(self, number: int, *_owner: int) -> None:
-        self.at(number)
+    def fchown(self, fd: int, *_owner: int) -> None:
+        self.at(fd)
 
-    def fstatvfs(self, number: int) -> os.statvfs_result:
-        self.at(number)
-        return ROOM
+    def fstatvfs(self, fd: int) -> os.statvfs_result:
+        self.at(fd)
+        return DISK_USAGE
 
-    def lseek(self, number: int, position: int, whence: int) -> int:
-        return self.at(number).seek(position, whence)
+    def lseek(self, fd: int, position: int, whence: int) -> int:
+        return self.at(fd).seek(position, whence)
 
-    def ftruncate(self, number: int, length: int) -> None:
-        self.at(number).cut(length)
+    def ftruncate(self, fd: int, length: int) -> None:
+        self.at(fd).cut(length)
 
-    def fsync(self, number: int) -> None:
-        self.at(number).sync()
+    def fsync(self, fd: int) -> None:
+        self.at(fd).sync()
 
     fdatasync = fsync
 
-    def fstat(self, number: int) -> os.stat_result:
-        opened = self.at(number)
+    def fstat(self, fd: int) -> os.stat_result:
+        opened = self.at(fd)
         inode = opened.inode
         return self.tree.stat(opened.path) if inode is None else self.tree.stat_inode(inode)
 
-    def fchmod(self, number: int, mode: int) -> None:
-        self.tree.set_mode(self.at(number).own, mode)
+    def fchmod(self, fd: int, mode: int) -> None:
+        self.tree.set_mode(self.at(fd).copy_up(), mode)
 
-    def posix_fallocate(self, number: int, offset: int, length: int) -> None:
-        opened = self.at(number)
+    def posix_fallocate(self, fd: int, offset: int, length: int) -> None:
+        opened = self.at(fd)
         if offset + length > opened.size:
             opened.cut(offset + length)
 
-    def posix_fadvise(self, number: int, *_advice: int) -> None:
-        self.at(number)
+    def posix_fadvise(self, fd: int, *_advice: int) -> None:
+        self.at(fd)
 
-    def isatty(self, number: int) -> bool:
-        self.at(number)
+    def isatty(self, fd: int) -> bool:
+        self.at(fd)
         return False
 
-    def set_blocking(self, number: int, _blocking: bool) -> None:  # noqa: FBT001 - as there
-        self.at(number)
+    def set_blocking(self, fd: int, _blocking: bool) -> None:  # noqa: FBT001 - as there
+        self.at(fd)
 
-    def get_blocking(self, number: int) -> bool:
-        self.at(number)
+    def get_blocking(self, fd: int) -> bool:
+        self.at(fd)
         return True
 
     # -- of paths ---------------------------------------------------------------------------------------------
@@ -481,7 +467,7 @@ class Files:
     def listdir(self, path: Any = ".") -> list[Any]:
         name = self.at(path).path if isinstance(path, int) else self._name(path)
         found = self.tree.children(name)
-        return [os.fsencode(one) for one in found] if isinstance(path, bytes) else found
+        return [os.fsencode(child) for child in found] if isinstance(path, bytes) else found
 
     def scandir(self, path: Any = ".") -> Entries:
         if isinstance(path, int):
@@ -522,25 +508,27 @@ class Files:
         self.tree.link(self._name(src, src_dir_fd), self._name(dst, dst_dir_fd))
 
     def truncate(self, path: Any, length: int) -> None:
-        number = path if isinstance(path, int) else self.open(path, os.O_WRONLY)
-        self.ftruncate(number, length)
-        if number is not path:
-            self.close(number)
+        fd = path if isinstance(path, int) else self.open(path, os.O_WRONLY)
+        self.ftruncate(fd, length)
+        if fd is not path:
+            self.close(fd)
 
     def chmod(self, path: Any, mode: int, *, dir_fd: int | None = None, **_options: Any) -> None:
         if isinstance(path, int):
             self.fchmod(path, mode)
         else:
-            self.tree.set_mode(self.tree.own(self._name(path, dir_fd)), mode)
+            self.tree.set_mode(self.tree.copy_up(self._name(path, dir_fd)), mode)
 
     def chown(self, path: Any, *_owner: int, dir_fd: int | None = None, **_options: Any) -> None:
         if not isinstance(path, int):
-            self.tree.own(self._name(path, dir_fd))
+            self.tree.copy_up(self._name(path, dir_fd))
 
     def utime(
         self, path: Any, times: Any = None, *, ns: Any = None, dir_fd: int | None = None, **_options: Any
     ) -> None:
-        inode = self.at(path).own if isinstance(path, int) else self.tree.own(self._name(path, dir_fd))
+        inode = (
+            self.at(path).copy_up() if isinstance(path, int) else self.tree.copy_up(self._name(path, dir_fd))
+        )
         at_ns = ns[1] if ns is not None else (round(times[1] * 1e9) if times is not None else None)
         self.tree.touch(inode, at_ns)
 
@@ -549,12 +537,12 @@ class Files:
     def statvfs(self, path: Any) -> os.statvfs_result:
         if not isinstance(path, int):
             self.stat(path)
-        return ROOM
+        return DISK_USAGE
 
     def readlink(self, path: Any, *, dir_fd: int | None = None) -> Any:
         name = self._name(path, dir_fd, follows=False)
         if not stat.S_ISLNK(self.tree.link_stat(name).st_mode):
-            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL), path)
+            raise os_error(errno.EINVAL, path)
         found = self.tree.target(name) or _readlink(self.tree.real(name))
         return os.fsencode(found) if isinstance(path, bytes) else found
 
@@ -562,10 +550,10 @@ class Files:
         return []
 
     def getxattr(self, *_args: Any, **_options: Any) -> NoReturn:
-        raise OSError(errno.ENODATA, os.strerror(errno.ENODATA))
+        raise os_error(errno.ENODATA)
 
     def setxattr(self, *_args: Any, **_options: Any) -> NoReturn:
-        raise OSError(errno.ENOTSUP, os.strerror(errno.ENOTSUP))
+        raise os_error(errno.ENOTSUP)
 
     def sync(self) -> None:
         for name in self.tree.files.names():
@@ -581,7 +569,7 @@ class Files:
     def chdir(self, path: Any) -> None:
         name = self.at(path).path if isinstance(path, int) else self._name(path)
         if not self.tree.is_directory(name):
-            raise missing(os.fspath(path))
+            raise os_error(errno.ENOENT, os.fspath(path))
         self.cwd = self.tree.real(name) if name else self.tree.home
 
     fchdir = chdir
@@ -598,10 +586,10 @@ class Files:
 
 
 class Entries:
-    """As what `os.scandir` returns."""
+    """The result of `os.scandir`."""
 
     def __init__(self, files: Files, path: Any, name: str, children: list[Any]) -> None:
-        self._left = iter([Entry(files, path, name, one) for one in children])
+        self._left = iter([Entry(files, path, name, child) for child in children])
 
     def __iter__(self) -> Iterator[Entry]:
         return self._left
@@ -616,11 +604,11 @@ class Entries:
         self.close()
 
     def close(self) -> None:
-        """Nothing is kept open."""
+        """Do nothing: no resource is held."""
 
 
 class Entry:
-    """As `os.DirEntry`."""
+    """The replacement of `os.DirEntry`."""
 
     def __init__(self, files: Files, directory: Any, name: str, child: Any) -> None:
         self.name = child
@@ -636,11 +624,9 @@ class Entry:
         return f"<DirEntry {self.name!r}>"
 
     def inode(self) -> int:
-        """Its number."""
         return self._tree.stat(self._name).st_ino
 
     def stat(self, *, follow_symlinks: bool = True) -> os.stat_result:
-        """As `os.stat`."""
         if not follow_symlinks:
             return self._tree.link_stat(self._name)
         return self._tree.stat(self._tree.name(self._tree.real(self._name), "/"))
@@ -652,24 +638,20 @@ class Entry:
             return False
 
     def is_dir(self, *, follow_symlinks: bool = True) -> bool:
-        """Whether it is a directory."""
         return self._is(stat.S_ISDIR, follow_symlinks=follow_symlinks)
 
     def is_file(self, *, follow_symlinks: bool = True) -> bool:
-        """Whether it is a plain file."""
         return self._is(stat.S_ISREG, follow_symlinks=follow_symlinks)
 
     def is_symlink(self) -> bool:
-        """Whether it is a symbolic link."""
         return self._is(stat.S_ISLNK, follow_symlinks=False)
 
     def is_junction(self) -> bool:
-        """Never."""
         return False
 
 
 def _fill(buffers: Any, read: Callable[[int], bytes]) -> int:
-    views = [memoryview(one).cast("B") for one in buffers]
+    views = [memoryview(buffer).cast("B") for buffer in buffers]
     data = read(sum(map(len, views)))
     at = 0
     for view in views:
@@ -677,11 +659,6 @@ def _fill(buffers: Any, read: Callable[[int], bytes]) -> int:
         view[: len(piece)] = piece
         at += len(piece)
     return len(data)
-
-
-def bad_number() -> OSError:
-    """The file is not open, or not for that."""
-    return OSError(errno.EBADF, os.strerror(errno.EBADF))
 
 
 # -- `open` ----------------------------------------------------------------------------------------------------------
@@ -694,36 +671,36 @@ def open_file(  # noqa: PLR0913, PLR0917 - as the built-in function
     files: Files, file: Any, mode: str = "r", buffering: int = -1, encoding: str | None = None,
     errors: str | None = None, newline: str | None = None, closefd: bool = True, opener: Any = None,  # noqa: FBT001, FBT002
 ) -> Any:  # fmt: skip
-    """As the built-in function."""
+    """Simulate the built-in `open`."""
     text = (encoding, errors, newline)
-    kind, flags = _asked(mode, text)
+    kind, flags = _parse_mode(mode, text)
     if not kind or not (closefd or isinstance(file, int)):
-        return _open_real(os.devnull, mode, buffering, *text, closefd)  # says what is wrong with it
+        return _open_real(os.devnull, mode, buffering, *text, closefd)  # raises the proper error
     name = file
     if isinstance(file, int):
         if not files.knows(file):
             return _open_real(file, mode, buffering, *text, closefd)
-        number = file
+        fd = file
     elif opener is not None:
-        number = opener(file, flags)
-        if not files.knows(number):
-            return _open_real(number, mode, buffering, *text)
+        fd = opener(file, flags)
+        if not files.knows(fd):
+            return _open_real(fd, mode, buffering, *text)
     else:
-        number = files.open(file, flags, 0o666)
-        if not files.knows(number):
-            return _open_real(number, mode, buffering, *text)
-        if files.at(number).is_directory:
-            files.close(number)
-            raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), os.fspath(file))
-    raw = RawFile(files, number, name, mode, closes=closefd)
+        fd = files.open(file, flags, 0o666)
+        if not files.knows(fd):
+            return _open_real(fd, mode, buffering, *text)
+        if files.at(fd).is_directory:
+            files.close(fd)
+            raise os_error(errno.EISDIR, os.fspath(file))
+    raw = RawFile(files, fd, name, mode, closes=closefd)
     if kind == "a":
         raw.seek(0, os.SEEK_END)
-    return files.buffered(number, _buffered(raw, mode, buffering, *text))
+    return files.buffered(fd, _buffered(raw, mode, buffering, *text))
 
 
-def _asked(mode: str, text: tuple[Any, ...]) -> tuple[str, int]:
-    """What kind of file, and the flags for it; no kind where that is no mode."""
-    kinds = [one for one in mode if one in FLAGS]
+def _parse_mode(mode: str, text: tuple[Any, ...]) -> tuple[str, int]:
+    """Return the letter and the flags of a mode; the letter is empty if the mode is invalid."""
+    kinds = [letter for letter in mode if letter in FLAGS]
     if len(kinds) != 1 or set(mode) - {*"rwaxbt+"} or ("b" in mode and ("t" in mode or text != (None,) * 3)):
         return "", 0
     flags = FLAGS[kinds[0]]

@@ -1,14 +1,12 @@
-"""Which files a program of a simulated host finds under which path.
+"""The directory tree of a simulated host: its own disk as a copy-on-write overlay of the real one.
 
 Rules of this module
-    1. Each host has a disk of its own (`files.SimFiles`), which lies over the real one. A program finds the real files
-       as they are, until it opens, renames or removes them; from then on its host has a copy, and the real one never
-       changes. Sources, installed packages, and what is below ``/dev``, ``/proc`` and ``/sys`` are only read.
-    2. On the disk, files of the working directory are named as the program names them (``data/log``), others by their
-       whole path. So `host.files` and the faults of disks know them.
-    3. A directory is an empty file whose name ends with a slash. As on a real disk, a new, renamed or removed name is
-       durable when a directory was synced.
-    4. A symbolic link is an empty file, and the tree knows where it leads. Those of the real disk are followed, too.
+    1. A program sees the real files until it writes, renames or removes one. That file is then copied to the host's
+       disk, and the real one never changes. Installed packages, ``/dev``, ``/proc`` and ``/sys`` are never copied.
+    2. On the disk, a file below the working directory has its relative name (``data/log``), and any other its absolute
+       path. `host.files` and disk faults use these names.
+    3. A directory is an empty file whose name ends with a slash. Syncing any directory makes all names durable.
+    4. A symbolic link is an empty file whose target the tree stores. Real links are followed too.
 """
 
 from __future__ import annotations
@@ -23,14 +21,15 @@ from typing import Any
 
 from splitbrain.harness.sim.fs.disk import SimFiles
 from splitbrain.harness.sim.fs.locks import Locks
+from splitbrain.harness.sim.kernel.failures import os_error
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 
-# Those of `os` are replaced while a world runs.
+# The originals: these are patched while a world runs.
 _stat, _lstat, _listdir, _getcwd = os.stat, os.lstat, os.listdir, os.getcwd
 _open_real, _readlink = open, os.readlink
 
 REAL = ("/dev/", "/proc/", "/sys/")
-MEMORY = "/dev/shm/"  # noqa: S108 - files like others
+SHARED_MEMORY = "/dev/shm/"  # noqa: S108 - files like others
 INSTALLED = ("/site-packages/", "/dist-packages/", posixpath.dirname(os.__file__) + "/")
 COPY_BYTES_MAX = 256 * 1024 * 1024
 COPIES_MAX = 10_000  # files of one directory that is renamed
@@ -41,12 +40,12 @@ FILE_MODE, DIRECTORY_MODE = 0o644, 0o755
 
 
 class Tree:
-    """What one host sees; see the module.
+    """The files that one host sees.
 
     Attributes:
         files: its disk.
-        home: the working directory with which its programs begin.
-        shared: what `sqlite` keeps for each database.
+        home: the initial working directory of its programs.
+        shared: the locks and shared memory of each SQLite database.
     """
 
     def __init__(self, files: SimFiles, now_ns: Callable[[], int]) -> None:
@@ -57,7 +56,7 @@ class Tree:
         self.now_ns = now_ns
         self._readers: dict[str, weakref.WeakSet[Any]] = {}  # open files that are not copied
         self._resolved: dict[str, str] = {}
-        self._copied: set[str] = set()  # of the real files, what the disk has or had
+        self._copied: set[str] = set()  # the real files that the disk has or had a copy of
         self._modes: dict[int, int] = {}
         self._changed_ns: dict[int, int] = {}
         self._targets: dict[int, str] = {}  # of symbolic links
@@ -65,28 +64,28 @@ class Tree:
     # -- names ------------------------------------------------------------------------------------------------
 
     def name(self, path: Any, base: str, *, follows: bool = True) -> str:
-        """How the disk calls it; the empty name is that of the working directory."""
+        """Return the name of a path on the disk; the working directory has the empty name."""
         text = posixpath.normpath(posixpath.join(base, os.fsdecode(path)))
         if not _is_real(text):
             parent, last = posixpath.split(text)
             text = self._follow(text) if follows else posixpath.join(self._follow(parent), last)
-        return self._short(text)
+        return self._relative(text)
 
     def _follow(self, path: str, links_max: int = LINKS_MAX) -> str:
-        """Where symbolic links lead, so that a file has one name here."""
+        """Resolve symbolic links, so that each file has one name."""
         found = None if self._targets else self._resolved.get(path)  # a kill can undo a link
         if found is None:
             parent, last = posixpath.split(path)
             if parent == path:
                 return path
             found = posixpath.join(self._follow(parent, links_max), last)
-            target = self.target(self._short(found))
+            target = self.target(self._relative(found))
             if target is not None:
                 if not links_max:
-                    raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
+                    raise os_error(errno.ELOOP, path)
                 there = posixpath.normpath(posixpath.join(posixpath.dirname(found), target))
                 return self._follow(there, links_max - 1)
-            if not self._is_hidden(self._short(found)):
+            if not self._is_hidden(self._relative(found)):
                 try:
                     if stat.S_ISLNK(_lstat(found).st_mode) and _stat(found):  # it leads somewhere
                         found = self._follow(
@@ -101,21 +100,21 @@ class Tree:
         return found
 
     def target(self, name: str) -> str | None:
-        """Where a symbolic link of the simulated disk leads; None where it is none."""
+        """Return the target of a simulated symbolic link, or None if the name is not one."""
         inode = self.files.find(name) if self._targets else None
         return None if inode is None else self._targets.get(inode)
 
-    def _short(self, text: str) -> str:
+    def _relative(self, text: str) -> str:
         if text == self.home:
             return ""
         return text[len(self.home) + 1 :] if text.startswith(self.home + "/") else text
 
     def real(self, name: str) -> str:
-        """The path of a name."""
+        """Return the absolute path of a name."""
         return posixpath.join(self.home, name)
 
     def is_real(self, name: str) -> bool:
-        """Whether nothing but the real file counts."""
+        """Whether the name always means the real file."""
         return _is_real(self.real(name))
 
     def _is_hidden(self, name: str) -> bool:
@@ -127,12 +126,12 @@ class Tree:
         return False
 
     def find(self, name: str) -> int | None:
-        """The file or directory on the disk."""
+        """Return the inode of a file or directory on the simulated disk."""
         found = self.files.find(name)
         return found if found is not None else self.files.find(name + "/")
 
     def real_stat(self, name: str) -> os.stat_result | None:
-        """Of the real file, if the program still sees that one."""
+        """Return the status of the real file, if the program still sees it."""
         if self._is_hidden(name):
             return None
         try:
@@ -141,7 +140,7 @@ class Tree:
             return None
 
     def is_directory(self, name: str) -> bool:
-        """Whether it is one."""
+        """Whether the name is a simulated or a visible real directory."""
         if self.files.find(name) is not None:
             return False
         if self.files.find(name + "/") is not None:
@@ -150,11 +149,11 @@ class Tree:
         return real is not None and stat.S_ISDIR(real.st_mode)
 
     def exists(self, name: str) -> bool:
-        """Whether there is anything."""
+        """Whether the name is a simulated or a visible real file or directory."""
         return self.find(name) is not None or self.real_stat(name) is not None
 
     def stat(self, name: str) -> os.stat_result:
-        """As `os.stat`."""
+        """Simulate `os.stat`."""
         found = self.files.find(name)
         if found is not None:
             return self.stat_inode(found)
@@ -162,17 +161,17 @@ class Tree:
         if found is not None:
             return self.stat_inode(found, is_directory=True)
         if self._is_hidden(name):
-            raise missing(self.real(name))
+            raise os_error(errno.ENOENT, self.real(name))
         return _stat(self.real(name))
 
     def link_stat(self, name: str) -> os.stat_result:
-        """As `os.lstat`."""
+        """Simulate `os.lstat`."""
         if self.find(name) is None and not self._is_hidden(name):
             return _lstat(self.real(name))
         return self.stat(name)
 
     def stat_inode(self, inode: int, *, is_directory: bool = False) -> os.stat_result:
-        """As `os.fstat`."""
+        """Simulate `os.fstat`."""
         kind, mode = (stat.S_IFDIR, DIRECTORY_MODE) if is_directory else (stat.S_IFREG, FILE_MODE)
         size = len(self.files.content(inode))
         if inode in self._targets:
@@ -189,41 +188,36 @@ class Tree:
         )
 
     def set_mode(self, inode: int, mode: int) -> None:
-        """As `os.chmod`."""
+        """Simulate `os.chmod`."""
         self._modes[inode] = stat.S_IMODE(mode)
 
     def touch(self, inode: int, at_ns: int | None = None) -> None:
-        """It was changed, now or then."""
+        """Set the time of modification, by default to now."""
         self._changed_ns[inode] = self.now_ns() if at_ns is None else at_ns
 
     def children(self, name: str) -> list[str]:
-        """As `os.listdir`, sorted."""
+        """Simulate `os.listdir`, in sorted order."""
         if not self.is_directory(name):
-            raise _not_a_directory(self.real(name)) if self.exists(name) else missing(self.real(name))
+            raise os_error(errno.ENOTDIR if self.exists(name) else errno.ENOENT, self.real(name))
         prefix = name + "/" if name else ""
         below = self.files.below(prefix)
         if not name:
-            below = [one for one in below if not one.startswith("/")]
-        found = {one[len(prefix) :].partition("/")[0] for one in below}
+            below = [child for child in below if not child.startswith("/")]
+        found = {child[len(prefix) :].partition("/")[0] for child in below}
         if self.real_stat(name) is not None:
-            found.update(one for one in _listdir(self.real(name)) if not self._is_hidden(prefix + one))
+            found.update(child for child in _listdir(self.real(name)) if not self._is_hidden(prefix + child))
         return sorted(found - {""})
 
     # -- copies -----------------------------------------------------------------------------------------------
 
-    def own(self, name: str) -> int:
-        """The file or directory on the disk, where it is copied if need be.
-
-        Raises:
-            FileNotFoundError: there is none.
-            NotSimulated: it is too large to be copied.
-        """
+    def copy_up(self, name: str) -> int:
+        """Return the inode of a name, copying the real file to the simulated disk if necessary."""
         found = self.find(name)
         if found is not None:
             return found
         real = self.real_stat(name)
         if real is None:
-            raise missing(self.real(name))
+            raise os_error(errno.ENOENT, self.real(name))
         if self.is_real(name):
             raise PermissionError(
                 errno.EACCES, "Sources and installed packages are only read", self.real(name)
@@ -234,11 +228,7 @@ class Tree:
         return found
 
     def read_real(self, name: str) -> bytes:
-        """What a real file holds.
-
-        Raises:
-            NotSimulated: it is too large.
-        """
+        """Read a real file; raise `NotSimulated` if it is too large."""
         path = self.real(name)
         with _open_real(path, "rb") as file:
             data = file.read(COPY_BYTES_MAX + 1)
@@ -249,8 +239,8 @@ class Tree:
             )
         return data
 
-    def reads(self, name: str, opened: Any) -> None:
-        """Somebody reads a real file; `opened` is told when it is copied."""
+    def add_reader(self, name: str, opened: Any) -> None:
+        """Register an open file that reads the real file, so that it is told when that is copied."""
         self._readers.setdefault(name, weakref.WeakSet()).add(opened)
 
     def _copy(self, name: str, real: os.stat_result) -> None:
@@ -267,39 +257,39 @@ class Tree:
             reader.copied(inode)
         self._modes[inode], self._changed_ns[inode] = stat.S_IMODE(real.st_mode), real.st_mtime_ns
 
-    def _own_all(self, name: str) -> None:
-        """Copy a directory and all that is in it."""
-        left, count = [name], 0
-        while left:
-            one = left.pop()
+    def _copy_up_tree(self, name: str) -> None:
+        """Copy a directory and its contents."""
+        pending, count = [name], 0
+        while pending:
+            current = pending.pop()
             count += 1
             if count > COPIES_MAX:
                 raise NotSimulated(
                     f"{self.real(name)} has more than {COPIES_MAX} files, too many to rename on a simulated disk; let "
                     "the program use a directory of its own"
                 )
-            if self.is_directory(one):
-                left += [f"{one}/{child}" for child in self.children(one)]
-            self.own(one)
+            if self.is_directory(current):
+                pending += [f"{current}/{child}" for child in self.children(current)]
+            self.copy_up(current)
 
     # -- changes of names -------------------------------------------------------------------------------------
 
     def check_parent(self, name: str) -> None:
-        """Refuse to make something in a directory that is not there."""
+        """Raise `OSError` unless a file of that name can be created."""
         if not self.is_directory(posixpath.dirname(name)):
             raise self.absent(name)
         if len(os.fsencode(posixpath.basename(name))) > NAME_BYTES_MAX:
-            raise OSError(errno.ENAMETOOLONG, os.strerror(errno.ENAMETOOLONG), self.real(name))
+            raise os_error(errno.ENAMETOOLONG, self.real(name))
 
     def absent(self, name: str) -> OSError:
-        """Why there is nothing of that name."""
+        """Return the error for a name that does not exist."""
         parent = posixpath.dirname(name)
         while parent not in ("", "/") and not self.exists(parent):
             parent = posixpath.dirname(parent)
-        return missing(self.real(name)) if self.is_directory(parent) else _not_a_directory(self.real(name))
+        return os_error(errno.ENOENT if self.is_directory(parent) else errno.ENOTDIR, self.real(name))
 
     def create(self, name: str, mode: int) -> int:
-        """An empty file."""
+        """Create an empty file, and return its inode."""
         self.check_parent(name)
         inode = self.files.create(name)
         self.set_mode(inode, mode)
@@ -307,29 +297,29 @@ class Tree:
         return inode
 
     def make_directory(self, name: str, mode: int) -> None:
-        """As `os.mkdir`."""
+        """Simulate `os.mkdir`."""
         if self.exists(name):
-            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), self.real(name))
+            raise os_error(errno.EEXIST, self.real(name))
         self.check_parent(name)
         inode = self.files.create(name + "/")
         self.set_mode(inode, mode)
         self.touch(inode)
 
     def remove(self, name: str) -> None:
-        """As `os.unlink`."""
+        """Simulate `os.unlink`."""
         if self.find(name) is None and stat.S_ISLNK(self.link_stat(name).st_mode):
             self.files.provide(name, b"")
             self._copied.add(name)
             self._resolved.clear()
         if self.is_directory(name):
-            raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), self.real(name))
-        self._drop(name, self.own(name))
+            raise os_error(errno.EISDIR, self.real(name))
+        self._drop(name, self.copy_up(name))
 
     def remove_directory(self, name: str) -> None:
-        """As `os.rmdir`."""
+        """Simulate `os.rmdir`."""
         if self.children(name):
-            raise OSError(errno.ENOTEMPTY, os.strerror(errno.ENOTEMPTY), self.real(name))
-        self._drop(name + "/", self.own(name))
+            raise os_error(errno.ENOTEMPTY, self.real(name))
+        self._drop(name + "/", self.copy_up(name))
 
     def _drop(self, name: str, inode: int) -> None:
         self.files.remove(name)
@@ -339,55 +329,46 @@ class Tree:
             self._targets.pop(inode, None)
 
     def rename(self, old: str, new: str) -> None:
-        """As `os.replace`."""
+        """Simulate `os.replace`."""
         if not self.exists(old):
-            raise missing(self.real(old))
+            raise os_error(errno.ENOENT, self.real(old))
         self.check_parent(new)
         if old == new:
             return
         if not self.is_directory(old):
             if self.is_directory(new):
-                raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), self.real(new))
-            self.own(old)
+                raise os_error(errno.EISDIR, self.real(new))
+            self.copy_up(old)
             if self.exists(new):
-                self.own(new)
+                self.copy_up(new)
             self.files.rename(old, new)
             return
         if new.startswith(old + "/"):
-            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL), self.real(old))
+            raise os_error(errno.EINVAL, self.real(old))
         if self.exists(new):
             if not self.is_directory(new):
-                raise _not_a_directory(self.real(new))
+                raise os_error(errno.ENOTDIR, self.real(new))
             self.remove_directory(new)
-        self._own_all(old)
+        self._copy_up_tree(old)
         self.files.move(old + "/", new + "/")
 
     def make_link(self, target: str, name: str) -> None:
-        """As `os.symlink`."""
+        """Simulate `os.symlink`."""
         if self.exists(name):
-            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), target, None, self.real(name))
+            raise os_error(errno.EEXIST, target, None, self.real(name))
         inode = self.create(name, 0o777)
         self._targets[inode] = target
 
     def link(self, name: str, new: str) -> None:
-        """As `os.link`."""
+        """Simulate `os.link`."""
         if self.exists(new):
-            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), self.real(new))
+            raise os_error(errno.EEXIST, self.real(new))
         self.check_parent(new)
-        self.own(name)
+        self.copy_up(name)
         self.files.link(name, new)
 
 
 def _is_real(path: str) -> bool:
-    if path.startswith(MEMORY):
+    if path.startswith(SHARED_MEMORY):
         return False
-    return path.startswith(REAL) or any(one in path for one in INSTALLED)
-
-
-def missing(path: str) -> FileNotFoundError:
-    """There is no such file."""
-    return FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
-
-
-def _not_a_directory(path: str) -> NotADirectoryError:
-    return NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), path)
+    return path.startswith(REAL) or any(part in path for part in INSTALLED)

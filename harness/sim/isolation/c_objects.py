@@ -1,9 +1,7 @@
-"""Objects in C whose contents `memory` exchanges, or at least sees change.
+"""Access to the state of standard objects that are written in C.
 
-Theory of operation
-    Buffers, files in memory and queues are read and set through their own methods (`content`). The state of an iterator
-    is read as `pickle` does, and another process has another iterator there (`restored`). A generator shows how far it
-    has come, and nobody can set it back.
+Buffers, in-memory files and queues are read and written through their own methods. An iterator's state is read as
+`pickle` reads it, and each process gets a copy. A generator's progress can be seen, but not undone.
 """
 
 from __future__ import annotations
@@ -22,118 +20,114 @@ from typing import Any
 from splitbrain.harness.sim.isolation.stdlib_state import Setting
 from splitbrain.harness.sim.kernel import cpython
 
-_SimpleQueue = queue.SimpleQueue  # not the virtual one
+_SimpleQueue = queue.SimpleQueue  # the original, not the patch
 _PLAIN_ITERATORS = tuple(map(type, (iter([]), iter(()), iter(range(0)), iter(""), iter(b""), reversed([]))))
 ITERATORS = (*_PLAIN_ITERATORS, itertools.cycle)
 _NUMBERS_AND_TEXTS = (int, float, str, bytes, bool, type(None))
 
 
-def content(one: Any, kind: type) -> Setting | None:
-    """What gets and sets the contents of a buffer, file or queue; None for anything else."""
+def content(obj: Any, kind: type) -> Setting | None:
+    """Return the accessors for the contents of a buffer, file or queue; None for any other object."""
     if kind is bytearray or kind is array.array:
-        return Setting(functools.partial(_copied, one), functools.partial(_fill, one))
-    if kind is memoryview and not one.readonly and one.contiguous:
-        return Setting(one.tobytes, functools.partial(_overwrite, one))
+        return Setting(lambda: obj[:], functools.partial(_fill, obj))
+    if kind is memoryview and not obj.readonly and obj.contiguous:
+        return Setting(obj.tobytes, functools.partial(_overwrite, obj))
     if kind is io.BytesIO or kind is io.StringIO:
         return Setting(
-            functools.partial(_file, one), lambda kept: None if kept is None else one.__setstate__(kept)
+            functools.partial(_file, obj), lambda saved: None if saved is None else obj.__setstate__(saved)
         )
     if kind is _SimpleQueue:
-        return Setting(functools.partial(_queued, one), functools.partial(_enqueue, one))
+        return Setting(functools.partial(_queued, obj), functools.partial(_enqueue, obj))
     is_array = kind.__module__ == "numpy" and kind.__name__ == "ndarray"
-    return _of_array(one) if is_array and one.flags.writeable else None
+    return _of_array(obj) if is_array and obj.flags.writeable else None
 
 
-def _of_array(one: Any) -> Setting | None:
-    if one.dtype == object:
-        return Setting(lambda: [*one.flat], functools.partial(_set_things, one))
-    return None if one.dtype.hasobject else Setting(one.tobytes, functools.partial(_set_array, one))
+def _of_array(obj: Any) -> Setting | None:
+    if obj.dtype == object:
+        return Setting(lambda: [*obj.flat], functools.partial(_set_objects, obj))
+    return None if obj.dtype.hasobject else Setting(obj.tobytes, functools.partial(_set_array, obj))
 
 
-def _set_things(one: Any, kept: list[Any]) -> None:
-    for at, thing in enumerate(kept):
-        one.flat[at] = thing
+def _set_objects(obj: Any, saved: list[Any]) -> None:
+    for index, item in enumerate(saved):
+        obj.flat[index] = item
 
 
-def order_of(one: collections.OrderedDict[Any, Any]) -> Setting:
-    """What gets and sets the order, which such a dictionary keeps for itself."""
+def order_of(obj: collections.OrderedDict[Any, Any]) -> Setting:
+    """Return the accessors for the order of an `OrderedDict`, which is separate from its contents."""
 
     def put(names: list[Any]) -> None:
         for name in names:
-            if dict.__contains__(one, name):
-                collections.OrderedDict.move_to_end(one, name)
+            if dict.__contains__(obj, name):
+                collections.OrderedDict.move_to_end(obj, name)
 
-    return Setting(lambda: [*collections.OrderedDict.keys(one)], put)
-
-
-def _copied(one: Any) -> Any:
-    return one[:]
+    return Setting(lambda: [*collections.OrderedDict.keys(obj)], put)
 
 
-def _fill(one: Any, kept: Any) -> None:
-    if len(one) == len(kept):  # also while somebody has a view of it
-        memoryview(one).cast("B")[:] = memoryview(kept).cast("B")
+def _fill(obj: Any, saved: Any) -> None:
+    if len(obj) == len(saved):  # this works while a `memoryview` of it exists
+        memoryview(obj).cast("B")[:] = memoryview(saved).cast("B")
     else:
-        one[:] = kept
+        obj[:] = saved
 
 
-def _overwrite(one: memoryview, kept: bytes) -> None:
-    if kept:
-        one.cast("B")[:] = kept
+def _overwrite(obj: memoryview, saved: bytes) -> None:
+    if saved:
+        obj.cast("B")[:] = saved
 
 
-def _file(one: Any) -> Any:
-    return None if one.closed else one.__getstate__()
+def _file(obj: Any) -> Any:
+    return None if obj.closed else obj.__getstate__()
 
 
-def _queued(one: Any) -> list[Any]:
-    things = [one.get_nowait() for _ in range(one.qsize())]
-    for thing in things:
-        one.put(thing)
-    return things
+def _queued(obj: Any) -> list[Any]:
+    items = [obj.get_nowait() for _ in range(obj.qsize())]
+    for item in items:
+        obj.put(item)
+    return items
 
 
-def _enqueue(one: Any, kept: list[Any]) -> None:
-    for _ in range(one.qsize()):
-        one.get_nowait()
-    for thing in kept:
-        one.put(thing)
+def _enqueue(obj: Any, saved: list[Any]) -> None:
+    for _ in range(obj.qsize()):
+        obj.get_nowait()
+    for item in saved:
+        obj.put(item)
 
 
-def _set_array(one: Any, kept: bytes) -> None:
-    one[...] = sys.modules["numpy"].frombuffer(kept, one.dtype).reshape(one.shape)
+def _set_array(obj: Any, saved: bytes) -> None:
+    obj[...] = sys.modules["numpy"].frombuffer(saved, obj.dtype).reshape(obj.shape)
 
 
-def progress(one: Any) -> Any:
-    """How far an iterator or a generator has come."""
-    if isinstance(one, types.GeneratorType):
-        frame = one.gi_frame
+def progress(obj: Any) -> Any:
+    """Return a value that shows how far an iterator or a generator has advanced."""
+    if isinstance(obj, types.GeneratorType):
+        frame = obj.gi_frame
         if frame is None:
             return None
         values = frame.f_locals.values()
         return frame.f_lasti, [v if isinstance(v, _NUMBERS_AND_TEXTS) else id(v) for v in values]
-    if type(one) is not itertools.cycle:
-        return one.__reduce__()
-    source, saved = cpython.cycle_state(one)  # since Python 3.14 it cannot be pickled
+    if type(obj) is not itertools.cycle:
+        return obj.__reduce__()
+    source, saved = cpython.cycle_state(obj)  # since Python 3.14 it cannot be pickled
     if source is None:  # it is exhausted, and a whole round changes nothing
-        return (iter, ((),)), [*itertools.islice(one, len(saved))]
+        return (iter, ((),)), [*itertools.islice(obj, len(saved))]
     return (progress(source) if type(source) in _PLAIN_ITERATORS else id(source)), [*saved]
 
 
-def restored(one: Any, state: Any) -> Callable[[], Any] | None:
-    """What makes an iterator that has come that far; None if nobody can."""
-    if type(one) in _PLAIN_ITERATORS:
+def restored(obj: Any, state: Any) -> Callable[[], Any] | None:
+    """Return a function that creates an iterator in that state, or None if that is impossible."""
+    if type(obj) in _PLAIN_ITERATORS:
         return functools.partial(_iterator, *state)
-    if type(one) is itertools.cycle and isinstance(state[0], tuple):
+    if type(obj) is itertools.cycle and isinstance(state[0], tuple):
         return functools.partial(_cycle, *state)
     return None
 
 
-def _iterator(make: Any, arguments: Any, at: Any = None) -> Any:
-    made = make(*arguments)
-    if at is not None:
-        made.__setstate__(at)
-    return made
+def _iterator(make: Any, arguments: Any, index: Any = None) -> Any:
+    iterator = make(*arguments)
+    if index is not None:
+        iterator.__setstate__(index)
+    return iterator
 
 
 def _cycle(source: Any, saved: list[Any]) -> Any:

@@ -1,12 +1,20 @@
-"""Where installed packages keep something: variables of modules and classes, and what is reached from there.
+"""Find and snapshot the mutable global state of installed packages.
 
-Theory of operation
-    `Places.add` walks from a package's modules through classes, functions, closures, instances and containers, and puts
-    down every place that a program can change. A `Picture` is a shallow copy of all places. It is compared with them by
-    identity and at the speed of C: for SQLAlchemy, with its 16,000 things, in less than a millisecond.
+`GlobalState.add` walks from a package's modules through classes, functions, closures, instances and containers, and
+records every location that a program can change. A `Snapshot` is a shallow copy of all locations. It is compared with
+them by identity, in loops that run in C: for SQLAlchemy, with 16,000 objects, that takes less than a millisecond.
 
-    What is kept in C is seen where Python shows it: counters of `itertools`, generators of random numbers, results of
-    `functools.lru_cache`. What a compiled module has for itself is not.
+>>> module = types.ModuleType("pool")
+>>> module.connections = []
+>>> state = GlobalState()
+>>> state.add("pool", {"pool": module})
+>>> snapshot = Snapshot(state)
+>>> module.connections.append("db:5432")
+>>> [(change.kind, change.before, change.after) for change in state.changes(snapshot)]
+[('sequences', [], ['db:5432'])]
+
+State kept in C is found where Python exposes it: counters, random number generators, results of `functools.lru_cache`.
+The private variables of a compiled module are not.
 """
 
 from __future__ import annotations
@@ -24,21 +32,21 @@ import threading
 import types
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from splitbrain.harness.sim.isolation.c_objects import ITERATORS, content, order_of, progress
-from splitbrain.harness.sim.isolation.stdlib_state import Registries, is_passive
+from splitbrain.harness.sim.isolation.stdlib_state import StdlibState, is_passive
 from splitbrain.harness.sim.kernel import cpython
 
-# Of this tool and of test runners: they work for all processes at once.
+# This package and test tools, whose state all processes share.
 TOOLS = frozenset((
     "splitbrain", "splitbrain-startup", "editables", "antithesis", "rich", "msgspec", "pygments", "setuptools",
     "_distutils_hack", "pkg_resources", "pytest", "_pytest", "pluggy", "xdist", "execnet", "coverage", "hypothesis",
     "py", "pytest_cov", "pytest_timeout", "pytest_asyncio", "pytest_mock", "pydevd", "debugpy", "IPython", "pdbpp",
     "pudb",
 ))  # fmt: skip
-PLACES_MAX = 2_000_000
-AT_ONCE = 64
+OBJECTS_MAX = 2_000_000
+BATCH = 64
 MISSING: Any = type("Missing", (), {"__repr__": lambda _self: "nothing"})()
 
 PLAIN = frozenset((
@@ -46,22 +54,22 @@ PLAIN = frozenset((
     types.CodeType, types.GetSetDescriptorType, types.MemberDescriptorType, types.WrapperDescriptorType,
     types.MethodDescriptorType, types.ClassMethodDescriptorType, types.GenericAlias, types.UnionType, re.Pattern,
 ))  # fmt: skip
-# Instances of classes from here have no memory of a program, or others care for them.
-_FOREIGN = frozenset((
+# Instances of classes from these modules hold no state of a program, or are handled elsewhere.
+_SKIPPED = frozenset((
     "typing", "importlib", "_frozen_importlib", "_frozen_importlib_external", "inspect", "logging", "os", "io", "_io",
     "re", "ast", "enum", "_thread", "_abc", "site", "_sitebuiltins", "dataclasses", "attr", "annotated_types", "ctypes",
 ))  # fmt: skip
 _PARTS: dict[type, Callable[[Any], Iterable[Any]]] = {
     tuple: iter,
     frozenset: iter,
-    staticmethod: lambda one: (one.__func__,),
-    classmethod: lambda one: (one.__func__,),
-    property: lambda one: (one.fget, one.fset, one.fdel),
-    functools.partial: lambda one: (one.func, one.args, one.keywords),
+    staticmethod: lambda obj: (obj.__func__,),
+    classmethod: lambda obj: (obj.__func__,),
+    property: lambda obj: (obj.fget, obj.fset, obj.fdel),
+    functools.partial: lambda obj: (obj.func, obj.args, obj.keywords),
     contextvars.ContextVar: gc.get_referents,  # its default
-    types.MethodType: lambda one: (one.__func__, one.__self__),
-    types.BuiltinFunctionType: lambda one: (one.__self__,),  # as `append` of a list
-    types.MethodWrapperType: lambda one: (one.__self__,),  # as `__next__` of a counter
+    types.MethodType: lambda obj: (obj.__func__, obj.__self__),
+    types.BuiltinFunctionType: lambda obj: (obj.__self__,),  # as `append` of a list
+    types.MethodWrapperType: lambda obj: (obj.__self__,),  # as `__next__` of a counter
 }
 CODE = (
     types.FunctionType, types.BuiltinFunctionType, types.ModuleType, type, staticmethod, classmethod, property,
@@ -74,179 +82,194 @@ _SEQUENCES = (list, collections.deque, set)
 _CONTENTS: Any = types.CellType.cell_contents
 
 
-class Picture:
-    """Shallow copies of all places, or of those that were added since."""
+class Counts(NamedTuple):
+    """The number of locations of each kind."""
 
-    def __init__(self, places: Places, since: tuple[int, int, int, int] = (0, 0, 0, 0)) -> None:
-        dicts, sequences, singles, opaque = since
-        self.dicts = [dict.copy(one) for one in places.dicts[dicts:]]
-        self.sequences = [[*items_of(one)] for one in places.sequences[sequences:]]
-        self.singles = _contents(places.singles[singles:])
-        self.opaque = list(map(state_of, places.opaque[opaque:]))
-        self._owners = places.owners[dicts:]
+    dicts: int = 0
+    sequences: int = 0
+    slots: int = 0
+    opaque: int = 0
+
+
+class Snapshot:
+    """Shallow copies of all locations, or of those that were added after `since`."""
+
+    def __init__(self, state: GlobalState, since: Counts | None = None) -> None:
+        dicts, sequences, slots, opaque = since or Counts()
+        self.dicts = [dict.copy(obj) for obj in state.dicts[dicts:]]
+        self.sequences = [[*items_of(obj)] for obj in state.sequences[sequences:]]
+        self.slots = _contents(state.slots[slots:])
+        self.opaque = list(map(state_of, state.opaque[opaque:]))
+        self._owners = state.owners[dicts:]
         self._getters: list[Callable[[Any], Iterable[Any]]] = []
         self._is_plain: list[bool] = []
         self._is_owned: list[bool] = []
-        self._all: _All | None = None
-        self._data: list[Any] | None = None
+        self._all: _Flattened | None = None
+        self._data_cache: list[Any] | None = None
 
     def changed(self) -> None:
-        """Something here is another one now."""
-        self._all = self._data = None
+        """Drop the derived lists after a copy has been modified."""
+        self._all = self._data_cache = None
 
-    def reorder(self, places: Places) -> None:
-        """Modules and classes have the same names, in the order in which they are there now."""
-        for index in _unlike(places.dicts[: len(self.dicts)], self.dicts, dict.keys):
-            here, was = places.dicts[index], self.dicts[index]
-            if places.owners[index] is not None and here.keys() == was.keys():
-                self.dicts[index] = {name: was[name] for name in here}
+    def reorder(self, state: GlobalState) -> None:
+        """Adopt the current order of the names in modules and classes; order is not state there."""
+        for index in _differing(state.dicts[: len(self.dicts)], self.dicts, dict.keys):
+            contents, before = state.dicts[index], self.dicts[index]
+            if state.owners[index] is not None and contents.keys() == before.keys():
+                self.dicts[index] = {name: before[name] for name in contents}
         self.changed()
 
-    def all(self) -> _All:
-        """Everything in a row."""
+    def flattened(self) -> _Flattened:
+        """Return all values in one list."""
         if self._all is None:
             flat = _flat(_rows(self.dicts), self.sequences)
             sizes = _sizes(self.dicts, self.sequences)
-            self._all = _All(sizes, flat, _things_in(flat), _things_in(self.singles))
+            self._all = _Flattened(sizes, flat, _mutable_indexes(flat), _mutable_indexes(self.slots))
         return self._all
 
     def data_of(self, dicts: list[Any], sequences: list[Any]) -> list[Any]:
-        """What is in these now that is no code; few programs replace code."""
-        for here, owner in zip(
+        """Return the current values that are not code, for a quick comparison; few programs replace code."""
+        for contents, owner in zip(
             self.dicts[len(self._is_plain) :], self._owners[len(self._is_plain) :], strict=True
         ):
             self._is_plain.append(owner is None)
             self._is_owned.append(owner is not None)
             if owner is not None:
-                self._getters.append(_data(here))
+                self._getters.append(_data_getter(contents))
         plain = [*itertools.compress(dicts, self._is_plain)]
         owned = map(operator.call, self._getters, itertools.compress(dicts, self._is_owned))
         return _flat(itertools.chain(owned, _rows(plain)), sequences)
 
     def data(self) -> list[Any]:
-        """As `all`, without code."""
-        if self._data is None:
-            self._data = self.data_of(self.dicts, self.sequences)
-        return self._data
+        """Return the copied values that are not code."""
+        if self._data_cache is None:
+            self._data_cache = self.data_of(self.dicts, self.sequences)
+        return self._data_cache
 
-    def without_garbage(self, found: Iterable[Difference]) -> Iterator[Difference]:
-        """The differences without what weak containers had of things that are no more: no program has removed it."""
-        for one in found:
-            if one.kind not in ("dicts", "sequences") or not (was := _alive(one)):
-                yield one
+    def without_garbage(self, changes: Iterable[Change]) -> Iterator[Change]:
+        """Filter out the removal of dead weak references, which the collector does and no program."""
+        for change in changes:
+            is_container = change.kind in ("dicts", "sequences")
+            alive = _without_dead_refs(change.before, change.after) if is_container else None
+            if alive is None or len(alive) == len(change.before):
+                yield change
                 continue
-            getattr(self, one.kind)[one.number] = was[0]
+            getattr(self, change.kind)[change.position] = alive
             self.changed()
-            if not _is_alike(one.now, was[0]):
-                yield one._replace(was=was[0])
+            if not _is_identical(change.after, alive):
+                yield change._replace(before=alive)
 
-    def add(self, other: Picture) -> None:
-        """Put the places of another after these."""
+    def add(self, other: Snapshot) -> None:
+        """Append the copies of later locations."""
         self.dicts += other.dicts
         self.sequences += other.sequences
-        self.singles += other.singles
+        self.slots += other.slots
         self.opaque += other.opaque
         self._owners += other._owners
         self.changed()
 
 
-class _All(NamedTuple):
-    """What a picture shows, ready to be compared.
+class _Flattened(NamedTuple):
+    """A snapshot in the form that is fastest to compare.
 
     Attributes:
-        sizes: of dictionaries and sequences.
-        flat: their values.
-        things, single_things: where in `flat` and in `Picture.singles` there is something that can be changed.
+        sizes: the lengths of the dictionaries and sequences.
+        flat: their keys and values.
+        mutable, mutable_slots: the indexes of mutable objects in `flat` and in `Snapshot.slots`.
     """
 
     sizes: list[int]
     flat: list[Any]
-    things: list[int]
-    single_things: list[int]
+    mutable: list[int]
+    mutable_slots: list[int]
 
 
-def _data(here: dict[Any, Any]) -> Callable[[Any], Iterable[Any]]:
-    """What gets the values in a module or class that are no code."""
-    names = [name for name, value in here.items() if name[:2] != "__" and not isinstance(value, CODE)]
+def _data_getter(contents: dict[Any, Any]) -> Callable[[Any], Iterable[Any]]:
+    """Return a getter for the values of a module or class that are not code."""
+    names = [name for name, value in contents.items() if name[:2] != "__" and not isinstance(value, CODE)]
     if len(names) > 1:
         return operator.itemgetter(*names)
-    return lambda now: [now[name] for name in names]
+    return lambda current: [current[name] for name in names]
 
 
-class Difference(NamedTuple):
-    """A place that is not as it was.
+class Change(NamedTuple):
+    """A location whose contents differ from the snapshot.
 
     Attributes:
-        kind: the attribute of `Places` and `Picture` that has it.
-        number: its place there.
-        place: what has changed.
-        owner: the module or class of a dictionary.
-        was, now: its contents.
+        kind, position: the list of `GlobalState` and `Snapshot` that has the location, and its index there.
+        owner: the module or class, if the location is the dictionary of one.
     """
 
-    kind: str
-    number: int
-    place: Any
+    kind: Literal["dicts", "sequences", "slots", "opaque"]
+    position: int
+    location: Any
     owner: Any
-    was: Any
-    now: Any
+    before: Any
+    after: Any
+
+    def assigned(self) -> dict[Any, Any]:
+        """Return the items of a dictionary that are new or have another value."""
+        return {key: value for key, value in self.after.items() if self.before.get(key, MISSING) is not value}
 
 
-def _is_dead(one: Any) -> bool:
-    return isinstance(one, weakref.ref) and one() is None
+def _is_dead(obj: Any) -> bool:
+    return isinstance(obj, weakref.ref) and obj() is None
 
 
-def _alive(one: Difference) -> tuple[Any] | None:
-    """What was there and is not gone with the thing that it was about; None where nothing is."""
-    if isinstance(one.was, dict):
-        kept = {a: b for a, b in one.was.items() if a in one.now or not (_is_dead(a) or _is_dead(b))}
-        return (kept,) if len(kept) < len(one.was) else None
-    here = set(map(id, one.now))
-    left = [item for item in one.was if id(item) in here or not _is_dead(item)]
-    return (left,) if len(left) < len(one.was) else None
+def _without_dead_refs(before: Any, after: Any) -> Any:
+    """Return the old contents of a container without the dead weak references that have left it."""
+    if isinstance(before, dict):
+        return {k: v for k, v in before.items() if k in after or not (_is_dead(k) or _is_dead(v))}
+    remaining = set(map(id, after))
+    return [item for item in before if id(item) in remaining or not _is_dead(item)]
 
 
-def _is_alike(now: Any, was: Any) -> bool:
-    if isinstance(was, dict):
-        return _is_like(now, was, is_ordered=True)
-    return len(now) == len(was) and all(map(operator.is_, now, was))
+def _is_identical(after: Any, before: Any, *, is_ordered: bool = True) -> bool:
+    """Whether two dictionaries, or two lists, hold identical objects."""
+    if len(after) != len(before):
+        return False
+    if not isinstance(before, dict):
+        return all(map(operator.is_, after, before))
+    has_same_values = all(before.get(key, MISSING) is value for key, value in dict.items(after))
+    return has_same_values and (not is_ordered or [*dict.keys(after)] == [*before])
 
 
-class Places:
-    """See the module.
+class GlobalState:
+    """The mutable locations of the packages that were added.
 
     Attributes:
-        dicts: of modules, classes, instances and functions, and plain ones.
-        owners: the module or class to which each of them belongs, else None.
+        dicts: the dictionaries of modules, classes, instances and functions, and plain ones.
+        owners: for each of `dicts` its module or class, or None.
         sequences: lists, deques and sets.
-        singles: variables of closures and slots of instances, each as (holder, descriptor).
-        opaque: counters, generators of random numbers and caches with a bound.
-        packages: the top-level names of those that were added.
-        leads: classes and functions that the walk has met and that belong to none of these packages.
+        slots: closure cells and slots of instances, each as (holder, descriptor).
+        opaque: objects with state in C, such as counters, random number generators and bounded caches.
+        containers: those of `dicts` and `sequences` that are not the attributes of an object.
+        caches: the `id` of each dictionary that holds the results of a `functools.cache`.
+        external_refs: classes and functions that the walk has met, and that belong to none of the packages.
     """
 
     def __init__(self) -> None:
         self.dicts: list[dict[Any, Any]] = []
         self.owners: list[Any] = []
         self.sequences: list[Any] = []
-        self.singles: list[tuple[Any, Any]] = []
+        self.slots: list[tuple[Any, Any]] = []
         self.opaque: list[Any] = []
-        self.containers: list[Any] = []  # those of `dicts` and `sequences` that are no variables of something
-        self.caches: set[int] = set()  # which of the dictionaries are results of `functools.cache`
+        self.containers: list[Any] = []
+        self.caches: set[int] = set()
         self._modules: set[int] = set()
-        self._registries = Registries()
+        self._stdlib = StdlibState()
         self.packages: set[str] = set()
-        self.leads: dict[int, Any] = {}
+        self.external_refs: dict[int, Any] = {}
         self._thread = threading.get_ident()
-        self._seen: dict[int, Any] = {}  # by `id`, which a thing keeps as long as it is here
+        self._seen: dict[int, Any] = {}  # by `id`, which is stable while the object is kept here
 
-    def count(self) -> tuple[int, int, int, int]:
-        """How many there are of each kind."""
-        return len(self.dicts), len(self.sequences), len(self.singles), len(self.opaque)
+    def count(self) -> Counts:
+        """Count the locations of each kind."""
+        return Counts(len(self.dicts), len(self.sequences), len(self.slots), len(self.opaque))
 
-    def numbers(self) -> set[int]:
-        """The `id` of each."""
-        holders = (holder for holder, _ in self.singles)
+    def location_ids(self) -> set[int]:
+        """Return the `id` of each location."""
+        holders = (holder for holder, _ in self.slots)
         return set(map(id, itertools.chain(self.dicts, self.sequences, holders, self.opaque)))
 
     def add(self, package: str, modules: Mapping[str, Any]) -> None:
@@ -255,196 +278,191 @@ class Places:
         self._modules.update(map(id, modules.values()))
         self.walk(modules.values())
 
-    def add_registries(self) -> None:
-        """Add those of the standard modules that were loaded since the last call, and new loggers."""
-        self._add(self._registries.variables())
-        self.opaque += self._registries.settings()
+    def add_stdlib(self) -> None:
+        """Add the state of the standard modules that were loaded since the last call, and new loggers."""
+        self._add(self._stdlib.variables())
+        self.opaque += self._stdlib.settings()
         self.add_loggers()
 
     def add_loggers(self) -> None:
-        """Add those that were made since."""
-        self._add(self._registries.loggers())
+        """Add the loggers that were created since the last call."""
+        self._add(self._stdlib.loggers())
 
-    def _add(self, singles: list[tuple[Any, Any]]) -> None:
-        self.singles += singles
-        for holder, attribute in singles:
-            value, leads = read(holder, attribute), self.leads
+    def _add(self, slots: list[tuple[Any, Any]]) -> None:
+        self.slots += slots
+        for holder, attribute in slots:
+            value, external_refs = read_slot(holder, attribute), self.external_refs
             if is_passive(holder, attribute.name):
-                self.leads = {}
-            if callable(value):  # a hook may be a method of a test runner, which leads to all that it has
-                self.leads[id(value)] = value
+                self.external_refs = {}
+            if callable(value):  # a hook may be a method of a test runner, which refers to all of its state
+                self.external_refs[id(value)] = value
             else:
                 self.walk([value])
-            self.leads = leads
+            self.external_refs = external_refs
 
-    def walk(self, things: Iterable[Any]) -> None:
-        """Add every place that is reached from these."""
+    def walk(self, objects: Iterable[Any]) -> None:
+        """Add every location that is reachable from these objects."""
         seen = self._seen
-        stack = list(things)
-        while stack and len(seen) < PLACES_MAX:
-            one = stack.pop()
-            if type(one) not in PLAIN and id(one) not in seen and not self._is_outside(one, type(one)):
-                seen[id(one)] = one
-                stack += self._in(one, type(one))
+        stack = list(objects)
+        while stack and len(seen) < OBJECTS_MAX:
+            obj = stack.pop()
+            if type(obj) not in PLAIN and id(obj) not in seen and not self._is_outside(obj, type(obj)):
+                seen[id(obj)] = obj
+                stack += self._visit(obj, type(obj))
 
-    def _is_outside(self, one: Any, kind: type) -> bool:
-        """Whether it is code of a package that was not added, and may be added later; notes the leads to it."""
+    def _is_outside(self, obj: Any, kind: type) -> bool:
+        """Whether the object is code of a package that was not added; if so, note the reference to it."""
         if issubclass(kind, types.ModuleType):
-            return id(one) not in self._modules
+            return id(obj) not in self._modules
         is_code = kind is types.FunctionType or issubclass(kind, type)
-        lead = one if is_code or kind is types.BuiltinFunctionType or is_cython_function(kind) else kind
-        if self.is_here(lead):
+        code = obj if is_code or kind is types.BuiltinFunctionType or is_cython_function(kind) else kind
+        if self.owns(code):
             if issubclass(kind, type):
-                self.leads |= {id(base): base for base in (*one.__mro__, kind) if not self.is_here(base)}
-            elif kind is types.FunctionType and one.__globals__.get("__name__") != one.__module__:
-                self.leads[id(one)] = one  # a decorator's wrapper
+                self.external_refs |= {id(base): base for base in (*obj.__mro__, kind) if not self.owns(base)}
+            elif kind is types.FunctionType and obj.__globals__.get("__name__") != obj.__module__:
+                self.external_refs[id(obj)] = obj  # a decorator's wrapper
             return False
-        self.leads[id(lead)] = lead
-        is_decorators = kind is types.FunctionType and one.__closure__ and one.__module__ == "functools"
-        return is_code and not is_decorators  # as of `singledispatch`
+        self.external_refs[id(code)] = code
+        is_wrapper = kind is types.FunctionType and obj.__closure__ and obj.__module__ == "functools"
+        return is_code and not is_wrapper  # as of `singledispatch`
 
-    def _in(self, one: Any, kind: type) -> Iterable[Any]:
-        """What a thing leads to; if it is a place, it is put down."""
+    def _visit(self, obj: Any, kind: type) -> Iterable[Any]:
+        """Record the object if it is a location, and return the objects that it refers to."""
         if kind is types.FunctionType:
-            return self._in_function(one)
+            return self._visit_function(obj)
         if issubclass(kind, types.ModuleType):
-            return self._put(cpython.module_dict(one), one)
+            return self._add_dict(cpython.module_dict(obj), obj)
         if issubclass(kind, type):
-            return self._put(cpython.class_dict(one), one)
+            return self._add_dict(cpython.class_dict(obj), obj)
         if kind in _PARTS:
-            return _PARTS[kind](one)
-        opaque = one if kind in ITERATORS or kind is types.GeneratorType else content(one, kind)
+            return _PARTS[kind](obj)
+        opaque = obj if kind in ITERATORS or kind is types.GeneratorType else content(obj, kind)
         if opaque is not None:
             self.opaque.append(opaque)
-        top = str(kind.__module__).partition(".")[0]
-        is_foreign = top in _FOREIGN and not issubclass(kind, threading.local)
-        is_of_module = kind is dict and "__spec__" in one  # as `globals()`
-        if opaque is not None or is_foreign or is_of_module or top in TOOLS or one is sys.modules:
+        package = str(kind.__module__).partition(".")[0]
+        is_skipped = package in _SKIPPED and not issubclass(kind, threading.local)
+        is_of_module = kind is dict and "__spec__" in obj  # as `globals()`
+        if opaque is not None or is_skipped or is_of_module or package in TOOLS or obj is sys.modules:
             return ()
-        return self._in_instance(one, kind)
+        return self._visit_instance(obj, kind)
 
-    def is_here(self, one: Any) -> bool:
-        """Whether a class or function is one of the packages'."""
-        return str(getattr(one, "__module__", "")).partition(".")[0] in self.packages
+    def owns(self, obj: Any) -> bool:
+        """Whether a class or function belongs to one of the added packages."""
+        return str(getattr(obj, "__module__", "")).partition(".")[0] in self.packages
 
-    def _in_function(self, one: Any) -> Iterator[Any]:
-        if one.__dict__:
-            yield from self._put(one.__dict__)
-        yield from one.__defaults__ or ()
-        yield from (one.__kwdefaults__ or {}).values()
-        for cell in one.__closure__ or ():
+    def _visit_function(self, obj: Any) -> Iterator[Any]:
+        if obj.__dict__:
+            yield from self._add_dict(obj.__dict__)
+        yield from obj.__defaults__ or ()
+        yield from (obj.__kwdefaults__ or {}).values()
+        for cell in obj.__closure__ or ():
             if id(cell) not in self._seen:
                 self._seen[id(cell)] = cell
-                self.singles.append((cell, _CONTENTS))
-                yield read(cell, _CONTENTS)
+                self.slots.append((cell, _CONTENTS))
+                yield read_slot(cell, _CONTENTS)
 
-    def _in_instance(self, one: Any, kind: type) -> Iterator[Any]:
+    def _visit_instance(self, obj: Any, kind: type) -> Iterator[Any]:
         if issubclass(kind, dict):
-            self.containers.append(one)
+            self.containers.append(obj)
             if issubclass(kind, collections.OrderedDict):
-                self.opaque.append(order_of(one))
-            yield from self._put(one)
+                self.opaque.append(order_of(obj))
+            yield from self._add_dict(obj)
         elif issubclass(kind, _SEQUENCES):
-            self.containers.append(one)
-            self.sequences.append(one)
-            yield from items_of(one)
+            self.containers.append(obj)
+            self.sequences.append(obj)
+            yield from items_of(obj)
         elif kind is cpython.LruCache:
-            yield one.__wrapped__
-            yield from self._in_cache(one)
+            yield obj.__wrapped__
+            yield from self._visit_cache(obj)
             return
         elif kind is itertools.count or (issubclass(kind, random.Random) and kind is not random.SystemRandom):
-            self.opaque.append(one)
+            self.opaque.append(obj)
         if issubclass(kind, threading.local):
-            for here in (
-                [one.__dict__] if threading.get_ident() == self._thread else cpython.thread_local_dicts(one)
-            ):
-                yield from self._put(here)
-        elif kind.__dictoffset__ and type(here := _variables_of(one)) is dict:
-            yield from self._put(here)
-        for slot in _slots(kind):
-            self.singles.append((one, slot))
-            yield read(one, slot)
+            is_own_thread = threading.get_ident() == self._thread
+            for attributes in [obj.__dict__] if is_own_thread else cpython.thread_local_dicts(obj):
+                yield from self._add_dict(attributes)
+        elif kind.__dictoffset__ and type(attributes := _variables_of(obj)) is dict:
+            yield from self._add_dict(attributes)
+        for slot in _slot_descriptors(kind):
+            self.slots.append((obj, slot))
+            yield read_slot(obj, slot)
 
-    def _in_cache(self, one: Any) -> Iterator[Any]:
-        """Without a bound, results are in a dictionary that is as good as any; with one, they are out of reach."""
-        if one.cache_parameters()["maxsize"] is not None:
-            self.opaque.append(one)
-            yield from results_kept(one)
+    def _visit_cache(self, obj: Any) -> Iterator[Any]:
+        """Record a cache: an unbounded one has a plain dictionary, a bounded one can only be replaced."""
+        if obj.cache_parameters()["maxsize"] is not None:
+            self.opaque.append(obj)
+            yield from _mutable_results(obj)
             return
-        results = cpython.unbounded_cache_dict(one)
+        results = cpython.unbounded_cache_dict(obj)
         self.caches.add(id(results))
-        yield from self._put(results)
+        yield from self._add_dict(results)
 
-    def _put(self, here: dict[Any, Any], owner: Any = None) -> list[Any]:
-        self._seen[id(here)] = here
-        self.dicts.append(here)
+    def _add_dict(self, contents: dict[Any, Any], owner: Any = None) -> list[Any]:
+        self._seen[id(contents)] = contents
+        self.dicts.append(contents)
         self.owners.append(owner)
-        return [*dict.keys(here), *dict.values(here)]
+        return [*dict.keys(contents), *dict.values(contents)]
 
-    def is_as(self, picture: Picture, *, is_quick: bool = False) -> bool:
-        """Whether everything is as in the picture, or everything but code."""
+    def matches(self, snapshot: Snapshot, *, is_quick: bool = False) -> bool:
+        """Whether all locations match the snapshot; `is_quick` compares only data in dictionaries and sequences."""
         try:
-            was = picture.all()
-            if _sizes(self.dicts, self.sequences) != was.sizes:
+            flat = snapshot.flattened()
+            if _sizes(self.dicts, self.sequences) != flat.sizes:
                 return False
             if is_quick:
-                return picture.data_of(self.dicts, self.sequences) == picture.data()
+                return snapshot.data_of(self.dicts, self.sequences) == snapshot.data()
             return (
-                _is_same(_flat(_rows(self.dicts), self.sequences), was.flat, was.things)
-                and _is_same(_contents(self.singles), picture.singles, was.single_things)
-                and list(map(state_of, self.opaque)) == picture.opaque
+                _is_same(_flat(_rows(self.dicts), self.sequences), flat.flat, flat.mutable)
+                and _is_same(_contents(self.slots), snapshot.slots, flat.mutable_slots)
+                and list(map(state_of, self.opaque)) == snapshot.opaque
             )
-        except Exception:  # noqa: BLE001 - a name is gone, or a thing is another one and has its own way to compare
+        except Exception:  # noqa: BLE001 - a name is gone, or a new object has an `__eq__` that raises
             return False
 
-    def differences(self, picture: Picture) -> list[Difference]:
-        """All places that are not as in the picture."""
-        found = []
-        for index in _unlike(self.dicts, picture.dicts, dict.keys, dict.values):
-            here, was, owner = self.dicts[index], picture.dicts[index], self.owners[index]
-            if not _is_like(here, was, is_ordered=owner is None):
-                found.append(Difference("dicts", index, here, owner, was, dict.copy(here)))
-        for index in _unlike(self.sequences, picture.sequences, items_of):
-            here = self.sequences[index]
-            found.append(
-                Difference("sequences", index, here, None, picture.sequences[index], [*items_of(here)])
-            )
-        contents = _contents(self.singles[: len(picture.singles)])
-        for index in itertools.compress(itertools.count(), map(operator.is_not, contents, picture.singles)):
-            now, was = contents[index], picture.singles[index]
-            found.append(Difference("singles", index, self.singles[index], None, was, now))
-        for index, (opaque, was) in enumerate(zip(self.opaque, picture.opaque, strict=False)):
-            if (now := state_of(opaque)) != was:
-                found.append(Difference("opaque", index, opaque, None, was, now))
-        return found
+    def changes(self, snapshot: Snapshot) -> list[Change]:
+        """Return all locations that differ from the snapshot."""
+        changes = []
+        for index in _differing(self.dicts, snapshot.dicts, dict.keys, dict.values):
+            contents, before, owner = self.dicts[index], snapshot.dicts[index], self.owners[index]
+            if not _is_identical(contents, before, is_ordered=owner is None):
+                changes.append(Change("dicts", index, contents, owner, before, dict.copy(contents)))
+        for index in _differing(self.sequences, snapshot.sequences, items_of):
+            sequence, items = self.sequences[index], snapshot.sequences[index]
+            changes.append(Change("sequences", index, sequence, None, items, [*items_of(sequence)]))
+        values = _contents(self.slots[: len(snapshot.slots)])
+        for index in itertools.compress(itertools.count(), map(operator.is_not, values, snapshot.slots)):
+            after, before = values[index], snapshot.slots[index]
+            changes.append(Change("slots", index, self.slots[index], None, before, after))
+        for index, (opaque, before) in enumerate(zip(self.opaque, snapshot.opaque, strict=False)):
+            if (after := state_of(opaque)) != before:
+                changes.append(Change("opaque", index, opaque, None, before, after))
+        return changes
 
     def without(self, modules: Iterable[Any], containers: Iterable[Any]) -> Iterator[tuple[Any, Any]]:
-        """Those in which these modules have put what they hold themselves, and the contents without that."""
-        modules = list(modules)
-        theirs = {id(one) for module in modules for one in vars(module).values() if not is_constant(one, 0)}
-        theirs |= {
-            id(one)
-            for module in modules
-            for one in vars(module).values()
-            if isinstance(one, (type, types.FunctionType))
+        """Yield each container that holds objects of these modules, and its contents without them."""
+        values = (obj for module in modules for obj in vars(module).values())
+        own = {
+            id(obj)
+            for obj in values
+            if isinstance(obj, (type, types.FunctionType)) or not is_constant(obj, 0)
         }
-        packages = (here for here, owner in zip(self.dicts, self.owners, strict=True) if owner is not None)
-        theirs.difference_update(map(id, itertools.chain.from_iterable(map(dict.values, packages))))
-        for here in containers:
-            is_dict = isinstance(here, dict)
-            things = [*dict.keys(here), *dict.values(here)] if is_dict else items_of(here)
-            if theirs.isdisjoint(map(id, things)):
+        of_packages = itertools.compress(self.dicts, (owner is not None for owner in self.owners))
+        own.difference_update(map(id, itertools.chain.from_iterable(map(dict.values, of_packages))))
+        for container in containers:
+            is_dict = isinstance(container, dict)
+            objects = [*dict.keys(container), *dict.values(container)] if is_dict else items_of(container)
+            if own.isdisjoint(map(id, objects)):
                 continue
             if is_dict:
-                yield here, {a: b for a, b in dict.items(here) if id(a) not in theirs and id(b) not in theirs}
+                yield container, {k: v for k, v in dict.items(container) if own.isdisjoint((id(k), id(v)))}
             else:
-                yield here, [one for one in things if id(one) not in theirs]
+                yield container, [obj for obj in objects if id(obj) not in own]
 
 
-def is_other(name: str) -> bool:
+def is_stdlib_or_tool(name: str) -> bool:
     """Whether a module belongs to the standard library or to a test tool."""
-    top = name.partition(".")[0]
-    return top in TOOLS or top in sys.stdlib_module_names
+    package = name.partition(".")[0]
+    return package in TOOLS or package in sys.stdlib_module_names
 
 
 def is_cython_function(kind: type) -> bool:
@@ -452,40 +470,33 @@ def is_cython_function(kind: type) -> bool:
     return kind.__name__ in ("cython_function_or_method", "fused_cython_function")
 
 
-def _things_in(values: list[Any]) -> list[int]:
-    """Where there is something that can be changed: another one that is equal now need not be so for long."""
+def _mutable_indexes(values: list[Any]) -> list[int]:
+    """Return the indexes of mutable values, which must be identical and not only equal."""
     kinds = {kind for kind in set(map(type, values)) - PLAIN if not issubclass(kind, (*CODE, tuple))}
     return list(itertools.compress(itertools.count(), map(kinds.__contains__, map(type, values))))
 
 
-def _is_same(now: list[Any], was: list[Any], things: list[int]) -> bool:
-    """Lists are compared a hundred times as fast as by a loop, as long as all is the same."""
-    return now == was and all(map(operator.is_, map(now.__getitem__, things), map(was.__getitem__, things)))
+def _is_same(after: list[Any], before: list[Any], mutable: list[int]) -> bool:
+    """Compare two lists; `==` is a hundred times faster than a loop while the items are identical."""
+    return after == before and all(
+        map(operator.is_, map(after.__getitem__, mutable), map(before.__getitem__, mutable))
+    )
 
 
-def _unlike(now: list[Any], was: list[Any], *rows: Callable[[Any], Iterable[Any]]) -> Iterator[int]:
-    """The numbers of those in which there are other things; nearly all are alike, so many are compared at once."""
+def _differing(after: list[Any], before: list[Any], *rows: Callable[[Any], Iterable[Any]]) -> Iterator[int]:
+    """Yield the indexes of the containers that differ. Nearly all are the same, so they are compared in batches."""
 
-    def is_same(one: slice) -> bool:
-        here, there = now[one], was[one]
+    def is_same(batch: slice) -> bool:
+        new, old = after[batch], before[batch]
         chain = itertools.chain.from_iterable
-        return [*map(len, here)] == [*map(len, there)] and all(
-            all(map(operator.is_, chain(map(row, here)), chain(map(row, there)))) for row in rows
+        return [*map(len, new)] == [*map(len, old)] and all(
+            all(map(operator.is_, chain(map(row, new)), chain(map(row, old)))) for row in rows
         )
 
-    for start in range(0, len(was), AT_ONCE):
-        if not is_same(slice(start, start + AT_ONCE)):
-            end = min(start + AT_ONCE, len(was))
+    for start in range(0, len(before), BATCH):
+        if not is_same(slice(start, start + BATCH)):
+            end = min(start + BATCH, len(before))
             yield from (at for at in range(start, end) if not is_same(slice(at, at + 1)))
-
-
-def _is_like(here: dict[Any, Any], was: dict[Any, Any], *, is_ordered: bool) -> bool:
-    """Whether two dictionaries have the same names for the same things; in a module and a class no order counts."""
-    return (
-        len(here) == len(was)
-        and all(was.get(name, MISSING) is value for name, value in dict.items(here))
-        and (not is_ordered or [*dict.keys(here)] == [*was])
-    )
 
 
 def _rows(dicts: list[Any]) -> Iterator[Iterable[Any]]:
@@ -501,33 +512,33 @@ def _flat(values: Iterable[Iterable[Any]], sequences: list[Any]) -> list[Any]:
     return [*chain(values), *chain(map(items_of, sequences))]
 
 
-def items_of(one: Any) -> list[Any]:
-    """What is in a list, deque or set, whatever a class derived from it makes of iteration."""
-    kind = type(one)
+def items_of(obj: Any) -> list[Any]:
+    """Return the items of a list, deque or set, bypassing the `__iter__` of a subclass."""
+    kind = type(obj)
     if kind is list:
-        return one  # type: ignore[no-any-return]
-    base = kind if kind in _SEQUENCES else base_of(one)
-    return sorted(base.__iter__(one), key=id) if base is set else list(base.__iter__(one))
+        return obj  # type: ignore[no-any-return]
+    base = kind if kind in _SEQUENCES else base_of(obj)
+    return sorted(base.__iter__(obj), key=id) if base is set else list(base.__iter__(obj))
 
 
-def base_of(one: Any) -> Any:
-    """The built-in class behind a container."""
-    return next(base for base in (*_SEQUENCES, collections.OrderedDict, dict) if isinstance(one, base))
+def base_of(obj: Any) -> Any:
+    """Return the built-in class of a container."""
+    return next(base for base in (*_SEQUENCES, collections.OrderedDict, dict) if isinstance(obj, base))
 
 
-def _contents(singles: list[Any]) -> list[Any]:
-    found: list[Any] = []
-    for start in range(0, len(singles), AT_ONCE):
-        some = singles[start : start + AT_ONCE]
+def _contents(slots: list[Any]) -> list[Any]:
+    values: list[Any] = []
+    for start in range(0, len(slots), BATCH):
+        some = slots[start : start + BATCH]
         try:
-            found += [descriptor.__get__(holder) for holder, descriptor in some]
-        except (AttributeError, ValueError):  # nothing is in one of them
-            found += itertools.starmap(read, some)
-    return found
+            values += [descriptor.__get__(holder) for holder, descriptor in some]
+        except (AttributeError, ValueError):  # one of them is empty
+            values += itertools.starmap(read_slot, some)
+    return values
 
 
-def read(holder: Any, descriptor: Any) -> Any:
-    """A slot, or the variable of a closure; `MISSING` while there is nothing in it."""
+def read_slot(holder: Any, descriptor: Any) -> Any:
+    """Read a slot or a closure cell; `MISSING` if it is empty."""
     try:
         return descriptor.__get__(holder)
     except (AttributeError, ValueError):
@@ -535,8 +546,8 @@ def read(holder: Any, descriptor: Any) -> Any:
 
 
 @functools.cache
-def _slots(kind: type) -> tuple[Any, ...]:
-    """Descriptors of what `__slots__` names."""
+def _slot_descriptors(kind: type) -> tuple[Any, ...]:
+    """Return the descriptors for the `__slots__` of a class and its bases."""
     return tuple(
         slot
         for base in kind.__mro__
@@ -546,37 +557,37 @@ def _slots(kind: type) -> tuple[Any, ...]:
     )
 
 
-def _variables_of(one: Any) -> Any:
-    """Its `__dict__`, not that of what it may stand for; classes in C can have one and not show it."""
+def _variables_of(obj: Any) -> Any:
+    """Return an object's own `__dict__`, bypassing a proxy's `__getattribute__`; None if it is hidden."""
     try:
-        return object.__getattribute__(one, "__dict__")
+        return object.__getattribute__(obj, "__dict__")
     except AttributeError:
         return None
 
 
 def state_of(opaque: Any) -> Any:
-    """Something that differs when it has changed."""
+    """Return a value that changes whenever the state of an opaque object does."""
     if type(opaque) is itertools.count:
         return repr(opaque)
     if type(opaque) is cpython.LruCache:
-        return frozenset(map(id, results_kept(opaque))) if opaque.cache_info().currsize else frozenset()
+        return frozenset(map(id, _mutable_results(opaque))) if opaque.cache_info().currsize else frozenset()
     return opaque.getstate() if hasattr(opaque, "getstate") else progress(opaque)
 
 
-def results_kept(cache: Any) -> list[Any]:
-    """Results of a cache with a bound that a program can change; others are the same for everybody."""
-    return [result for result in cpython.bounded_cache_results(cache) if not is_result(result)]
+def _mutable_results(cache: Any) -> list[Any]:
+    """Return the mutable results of a bounded cache; the others can be shared."""
+    return [result for result in cpython.bounded_cache_results(cache) if not is_shareable(result)]
 
 
-def is_result(one: Any) -> bool:
-    """Whether a cache may keep it for all; None says that something was done, and each process has to do that."""
-    return one is not None and is_constant(one)
+def is_shareable(obj: Any) -> bool:
+    """Whether processes may share a cached result. None marks a setup step that each process must run itself."""
+    return obj is not None and is_constant(obj)
 
 
-def is_constant(one: Any, depth: int = 3) -> bool:
-    """Whether nobody can change it, as far as one sees at once."""
-    if isinstance(one, (tuple, frozenset)):
-        return depth > 0 and all(is_constant(part, depth - 1) for part in one)
-    if type(one) in PLAIN or isinstance(one, (type, types.FunctionType, types.ModuleType)):
+def is_constant(obj: Any, depth: int = 3) -> bool:
+    """Whether an object is known to be immutable."""
+    if isinstance(obj, (tuple, frozenset)):
+        return depth > 0 and all(is_constant(part, depth - 1) for part in obj)
+    if type(obj) in PLAIN or isinstance(obj, (type, types.FunctionType, types.ModuleType)):
         return True
-    return any(base.__module__ in _CONSTANT for base in type(one).__mro__)
+    return any(base.__module__ in _CONSTANT for base in type(obj).__mro__)

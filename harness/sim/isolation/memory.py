@@ -1,28 +1,31 @@
-"""What installed packages keep in their modules and classes: each simulated process has it to itself.
+"""Give each simulated process its own copy of the global state of installed packages.
 
 Theory of operation
-    Installed packages are loaded once, and all processes use the same classes and functions. What these keep (`places`)
-    is memory of a process. When another process runs it is exchanged, as an operating system exchanges pages. Classes
-    stay what they are, so `isinstance`, `except` and `pickle` work between packages, compiled ones too.
+    Installed packages are loaded once, so all processes share their classes, and `isinstance`, `except` and `pickle`
+    work as usual. Their mutable state (`global_state`) is swapped when another process runs.
 
-    Exchanging everything would be slow, and nearly all of it never changes. A place becomes a page, which is exchanged,
-    when some process is found to change it. A run in which that happens for the first time proves nothing, and has to
-    be repeated (`Memory.needs_rerun`). So a seed gives what it gives with every place exchanged, whichever pages
-    are known from earlier runs.
+    Swapping everything would be slow, and nearly all of it never changes. A location is swapped only after a process
+    has been seen to change it. The run in which that is first seen proves nothing, and is repeated:
 
-    Only packages that the scenario uses are searched (`usage`). One that it first uses in the middle of a run is still
-    as it was before the run, so it is added on the spot, and the run goes on.
+        attempt 1   n1 appends to `pool.connections`, and n2 sees n1's connection.
+                    The comparison with the snapshot finds the change, and sets `needs_rerun`.
+        attempt 2   The list is saved when n1 stops running, and n2 gets its own. Nothing else has changed, so this
+                    run counts. Later seeds swap the list from the start.
 
-    Changes are looked for when the run ends, and now and then when processes take turns, for what is changed back.
+    So a seed gives the result that it would give with every location swapped, whichever seeds ran before it. The
+    comparison is made when the run ends, and at growing intervals during it, to catch changes that are undone.
+
+    Only packages that the scenario uses are searched (`usage`). One that is first used in the middle of a run is still
+    unchanged, so it is added on the spot.
 
 Rules of this module
-    1. A process begins with what the test's had when the first host started. After the run all is as before it.
-    2. What a package changes while it is loaded is there for all, since it is loaded once.
-    3. What the program's own modules put into containers of packages when the test loaded them is not there: each
-       process loads these modules again, and puts it there itself.
-    4. Names that a module gets by an import, and results of a cache that nobody can change, are no memory. None is: it
-       says that something was done, as in a function that sets up a process once.
-    5. When a thing is garbage, its weak references leave their containers at some moment. No process has done that.
+    1. A process starts with the state that the test had when the first host started. The run's changes are undone.
+    2. Changes that a package makes while it is imported are shared, because it is imported once.
+    3. Objects that the program's modules registered with packages are left out of a new process, which imports these
+       modules again and registers its own.
+    4. Names bound by an import, and immutable results of a cache, are not state. A result of None is: it marks a setup
+       step that each process must run.
+    5. The removal of dead weak references from a container is not a change by any process.
 """
 
 from __future__ import annotations
@@ -32,127 +35,128 @@ import types
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any
 
+from splitbrain.harness.sim.isolation import swap
 from splitbrain.harness.sim.isolation.global_state import (
     CODE,
-    MISSING,
-    Difference,
-    Picture,
-    Places,
-    is_result,
+    Change,
+    Counts,
+    GlobalState,
+    Snapshot,
+    is_shareable,
 )
 from splitbrain.harness.sim.isolation.modules import Bookmark, is_installed_file
 from splitbrain.harness.sim.isolation.stdlib_state import LOGGER, SETTINGS, VARIABLES
-from splitbrain.harness.sim.isolation.swap import Generator, Page, Single, Variable, Whole, holders
+from splitbrain.harness.sim.isolation.swap import ContainerEntry, SwapEntry
 from splitbrain.harness.sim.isolation.usage import Loaded, Tripwire, packages_behind
 from splitbrain.harness.sim.kernel import cpython
 
-PAGES_MAX = 10_000  # that are remembered for later scenarios
-FIRST_LOOK = 2  # at how many turns to look for changes
-LOOK_FACTOR, FIRST_FACTOR = 8, 4  # after how many times as many again; in the first run of a scenario
+ENTRIES_MAX = 10_000  # remembered for later scenarios
+FIRST_CHECK = 2  # the process switch at which changes are first searched for
+CHECK_FACTOR, FIRST_FACTOR = 8, 4  # the growth of that interval; in a scenario's first run
 _REPLACED = (*CODE, types.MethodType)  # as `random.choice` is
-_QUIET = frozenset((  # attributes that Python sets by itself
+_IGNORED_NAMES = frozenset((  # attributes that Python sets by itself
     "__annotations__", "__annotations_cache__", "__annotate__", "__annotate_func__", "__doc__", "__abstractmethods__",
     "__warningregistry__", "__signature__", "__parameters__", "__module__", "__qualname__", "__slotnames__",
 ))  # fmt: skip
 
 
-class _Known:
-    """What all runs of this Python process have found out."""
+class _Cache:
+    """The results that all runs of this interpreter share."""
 
-    places = Places()
-    pages: dict[Any, Page] = {}  # noqa: RUF012 - there is one of it
-    before: Picture | None = None  # how all was before the last run, and after it
-    unloaded: dict[Page, Any] = {}  # noqa: RUF012 - contents of containers as if the program had not been loaded
-    sweep: Any = None  # the scenario that runs, or that ran last, if it was announced
-    announced: Any = None  # the one that runs next
-    is_repeated = False  # the run that is next is the last one again
-    scenario: Any = None  # the one that `places` are for
+    state = GlobalState()
+    entries: dict[Any, SwapEntry] = {}  # noqa: RUF012 - there is one of it
+    before: Snapshot | None = None  # the state before the last run, and after it
+    unloaded: dict[SwapEntry, Any] = {}  # noqa: RUF012 - containers without the program's objects, by rule 3
+    last_announced: Any = None  # the scenario of the current or last run, if it was announced
+    announced: Any = None  # the scenario of the next run
+    is_repeated = False  # the next run repeats the last
+    scenario: Any = None  # the scenario that `state` is for
     used: set[str] = set()  # noqa: RUF012 - the packages that it has used
-    visited: dict[int, Any] = {}  # noqa: RUF012 - what was searched for them
-    tripwire: Tripwire | None = None  # on the others
+    visited: dict[int, Any] = {}  # noqa: RUF012 - the objects that were searched for them
+    tripwire: Tripwire | None = None  # on the other packages
     unchanged: Bookmark | None = None  # only simulated code has run since the modules before it were searched
 
 
 def _use(loaded: Loaded, packages: Iterable[str]) -> set[str]:
-    """Add the places of these packages and of all that they refer to; return the names of both."""
-    places, added = _Known.places, set[str]()
-    places.add_registries()
+    """Add these packages and all that they refer to; return the names of both."""
+    state, added = _Cache.state, set[str]()
+    state.add_stdlib()
     pending = set(packages)
-    while pending or places.leads:
+    while pending or state.external_refs:
         for package in sorted(pending):
             modules = loaded.modules.get(package, {})
             if package in loaded.installed:
                 loaded.complete(package)
-                places.add(package, modules)
+                state.add(package, modules)
             else:  # such as `__main__`: all processes share its variables
-                places.leads |= {id(module): module for module in modules.values()}
+                state.external_refs |= {id(module): module for module in modules.values()}
         added |= pending
-        leads, places.leads = places.leads, {}
-        pending = packages_behind(leads.values(), loaded, _Known.visited) - added - _Known.used
-    _Known.used |= added
+        external_refs, state.external_refs = state.external_refs, {}
+        pending = packages_behind(external_refs.values(), loaded, _Cache.visited) - added - _Cache.used
+    _Cache.used |= added
     return added
 
 
-def _prepare(scenario: Any, *, is_known: bool) -> tuple[Picture, Tripwire]:
-    """Bring the places up to date for a run; return their picture, and a tripwire for the unused packages."""
-    before, tripwire = _Known.before, _Known.tripwire
-    is_quiet = is_known and tripwire is not None and tripwire.loaded.end.after() == []
-    loaded = tripwire.loaded if tripwire is not None and is_quiet else Loaded.now()
-    is_same = scenario is _Known.scenario
-    if before is None or not (is_known or ((is_same or not _Known.used) and _Known.places.is_as(before))):
-        _Known.places = Places()  # nothing that was there before is kept alive
-        _Known.used = _Known.used if is_same else set()
-        before = Picture(_Known.places)
-    if not is_quiet:
-        _Known.unchanged = Bookmark()
-        since = _Known.places.count()
-        _Known.scenario, _Known.visited = scenario, {}
-        _use(loaded, _Known.used | loaded.unguarded | packages_behind([scenario], loaded, _Known.visited))
-        if since != _Known.places.count():
-            before.add(Picture(_Known.places, since))
-    if before is not _Known.before:
-        _forget_pages()
-    if tripwire is None or not tripwire.is_current(loaded, _Known.used, is_known=is_quiet):
-        tripwire = Tripwire(loaded, _Known.used)
-    _Known.before, _Known.tripwire = before, tripwire
+def _prepare(scenario: Any, *, is_known: bool) -> tuple[Snapshot, Tripwire]:
+    """Bring the known locations up to date; return their snapshot, and a tripwire for the unused packages."""
+    before, tripwire = _Cache.before, _Cache.tripwire
+    is_unchanged = is_known and tripwire is not None and tripwire.loaded.end.after() == []
+    loaded = tripwire.loaded if tripwire is not None and is_unchanged else Loaded.now()
+    is_same = scenario is _Cache.scenario
+    if before is None or not (is_known or ((is_same or not _Cache.used) and _Cache.state.matches(before))):
+        _Cache.state = GlobalState()  # nothing that was there before is kept alive
+        _Cache.used = _Cache.used if is_same else set()
+        before = Snapshot(_Cache.state)
+    if not is_unchanged:
+        _Cache.unchanged = Bookmark()
+        since = _Cache.state.count()
+        _Cache.scenario, _Cache.visited = scenario, {}
+        _use(loaded, _Cache.used | loaded.unguarded | packages_behind([scenario], loaded, _Cache.visited))
+        if since != _Cache.state.count():
+            before.add(Snapshot(_Cache.state, since))
+    if before is not _Cache.before:
+        _forget_entries()
+    if tripwire is None or not tripwire.is_current(loaded, _Cache.used, is_known=is_unchanged):
+        tripwire = Tripwire(loaded, _Cache.used)
+    _Cache.before, _Cache.tripwire = before, tripwire
     return before, tripwire
 
 
-def _forget_pages() -> None:
-    """Drop the pages of settings that were made anew, and the oldest of places that the scenario does not use."""
-    there = _Known.places.numbers()
-    unused = [key for key in _Known.pages if key[0] not in there]
+def _forget_entries() -> None:
+    """Drop the entries of settings that were created again, and the oldest of those that are unused."""
+    locations = _Cache.state.location_ids()
+    unused = [key for key in _Cache.entries if key[0] not in locations]
     for age, key in enumerate(reversed(unused)):
-        if age >= PAGES_MAX or _Known.pages[key].is_transient:
-            del _Known.pages[key]
+        if age >= ENTRIES_MAX or _Cache.entries[key].is_transient:
+            del _Cache.entries[key]
 
 
 def expect_scenario(scenario: Any) -> None:
-    """Tell that this runs next. Where it also ran last, nobody has changed a package since, and we need not look."""
-    _Known.announced = scenario
+    """Announce the scenario that runs next. If it also ran last, packages are assumed to be unchanged since."""
+    _Cache.announced = scenario
 
 
 def expect_rerun() -> None:
-    """Tell that the last run is next once more, and that nothing else was done since."""
-    _Known.is_repeated = True
+    """Announce that the last run is repeated, and that nothing else has run since."""
+    _Cache.is_repeated = True
 
 
 class Memory:
-    """The memory of all processes of one run.
+    """The state of installed packages for all processes of one run.
 
     Args:
-        without: packages of which each process has a copy.
+        without: packages of which each process loads its own copy.
         outside: the program's modules as they were loaded before the run.
-        program: those of the test, once it has loaded them.
+        program: the test's copies of them, once it has loaded them.
         scenario: the function that the run starts from.
-        is_simulated: whether the caller is simulated code.
-        patched: what the simulator has replaced at the moment, each as (owner, name, original).
+        is_simulated: returns whether the caller is simulated code.
+        patched: returns the simulator's current patches, each as (owner, name, original).
 
     Attributes:
-        needs_rerun: a process has changed what others use, and the run has to be repeated.
+        needs_rerun: a process has changed state that was not swapped, so the run must be repeated.
         unchanged: the same object for all runs between which nothing else has run and nothing was imported.
-        shared: what was changed and cannot be exchanged, each in a sentence.
-        mixed: as `shared`, where a program has surely seen what others did.
+        shared: a message for each changed object that cannot be swapped.
+        mixed: like `shared`, where a process has certainly seen the changes of another.
     """
 
     def __init__(
@@ -169,80 +173,72 @@ class Memory:
         self.mixed: dict[str, None] = {}
         self._without, self._outside, self._program = without, outside, program
         self._is_simulated, self._patched = is_simulated, patched
-        is_known = _Known.is_repeated or (_Known.announced is not None and _Known.announced is _Known.sweep)
-        if not _Known.is_repeated:
-            _Known.sweep, _Known.announced = _Known.announced, None
-        _Known.is_repeated = False
+        is_same_scenario = _Cache.announced is not None and _Cache.announced is _Cache.last_announced
+        is_known = _Cache.is_repeated or is_same_scenario
+        if not _Cache.is_repeated:
+            _Cache.last_announced, _Cache.announced = _Cache.announced, None
+        _Cache.is_repeated = False
         self._before, self._tripwire = _prepare(scenario, is_known=is_known)
-        self._places, self.unchanged = _Known.places, _Known.unchanged
+        self._state, self.unchanged = _Cache.state, _Cache.unchanged
         if not is_known:
-            _Known.unloaded = dict(self._unloaded(outside, self._places.containers))
-        self._pages: list[Page] = []
-        self._found: set[Any] = set()  # keys of the pages that this run has found, for the next one
-        self._kept: list[Any] = []  # before the run
+            _Cache.unloaded = self._unloaded(outside, self._state.containers)
+        self._entries: list[SwapEntry] = []
+        self._new_keys: set[Any] = set()  # the entries that this run has found, for the next one
+        self._original: list[Any] = []  # before the run
         self._start: list[Any] | None = None  # when the first host started
-        self._lives: list[list[Any]] = [self._kept]
-        self._turns, self._look_at = 0, FIRST_LOOK
-        self._factor = LOOK_FACTOR if is_known else FIRST_FACTOR
-        self._at_import: Picture | None = None  # while a package is being loaded
+        self._process_states: list[list[Any]] = [self._original]
+        self._switches, self._check_at = 0, FIRST_CHECK
+        self._factor = CHECK_FACTOR if is_known else FIRST_FACTOR
+        self._at_import: Snapshot | None = None  # while a package is being loaded
         self._is_busy = False  # comparing objects runs their code, which is no use of a package
-        self._add_pages(_Known.unloaded)
+        self._add_entries(_Cache.unloaded)
         self._tripwire.arm(self._on_access)
         sys.meta_path.insert(0, self)
 
-    def _unloaded(self, program: Mapping[str, Any], containers: Iterable[Any]) -> Iterator[tuple[Page, Any]]:
-        """What is in containers of packages, but for what these modules of a program have put there."""
-        modules = (module for name, module in program.items() if not name.endswith("conftest"))
-        return ((Whole(place), contents) for place, contents in self._places.without(modules, containers))
+    def _unloaded(self, program: Mapping[str, Any], containers: Iterable[Any]) -> dict[SwapEntry, Any]:
+        """Return the contents of containers without the objects that these modules of a program have put there."""
+        modules = [module for name, module in program.items() if not name.endswith("conftest")]
+        without = self._state.without(modules, containers)
+        return {ContainerEntry(container): contents for container, contents in without}
 
-    def _apart(self, kept: list[Any], unloaded: Mapping[Page, Any]) -> list[Any]:
-        """The memory with these contents."""
-        contents = {page.key: contents for page, contents in unloaded.items()}
-        return [contents.get(page.key, one) for page, one in zip(self._pages, kept, strict=True)]
+    def _save(self) -> list[Any]:
+        return [entry.save() for entry in self._entries]
 
-    def _take(self) -> list[Any]:
-        return [page.take() for page in self._pages]
+    def _restore(self, saved: list[Any]) -> None:
+        for entry, value in zip(self._entries, saved, strict=True):
+            entry.restore(value)
 
-    def _put(self, kept: list[Any]) -> None:
-        for page, one in zip(self._pages, kept, strict=True):
-            page.put(one)
+    # -- process switches -------------------------------------------------------------------------------------
 
-    def _fresh(self, kept: list[Any]) -> list[Any]:
-        """For a new process."""
-        made: dict[int, Any] = {}
-        return [page.first(one, made) for page, one in zip(self._pages, kept, strict=True)]
+    def leave(self, saved: list[Any]) -> None:
+        """Save the state of the process that stops running."""
+        if self._entries:
+            saved[:] = self._save()
 
-    # -- processes take turns ---------------------------------------------------------------------------------
-
-    def leave(self, kept: list[Any]) -> None:
-        """Keep the memory of the process that ran."""
-        if self._pages:
-            kept[:] = self._take()
-
-    def enter(self, kept: list[Any] | None) -> list[Any]:
-        """From now on this memory is Python's; with None that of a new process."""
+    def enter(self, saved: list[Any] | None) -> list[Any]:
+        """Restore the saved state of a process, or with None that of a new one; return it."""
         if self._start is None:  # until now only the test ran
-            containers = [page.place for page in _Known.unloaded if isinstance(page, Whole)]
-            self._start = self._apart(self._take(), dict(self._unloaded(self._program, containers)))
-            self._lives.append(self._start)
-        self._turns += 1
-        if self._turns == self._look_at:
-            self._look_at *= self._factor
+            containers = [entry.location for entry in _Cache.unloaded if isinstance(entry, ContainerEntry)]
+            self._start = _replaced(self._entries, self._save(), self._unloaded(self._program, containers))
+            self._process_states.append(self._start)
+        self._switches += 1
+        if self._switches == self._check_at:
+            self._check_at *= self._factor
             self._is_busy = True
             try:
-                self._look()
+                self._find_changes()
             finally:
                 self._is_busy = False
-        if kept is None:
-            kept = self._fresh(self._start)
-            self._lives.append(kept)
-        self._put(kept)
-        return kept
+        if saved is None:
+            saved = _initial(self._entries, self._start)
+            self._process_states.append(saved)
+        self._restore(saved)
+        return saved
 
-    def of_test(self) -> list[Any]:
-        """Return the memory of the test's process, which runs first."""
-        self._lives.append(self._take())
-        return self._lives[-1]
+    def test_state(self) -> list[Any]:
+        """Return the state of the test's process, which runs first."""
+        self._process_states.append(self._save())
+        return self._process_states[-1]
 
     # -- packages that are first used in the middle of a run --------------------------------------------------
 
@@ -252,175 +248,167 @@ class Memory:
             self._tripwire.loaded.complete(package)  # here, what it imports is still noticed
             self._extend(self._tripwire.loaded, {package})
 
-    def _extend(self, loaded: Loaded, packages: set[str], things: Iterable[Any] = ()) -> None:
-        """Add these packages and objects, which no process has changed yet, to the memory of all processes."""
-        places, was_busy, self._is_busy = self._places, self._is_busy, True
-        since, containers = places.count(), len(places.containers)
+    def _extend(self, loaded: Loaded, packages: set[str], objects: Iterable[Any] = ()) -> None:
+        """Start to track these packages and objects, which no process has changed yet."""
+        state, was_busy, self._is_busy = self._state, self._is_busy, True
+        since, containers = state.count(), len(state.containers)
         try:
-            places.walk(things)
+            state.walk(objects)
             for package in _use(loaded, packages):
                 self._tripwire.release(package)
             self._before.add(self._unpatched(since))
-            unloaded = dict(self._unloaded(self._outside, places.containers[containers:]))
-            _Known.unloaded |= unloaded
-            self._add_pages(unloaded)
+            unloaded = self._unloaded(self._outside, state.containers[containers:])
+            _Cache.unloaded |= unloaded
+            self._add_entries(unloaded)
             if self._at_import is not None:
-                self._at_import.add(Picture(places, since))
+                self._at_import.add(Snapshot(state, since))
         finally:
             self._is_busy = was_busy
 
-    def _unpatched(self, since: tuple[int, int, int, int]) -> Picture:
-        """Take a picture of the new places as they will be after the run, when the simulator's patches are gone."""
-        picture = Picture(self._places, since)
-        copies = dict(zip(map(id, self._places.owners[since[0] :]), picture.dicts, strict=True))
+    def _unpatched(self, since: Counts) -> Snapshot:
+        """Take a snapshot of the new locations as they will be after the run, without the simulator's patches."""
+        snapshot = Snapshot(self._state, since)
+        copies = dict(zip(map(id, self._state.owners[since.dicts :]), snapshot.dicts, strict=True))
         for owner, name, original in self._patched():
             if id(owner) in copies:
                 copies[id(owner)][name] = original
-        return picture
+        return snapshot
 
-    def _add_pages(self, unloaded: Mapping[Page, Any]) -> None:
-        """Start to exchange the known pages of places that have been added."""
-        _Known.pages |= {page.key: page for page in unloaded if page.key not in _Known.pages}
-        if not _Known.pages:
+    def _add_entries(self, unloaded: Mapping[SwapEntry, Any]) -> None:
+        """Start to swap the known entries of locations that have been added."""
+        _Cache.entries |= {entry.key: entry for entry in unloaded if entry.key not in _Cache.entries}
+        if not _Cache.entries:
             return
-        in_use = {page.key for page in self._pages}
-        there = self._places.numbers()
-        new = [page for key, page in _Known.pages.items() if key[0] in there and key not in in_use]
-        new = sorted((page for page in new if page.key not in self._found), key=lambda page: page.rank)
-        contents = {page.key: contents for page, contents in unloaded.items()}
-        kept = [page.take() for page in new]
-
-        def fresh() -> list[Any]:
-            made: dict[int, Any] = {}
-            return [
-                contents.get(page.key, page.first(one, made)) for page, one in zip(new, kept, strict=True)
-            ]
-
-        self._pages += new
-        for life in self._lives:
-            life.extend(kept if life is self._kept else fresh())
-        for page, one in zip(new, fresh(), strict=True):
-            page.put(one)
+        skipped = self._new_keys.union(entry.key for entry in self._entries)
+        locations = self._state.location_ids()
+        new = [entry for key, entry in _Cache.entries.items() if key[0] in locations and key not in skipped]
+        new.sort(key=lambda entry: entry.rank)
+        saved = [entry.save() for entry in new]
+        self._entries += new
+        for state in self._process_states:
+            state.extend(saved if state is self._original else _replaced(new, _initial(new, saved), unloaded))
+        for entry, value in zip(new, _replaced(new, _initial(new, saved), unloaded), strict=True):
+            entry.restore(value)
 
     # -- changes ----------------------------------------------------------------------------------------------
 
-    def _look(self) -> None:
-        """Find what processes have changed beside the pages. What Python has then is nobody's memory."""
-        before, places = self._before, self._places
-        self._put(self._kept)
+    def _find_changes(self) -> None:
+        """Find changes outside the swapped entries. The caller must restore a process's state afterwards."""
+        before, state = self._before, self._state
+        self._restore(self._original)
         self._add_loggers()
-        if places.is_as(before, is_quick=True):
+        if state.matches(before, is_quick=True):
             return
-        for one in before.without_garbage(places.differences(before)):
-            if one.kind != "dicts" or one.owner is None:
-                self._exchange(one, self._pages_of(one))
-            else:  # functions are replaced by virtual ones while the run lasts
-                pages = (
-                    page
-                    for page in self._pages_of(one)
-                    if not isinstance(one.was.get(page.key[1]), _REPLACED)
+        for change in before.without_garbage(state.changes(before)):
+            if change.kind != "dicts" or change.owner is None:
+                self._start_swapping(change, self._entries_for(change))
+            else:  # functions are patched during the run
+                entries = (
+                    entry
+                    for entry in self._entries_for(change)
+                    if not isinstance(change.before.get(entry.key[1]), _REPLACED)
                 )
-                self._exchange(one, pages)
-                before.dicts[one.number].update(self._quiet(one))
-        before.reorder(places)
+                self._start_swapping(change, entries)
+                before.dicts[change.position].update(self._ignorable(change))
+        before.reorder(state)
 
     def _add_loggers(self) -> None:
-        """Those that were made in the run were fresh before."""
-        places = self._places
-        since = places.count()
-        places.add_loggers()
-        if since != places.count():
-            made = Picture(places, since)
-            made.sequences = [[] for _ in made.sequences]
-            made.singles = [
-                now if (fresh := LOGGER[attribute.name]) is None else fresh
-                for (_, attribute), now in zip(places.singles[since[2] :], made.singles, strict=True)
+        """Track the loggers that the run has created, as if they had existed unconfigured before it."""
+        state = self._state
+        since = state.count()
+        state.add_loggers()
+        if since != state.count():
+            snapshot = Snapshot(state, since)
+            snapshot.sequences = [[] for _ in snapshot.sequences]
+            snapshot.slots = [
+                after if (fresh := LOGGER[attribute.name]) is None else fresh
+                for (_, attribute), after in zip(state.slots[since.slots :], snapshot.slots, strict=True)
             ]
-            made.changed()
-            self._before.add(made)
+            snapshot.changed()
+            self._before.add(snapshot)
 
-    def _exchange(self, one: Difference, pages: Iterable[Page]) -> None:
-        """Exchange these from the next run on, which is this one again."""
-        in_use = {page.key for page in self._pages}
-        new = {page.key: page for page in pages if page.key not in in_use}
-        _Known.pages |= {key: page for key, page in new.items() if key not in _Known.pages}
-        self._found.update(new)
+    def _start_swapping(self, change: Change, entries: Iterable[SwapEntry]) -> None:
+        """Swap these entries from the next run on, and demand a rerun if any of them is new."""
+        in_use = {entry.key for entry in self._entries}
+        new = {entry.key: entry for entry in entries if entry.key not in in_use}
+        _Cache.entries |= {key: entry for key, entry in new.items() if key not in _Cache.entries}
+        self._new_keys.update(new)
         if self._start is not None:
             self.needs_rerun = self.needs_rerun or bool(new)
-            if new or one.kind != "opaque":
+            if new or change.kind != "opaque":
                 return
-            if isinstance(one.place, types.GeneratorType):
-                self.mixed[f"hosts share {_generator(one.place)}"] = None
-            else:  # somebody holds it where we do not see it, as compiled modules do
-                self.shared[f"hosts share what {_name(one.place)} keeps, which cannot be separated"] = None
+            if isinstance(change.location, types.GeneratorType):
+                self.mixed[f"hosts share {_describe_generator(change.location)}"] = None
+            else:  # it is held out of reach, as by a compiled module
+                name = _describe(change.location)
+                self.shared[f"hosts share what {name} keeps, which cannot be separated"] = None
 
-    def _quiet(self, one: Difference) -> Iterator[tuple[Any, Any]]:
-        """What has changed in a dictionary and is no memory."""
-        is_cache = id(one.place) in self._places.caches
-        for name, value in one.now.items():
-            if one.was.get(name, MISSING) is value:
-                continue
-            is_quiet = name in _QUIET or (name not in one.was and self._is_import(one, value))
-            if is_result(value) if is_cache else one.owner is not None and is_quiet:
+    def _ignorable(self, change: Change) -> Iterator[tuple[Any, Any]]:
+        """Yield the changed items of a dictionary that are not state, by rule 4."""
+        is_cache = id(change.location) in self._state.caches
+        for name, value in change.assigned().items():
+            is_import = name not in change.before and self._is_import(change, value)
+            is_automatic = change.owner is not None and (is_import or name in _IGNORED_NAMES)
+            if is_shareable(value) if is_cache else is_automatic:
                 yield name, value
 
-    def _is_import(self, one: Difference, value: Any) -> bool:
-        """Whether a module has this because something was imported."""
-        return isinstance(one.owner, types.ModuleType) and (
+    def _is_import(self, change: Change, value: Any) -> bool:
+        """Whether an import has bound this value in a module."""
+        return isinstance(change.owner, types.ModuleType) and (
             isinstance(value, types.ModuleType)
-            or (isinstance(value, (type, types.FunctionType)) and self._places.is_here(value))
+            or (isinstance(value, (type, types.FunctionType)) and self._state.owns(value))
         )
 
-    def _pages_of(self, one: Difference) -> Iterator[Page]:
-        """What has to be exchanged so that nobody sees the change."""
-        if one.kind == "singles":
-            yield Single(*one.place)
-        elif one.kind == "sequences":
-            yield Whole(one.place)
-        elif one.kind == "opaque":
-            if hasattr(one.place, "getstate"):
-                yield Generator(one.place)
+    def _entries_for(self, change: Change) -> Iterator[SwapEntry]:
+        """Yield the entries that must be swapped to hide the change from other processes."""
+        if change.kind == "slots":
+            yield swap.SlotEntry(*change.location)
+        elif change.kind == "sequences":
+            yield ContainerEntry(change.location)
+        elif change.kind == "opaque":
+            if hasattr(change.location, "getstate"):
+                yield swap.SettingEntry(change.location)
             else:
-                yield from holders(self._places, one.place, self._before.opaque[one.number])
+                yield from swap.entries_holding(
+                    self._state, change.location, self._before.opaque[change.position]
+                )
         else:
-            quiet = dict(self._quiet(one))
-            names = [
-                name
-                for name in {**one.was, **one.now}
-                if name not in quiet and one.was.get(name, MISSING) is not one.now.get(name, MISSING)
-            ]
-            if one.owner is not None:
-                yield from (Variable(one.place, one.owner, name) for name in names)
-            elif names or (id(one.place) not in self._places.caches and [*one.was] != [*one.now]):
-                yield Whole(one.place)
+            ignorable, assigned = dict(self._ignorable(change)), change.assigned()
+            names = [name for name in change.before if name in assigned or name not in change.after]
+            names = [name for name in dict.fromkeys((*names, *assigned)) if name not in ignorable]
+            is_cache = id(change.location) in self._state.caches
+            if change.owner is not None:
+                yield from (swap.VariableEntry(change.location, change.owner, name) for name in names)
+            elif names or (not is_cache and [*change.before] != [*change.after]):
+                yield ContainerEntry(change.location)
 
     def close(self) -> None:
-        """Put everything back as it was before the run."""
+        """Restore the state from before the run, and record the changes that were not swapped."""
         self._tripwire.close()
         sys.meta_path[:] = [finder for finder in sys.meta_path if finder is not self]
-        before, places = self._before, self._places
-        self._put(self._kept)
+        before, state = self._before, self._state
+        self._restore(self._original)
         self._add_loggers()
-        if places.is_as(before):
+        if state.matches(before):
             return
-        for one in before.without_garbage(places.differences(before)):
-            pages = list(self._pages_of(one))
-            self._exchange(one, pages)
-            if one.kind == "dicts":
-                before.dicts[one.number].update(self._quiet(one))
-            if one.kind != "opaque" or hasattr(one.place, "getstate"):
-                for page in pages:
-                    page.put(page.part(one.was))
-            elif isinstance(one.place, cpython.LruCache) and not one.was:
-                one.place.cache_clear()
-            else:  # nobody can put it back; the next run has another one
-                before.opaque[one.number] = one.now
-        before.reorder(places)
+        for change in before.without_garbage(state.changes(before)):
+            entries = list(self._entries_for(change))
+            self._start_swapping(change, entries)
+            if change.kind == "dicts":
+                before.dicts[change.position].update(self._ignorable(change))
+            if change.kind != "opaque" or hasattr(change.location, "getstate"):
+                for entry in entries:
+                    entry.restore(entry.part(change.before))
+            elif isinstance(change.location, cpython.LruCache) and not change.before:
+                change.location.cache_clear()
+            else:  # it cannot be restored, so this is the new baseline
+                before.opaque[change.position] = change.after
+        before.reorder(state)
 
     # -- packages that are loaded in the middle of a run ------------------------------------------------------
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> Any:
-        """As all finders of `sys.meta_path`; takes note of what the first of several packages changes when it loads."""
+        """Hook into the import of a package during the run, to learn what the import changes."""
         is_standard = name.partition(".")[0] in sys.stdlib_module_names
         if (
             self._is_busy
@@ -440,7 +428,7 @@ class Memory:
 
             def execute(module: Any) -> None:
                 del loader.exec_module
-                at_import = self._at_import = Picture(self._places)
+                at_import = self._at_import = Snapshot(self._state)
                 before = set(sys.modules)
                 try:
                     run(module)
@@ -451,56 +439,67 @@ class Memory:
             loader.exec_module = execute
         return spec
 
-    def _learn(self, at_import: Picture, imported: set[str]) -> None:
-        """What has changed since is there for all processes, and the imported modules are in use."""
-        places = self._places
-        found = places.differences(at_import)
-        for one in found:
-            kept = getattr(self._before, one.kind)
-            if one.kind in ("singles", "opaque"):
-                kept[one.number] = one.now
+    def _learn(self, at_import: Snapshot, imported: set[str]) -> None:
+        """Share the changes of an import with all processes, and track the imported packages."""
+        state = self._state
+        changes = state.changes(at_import)
+        for change in changes:
+            saved = getattr(self._before, change.kind)
+            if change.kind in ("slots", "opaque"):
+                saved[change.position] = change.after
                 continue
-            kept[one.number] = _added(kept[one.number], one)
-            for index, page in enumerate(self._pages):
-                if page.key[0] == id(one.place):
-                    for life in self._lives:
-                        whole = isinstance(page, Whole)
-                        life[index] = _added(life[index], one) if whole else one.now.get(page.key[1], MISSING)
+            saved[change.position] = _added(saved[change.position], change)
+            for index, entry in enumerate(self._entries):
+                if entry.key[0] == id(change.location):
+                    is_whole, value = isinstance(entry, ContainerEntry), entry.part(change.after)
+                    for process_state in self._process_states:
+                        process_state[index] = _added(process_state[index], change) if is_whole else value
         loaded = Loaded.now()
         packages = {name.partition(".")[0] for name in imported}.difference(self._without) & loaded.installed
-        self._extend(loaded, packages if self._is_simulated() else packages & _Known.used, _things(found))
+        if not self._is_simulated():
+            packages &= _Cache.used
+        self._extend(loaded, packages, _stored_objects(changes))
 
 
-def _name(opaque: Any) -> str:
+def _initial(entries: list[SwapEntry], saved: list[Any]) -> list[Any]:
+    """Derive the state of a new process from a saved state."""
+    made: dict[int, Any] = {}
+    return [entry.initial(value, made) for entry, value in zip(entries, saved, strict=True)]
+
+
+def _replaced(entries: list[SwapEntry], saved: list[Any], new: Mapping[SwapEntry, Any]) -> list[Any]:
+    """Return a saved state with new contents for some entries."""
+    by_key = {entry.key: contents for entry, contents in new.items()}
+    return [by_key.get(entry.key, value) for entry, value in zip(entries, saved, strict=True)]
+
+
+def _describe(opaque: Any) -> str:
     return f"{getattr(opaque, '__module__', '')}.{getattr(opaque, '__qualname__', repr(opaque))}".lstrip(".")
 
 
-def _generator(one: types.GeneratorType[Any, Any, Any]) -> str:
-    package = one.gi_frame.f_globals.get("__name__", "") if one.gi_frame is not None else ""
-    top = package.partition(".")[0]
-    name = f"{package}.{one.__qualname__}".lstrip(".")
-    remedy = f'; add sim.isolate("{top}")' if top else ""
+def _describe_generator(generator: types.GeneratorType[Any, Any, Any]) -> str:
+    module = generator.gi_frame.f_globals.get("__name__", "") if generator.gi_frame is not None else ""
+    package_name = module.partition(".")[0]
+    name = f"{module}.{generator.__qualname__}".lstrip(".")
+    remedy = f'; add sim.isolate("{package_name}")' if package_name else ""
     return f"the generator {name}, and each takes what another would have got{remedy}"
 
 
-def _added(kept: Any, one: Difference) -> Any:
-    """What was kept, with what an import has added to it."""
-    if isinstance(kept, dict):
-        return {
-            **kept,
-            **{name: value for name, value in one.now.items() if one.was.get(name, MISSING) is not value},
-        }
-    known = set(map(id, one.was))
-    return [*kept, *(item for item in one.now if id(item) not in known)]
+def _added(saved: Any, change: Change) -> Any:
+    """Return saved contents plus the items that an import has added."""
+    if isinstance(saved, dict):
+        return {**saved, **change.assigned()}
+    known = set(map(id, change.before))
+    return [*saved, *(item for item in change.after if id(item) not in known)]
 
 
-def _things(found: list[Difference]) -> Iterator[Any]:
-    """What has come to these places."""
-    for one in found:
-        if one.kind == "dicts":
-            yield from one.now.keys()
-            yield from one.now.values()
-        elif one.kind == "sequences":
-            yield from one.now
-        elif one.kind == "singles":
-            yield one.now
+def _stored_objects(changes: list[Change]) -> Iterator[Any]:
+    """Yield the objects that the changes have stored."""
+    for change in changes:
+        if change.kind == "dicts":
+            yield from change.after.keys()
+            yield from change.after.values()
+        elif change.kind == "sequences":
+            yield from change.after
+        elif change.kind == "slots":
+            yield change.after

@@ -1,16 +1,17 @@
-"""The modules of a program, anew for each life of each host: what they keep belongs to one process.
+"""Give each simulated process its own copy of the program's modules.
 
-Theory of operation
-    The program is what lies outside the standard library and the installed packages, and the packages that the test
-    names (`Sim.isolate`). A life begins with none of its modules loaded; the module of its function is run again, and
-    imports the others again. The function is made anew over the new module's variables; variables of functions around
-    it (the scenario's own) stay shared, and so a test can look into its programs.
+The program is all Python code outside the standard library and the installed packages, plus the packages that the test
+names in `Sim.isolate`. A process starts with none of it loaded. `rebind` executes the module of the host's function
+again, which imports the others again, and binds the function to the new globals:
 
-    `sys.modules` holds the modules of whoever runs: the loop switches them with the process. So a late import, `pickle`
-    and everything else that looks there finds the classes of its own process.
+    requests = 0                    # each process has its own, and a restart resets it
+    def scenario(sim):
+        leaders = []                # a closure variable stays shared, so the test can look into its programs
+        async def serve(host): ...
 
-    Other packages are loaded once; `memory` gives each process what they keep. So is one with compiled modules, many of
-    which cannot be loaded twice, and what has no file.
+`sys.modules` holds the modules of the running process, so that a late import or `pickle` finds that process's classes.
+Other packages are loaded once, and `memory` swaps their state. That includes user packages with compiled modules, many
+of which cannot be loaded twice.
 """
 
 from __future__ import annotations
@@ -34,11 +35,9 @@ from splitbrain.harness.sim.kernel.unsupported import OWN_PACKAGE
 
 Modules = dict[str, types.ModuleType]
 _INSTALLED = re.compile(r"[/\\](?:site|dist)-packages[/\\]")
-_others: set[str] = set()  # modules that are no program's, by their whole names
-_codes: dict[
-    str, tuple[int, types.CodeType]
-] = {}  # of files that are run again and again, and of when they are
-_known: dict[str, tuple[str | None, bool]] = {}  # by name, with the file that it was when we looked
+_others: set[str] = set()  # the full names of modules that are not part of the program
+_codes: dict[str, tuple[int, types.CodeType]] = {}  # by path: the time of modification, and the code
+_known: dict[str, tuple[str | None, bool]] = {}  # by name: its file, and whether it is part of the program
 
 
 class Bookmark:
@@ -56,45 +55,45 @@ class Bookmark:
 
 
 class Switch:
-    """Whose modules `sys.modules` holds.
+    """Swaps the program's modules in `sys.modules`.
 
     Attributes:
         holds: the program's modules that are there now.
-        outside: those that were loaded before the world, and are there again after it.
-        isolated: installed packages that count as the program's.
+        outside: those that were loaded before the run, and are restored after it.
+        isolated: installed packages that count as part of the program.
     """
 
-    _mark: Bookmark | None = None  # no module before it is a program's
+    _mark: Bookmark | None = None  # no module before it is part of the program
 
     def __init__(self) -> None:
         self.isolated: set[str] = set()
-        self.outside: Modules = self._found()
+        self.outside: Modules = self._program_modules()
         self.holds = self.outside
         self._count = len(sys.modules)
 
     def isolate(self, packages: Collection[str]) -> None:
-        """Count these as the program's from now on."""
+        """Treat these packages as part of the program from now on."""
         self.isolated.update(packages)
-        self.outside |= self._found()
+        self.outside |= self._program_modules()
         self._count = -1
 
     def to(self, modules: Modules) -> None:
-        """Let `sys.modules` hold these of the program, and no others."""
+        """Replace the program's modules in `sys.modules` with these."""
         if modules is self.holds:
             return
-        if len(sys.modules) != self._count:  # somebody has imported something
+        if len(sys.modules) != self._count:  # a module was imported
             self.holds.clear()
-            self.holds.update(self._found())
+            self.holds.update(self._program_modules())
         for name in self.holds:
             sys.modules.pop(name, None)
         sys.modules.update(modules)
         self.holds, self._count = modules, len(sys.modules)
 
     def back(self) -> None:
-        """As it was before the world."""
+        """Restore the modules from before the run."""
         self.to(self.outside)
 
-    def _found(self) -> Modules:
+    def _program_modules(self) -> Modules:
         names = Switch._mark.after() if Switch._mark is not None else None
         names = [*sys.modules] if names is None else names
         _others.update(
@@ -102,43 +101,42 @@ class Switch:
         )
         names = [*itertools.dropwhile(_others.__contains__, names)]
         Switch._mark = Bookmark(skip=len(names))
-        found = {name: sys.modules[name] for name in names if name not in _others and name in sys.modules}
+        modules = {name: sys.modules[name] for name in names if name not in _others and name in sys.modules}
         if self.isolated:
-            found |= {
+            modules |= {
                 name: module
                 for name, module in list(sys.modules.items())
                 if name.partition(".")[0] in self.isolated
             }
-        return found
+        return modules
 
 
-def _is_program(top: str) -> bool:
-    """Whether a top-level module is a user's own, in Python alone."""
-    module = sys.modules.get(top)
-    known = _known.get(top)
+def _is_program(package: str) -> bool:
+    """Whether a top-level module is the user's own, and pure Python."""
+    module = sys.modules.get(package)
+    known = _known.get(package)
     if known is not None and (module is None or known[0] == file_of(module)):
         return known[1]
-    if module is None or top in sys.stdlib_module_names or top in ("__main__", "__mp_main__"):
+    if module is None or package in sys.stdlib_module_names or package in ("__main__", "__mp_main__"):
         return False
-    _known[top] = file_of(module), _is_own(top, module)
-    return _known[top][1]
+    _known[package] = file_of(module), _is_own(package, module)
+    return _known[package][1]
 
 
-def _is_own(top: str, module: types.ModuleType) -> bool:
+def _is_own(package: str, module: types.ModuleType) -> bool:
     if is_installed_file(file_of(module)):
         return False
     if getattr(module, "__spec__", None) is None or module.__name__.partition(".")[0] == OWN_PACKAGE:
         return False
-    parts = [one for name, one in list(sys.modules.items()) if name == top or name.startswith(f"{top}.")]
-    files = [file for one in parts if (file := file_of(one))]
+    parts = [
+        part for name, part in list(sys.modules.items()) if name == package or name.startswith(f"{package}.")
+    ]
+    files = [file for part in parts if (file := file_of(part))]
     return bool(files) and all(file.endswith(".py") and not is_installed_file(file) for file in files)
 
 
 def rebind(function: Callable[..., Any], known: dict[int, Any] | None = None) -> Callable[..., Any]:
-    """The function over the variables of its module as the life that runs now has it; loads that module if need be.
-
-    What is no function of a program's module is returned as it is.
-    """
+    """Return a copy of a program's function with the globals of the running process; return other objects as is."""
     known = {} if known is None else known
     if id(function) in known:
         return known[id(function)]  # type: ignore[no-any-return]
@@ -146,22 +144,22 @@ def rebind(function: Callable[..., Any], known: dict[int, Any] | None = None) ->
         return functools.partial(rebind(function.func, known), *function.args, **function.keywords)
     if not isinstance(function, types.FunctionType):
         return function
-    module = _loaded(function.__globals__)
+    module = _reload(function.__globals__)
     if module is None:
         return function
     # A variable that holds a function is the program's; any other is one that the test may look at, and stays shared.
     cells = function.__closure__ or ()
     owned = tuple(types.CellType() if _holds_function(cell) else cell for cell in cells)
-    made = types.FunctionType(
+    copy = types.FunctionType(
         function.__code__, vars(module), function.__name__, function.__defaults__, owned or None
     )
-    made.__kwdefaults__, made.__qualname__ = function.__kwdefaults__, function.__qualname__
-    made.__dict__.update(function.__dict__)
-    known[id(function)] = made
+    copy.__kwdefaults__, copy.__qualname__ = function.__kwdefaults__, function.__qualname__
+    copy.__dict__.update(function.__dict__)
+    known[id(function)] = copy
     for cell, own in zip(cells, owned, strict=True):
         if own is not cell:
             own.cell_contents = rebind(cell.cell_contents, known)
-    return made
+    return copy
 
 
 def _holds_function(cell: types.CellType) -> bool:
@@ -171,8 +169,8 @@ def _holds_function(cell: types.CellType) -> bool:
         return False
 
 
-def _loaded(variables: dict[str, Any]) -> types.ModuleType | None:
-    """The module with that name and file, run again unless the life that runs now has it."""
+def _reload(variables: dict[str, Any]) -> types.ModuleType | None:
+    """Return the running process's copy of the module that has these globals, loading it if necessary."""
     name, spec = variables.get("__name__"), variables.get("__spec__")
     if (
         not isinstance(name, str)
@@ -183,9 +181,9 @@ def _loaded(variables: dict[str, Any]) -> types.ModuleType | None:
         return None
     package, _, child = name.rpartition(".")
     parent = _package(package) if package and name not in sys.modules else None
-    found = sys.modules.get(name)
-    if found is not None:
-        return found
+    loaded = sys.modules.get(name)
+    if loaded is not None:
+        return loaded
     module = importlib.util.module_from_spec(spec)
     sys.modules[name] = module
     try:
@@ -209,7 +207,7 @@ def _package(name: str) -> types.ModuleType | None:
 
 
 def _execute(module: types.ModuleType, spec: ModuleSpec) -> None:
-    assert spec.loader is not None, "asked before"
+    assert spec.loader is not None, "checked by the caller"
     path = spec.origin
     if path is None or not (isinstance(spec.loader, SourceFileLoader) or _assert_rewriter(spec.loader)):
         spec.loader.exec_module(module)
@@ -230,7 +228,7 @@ def _assert_rewriter(loader: Any) -> Callable[..., None] | None:
 
 
 def _compile(loader: Any, name: str, path: str) -> types.CodeType:
-    """Compile a module as its loader does. Where pytest cannot write bytecode, it would do so again for each life."""
+    """Compile a module as its loader does; pytest's would repeat that for each process if it cannot write bytecode."""
     rewrite = _assert_rewriter(loader)
     if rewrite is None:
         code: types.CodeType = loader.get_code(name)

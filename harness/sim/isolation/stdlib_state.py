@@ -1,9 +1,7 @@
-"""What programs change in the standard library, which belongs to one process: `places` of its modules.
+"""The global state of the standard library that each simulated process has to itself.
 
-Theory of operation
-    Only these places are looked at, not whole modules: the simulator itself and the test runner use them, too. What C
-    keeps is read and set by functions (`Setting`). Loggers are known by name to all processes, and each process has its
-    own levels, handlers and filters; those of the root logger are in `surroundings`.
+Only the listed variables are isolated, not whole modules, which the simulator and the test runner use too. Loggers are
+shared by name, and each process has its own levels, handlers and filters; `environment` keeps those of the root logger.
 """
 
 from __future__ import annotations
@@ -42,30 +40,27 @@ VARIABLES = {
 
 
 def is_passive(holder: Any, name: str) -> bool:
-    """Whether what a package registers there runs only for programs that use the package anyway."""
+    """Whether code that a package registers in this variable runs only for programs that use the package anyway."""
     if isinstance(holder, logging.Logger):
         return is_installed_file(file_of(sys.modules.get(holder.name.partition(".")[0])))
     return name in ("filters", "dispatch_table", "path_hooks")
 
 
 class Attribute:
-    """Of a module or an object; has the methods of a descriptor, which `places` calls."""
+    """A descriptor for a named attribute, so that it can be treated like a slot."""
 
     def __init__(self, name: str) -> None:
         self.name = name
 
     def __get__(self, holder: Any, _owner: Any = None) -> Any:
-        """What it is; AttributeError if there is none."""
         return getattr(holder, self.name)
 
     def __set__(self, holder: Any, value: Any) -> None:
-        """Set it."""
         setattr(holder, self.name, value)
         if self.name == "level":
             cpython.clear_log_level_cache()
 
     def __delete__(self, holder: Any) -> None:
-        """Delete it."""
         delattr(holder, self.name)
 
 
@@ -73,63 +68,70 @@ attribute = functools.cache(Attribute)
 
 
 class Setting:
-    """Something that C keeps."""
+    """State that is reached through a getter and a setter."""
 
-    def __init__(self, get: Callable[[], Any], put: Callable[[Any], Any]) -> None:
-        self.getstate, self.setstate = get, put
+    def __init__(self, get: Callable[[], Any], restore: Callable[[Any], Any]) -> None:
+        self.getstate, self.setstate = get, restore
 
 
-def _of_python() -> tuple[Setting, ...]:
+def _sys_settings() -> tuple[Setting, ...]:
     return (
         Setting(sys.getrecursionlimit, sys.setrecursionlimit),
         Setting(sys.getswitchinterval, sys.setswitchinterval),
         Setting(sys.get_int_max_str_digits, sys.set_int_max_str_digits),
-        Setting(gc.get_threshold, lambda kept: gc.set_threshold(*kept)),
+        Setting(gc.get_threshold, lambda saved: gc.set_threshold(*saved)),
         Setting(lambda: logging.root.manager.disable, logging.disable),
     )
 
 
-def _of_csv() -> tuple[Setting, ...]:
+def _csv_settings() -> tuple[Setting, ...]:
     import csv  # noqa: PLC0415 - few programs load it
 
-    def put(kept: dict[str, Any]) -> None:
+    def restore(saved: dict[str, Any]) -> None:
         for name in csv.list_dialects():
             csv.unregister_dialect(name)
-        for name, dialect in kept.items():
+        for name, dialect in saved.items():
             csv.register_dialect(name, dialect)
 
     return (
         Setting(csv.field_size_limit, csv.field_size_limit),
-        Setting(lambda: {name: csv.get_dialect(name) for name in csv.list_dialects()}, put),
+        Setting(lambda: {name: csv.get_dialect(name) for name in csv.list_dialects()}, restore),
     )
 
 
-def _of_decimal() -> tuple[Setting, ...]:
+def _decimal_settings() -> tuple[Setting, ...]:
     import decimal  # noqa: PLC0415 - as above
 
     names = ("prec", "rounding", "Emin", "Emax", "capitals", "clamp")
 
-    def put(kept: tuple[Any, ...]) -> None:
-        for name, value in zip(names, kept, strict=True):
+    def restore(saved: tuple[Any, ...]) -> None:
+        for name, value in zip(names, saved, strict=True):
             setattr(decimal.DefaultContext, name, value)
 
-    return (Setting(lambda: tuple(getattr(decimal.DefaultContext, name) for name in names), put),)
+    return (Setting(lambda: tuple(getattr(decimal.DefaultContext, name) for name in names), restore),)
 
 
-def _of_locale() -> tuple[Setting, ...]:
+def _locale_settings() -> tuple[Setting, ...]:
     import locale  # noqa: PLC0415 - as above
 
     return (
-        Setting(lambda: locale.setlocale(locale.LC_ALL), lambda kept: locale.setlocale(locale.LC_ALL, kept)),
+        Setting(
+            lambda: locale.setlocale(locale.LC_ALL), lambda saved: locale.setlocale(locale.LC_ALL, saved)
+        ),
     )
 
 
-SETTINGS = {"sys": _of_python, "csv": _of_csv, "decimal": _of_decimal, "locale": _of_locale}
+SETTINGS = {
+    "sys": _sys_settings,
+    "csv": _csv_settings,
+    "decimal": _decimal_settings,
+    "locale": _locale_settings,
+}
 LOGGER = {"level": logging.NOTSET, "propagate": True, "disabled": False, "handlers": None, "filters": None}
 
 
-class Registries:
-    """What there is, each found once."""
+class StdlibState:
+    """Finds the state of the standard library incrementally: each call returns only what is new."""
 
     def __init__(self) -> None:
         self._known: set[str] = set()
@@ -137,25 +139,25 @@ class Registries:
         self._has_root = False
 
     def variables(self) -> list[tuple[Any, Attribute]]:
-        """Of modules that have been loaded since the last call."""
+        """Return the variables of newly loaded modules."""
         names = [name for name in VARIABLES if name not in self._known and name in sys.modules]
         self._known.update(names)
-        return [(sys.modules[name], attribute(one)) for name in names for one in VARIABLES[name]]
+        return [(sys.modules[name], attribute(variable)) for name in names for variable in VARIABLES[name]]
 
     def settings(self) -> list[Setting]:
-        """As above, of what C keeps."""
+        """Return the settings of newly loaded modules."""
         names = [name for name in SETTINGS if name in sys.modules and f"{name} in C" not in self._known]
         self._known |= {f"{name} in C" for name in names}
-        return [one for name in names for one in SETTINGS[name]()]
+        return [setting for name in names for setting in SETTINGS[name]()]
 
     def loggers(self) -> list[tuple[Any, Attribute]]:
-        """Variables of loggers that were made since the last call."""
+        """Return the attributes of newly created loggers."""
         by_name: dict[str, Any] = logging.Logger.manager.loggerDict
         if self._has_root and len(by_name) == len(self._loggers):
             return []
-        new = {name: one for name, one in by_name.items() if self._loggers.get(name) is not one}
+        new = {name: logger for name, logger in by_name.items() if self._loggers.get(name) is not logger}
         self._loggers = dict(by_name)
-        made = [one for one in new.values() if isinstance(one, logging.Logger)]
+        loggers = [logger for logger in new.values() if isinstance(logger, logging.Logger)]
         root = [(logging.root, attribute("filters"))] if not self._has_root else []
         self._has_root = True
-        return [*root, *((one, attribute(name)) for one in made for name in LOGGER)]
+        return [*root, *((logger, attribute(name)) for logger in loggers for name in LOGGER)]

@@ -1,4 +1,4 @@
-"""One place of memory that is exchanged when another process runs, see `memory`."""
+"""The units of global state that `memory` swaps when another process runs."""
 
 from __future__ import annotations
 
@@ -8,38 +8,42 @@ import functools
 import itertools
 import types
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 from splitbrain.harness.sim.isolation.c_objects import restored
-from splitbrain.harness.sim.isolation.global_state import MISSING, Places, base_of, read
+from splitbrain.harness.sim.isolation.global_state import MISSING, GlobalState, base_of, read_slot
 from splitbrain.harness.sim.isolation.stdlib_state import Setting
 from splitbrain.harness.sim.kernel import cpython
 
-_TAKE: dict[Any, Callable[[Any], Any]] = {
+_COPY: dict[Any, Callable[[Any], Any]] = {
     dict: dict.copy,
-    collections.OrderedDict: lambda place: dict(collections.OrderedDict.items(place)),
-    list: lambda place: [*list.__iter__(place)],
-    collections.deque: lambda place: [*collections.deque.__iter__(place)],
-    set: lambda place: [*set.__iter__(place)],
+    collections.OrderedDict: lambda location: dict(collections.OrderedDict.items(location)),
+    list: lambda location: [*list.__iter__(location)],
+    collections.deque: lambda location: [*collections.deque.__iter__(location)],
+    set: lambda location: [*set.__iter__(location)],
 }
 
 
-def _put_ordered(place: Any, kept: Any) -> None:
-    collections.OrderedDict.clear(place)
-    for name, value in kept.items():
-        collections.OrderedDict.__setitem__(place, name, value)
+def _restore_ordered(location: Any, saved: Any) -> None:
+    collections.OrderedDict.clear(location)
+    for name, value in saved.items():
+        collections.OrderedDict.__setitem__(location, name, value)
 
 
-Renewed = tuple[Any, Callable[[], Any]]
+class Renewed(NamedTuple):
+    """An object with state in C, and a function that creates an equal one in its original state."""
+
+    original: Any
+    make: Callable[[], Any]
 
 
-class Page(abc.ABC):
-    """Something that is exchanged.
+class SwapEntry(abc.ABC):
+    """One swapped location.
 
     Attributes:
-        key: of the place.
-        rank: in which order pages are put back; a `Variable` may be in a `Whole`.
-        renewed: an object in C that is there, and what makes one as it was; None where what is there is kept itself.
+        key: the `id` of the location, and the name within it if there is one.
+        rank: the order of restoring; a `VariableEntry` may be inside a `ContainerEntry`.
+        renewed: set if the location holds an object whose state cannot be assigned; each process gets a new one.
         is_transient: its key is that of an adapter, which a new search of the packages does not find again.
     """
 
@@ -49,156 +53,139 @@ class Page(abc.ABC):
     is_transient = False
 
     @abc.abstractmethod
-    def take(self) -> Any:
-        """What is there now."""
+    def save(self) -> Any:
+        """Return the current contents."""
 
     @abc.abstractmethod
-    def put(self, kept: Any) -> None:
-        """Let this be there."""
+    def restore(self, saved: Any) -> None:
+        """Restore saved contents."""
 
-    def first(self, kept: Any, made: dict[int, Any]) -> Any:
-        """What a new process has there; `made` is for what it has in several places."""
+    def initial(self, saved: Any, made: dict[int, Any]) -> Any:
+        """Return the contents for a new process; `made` keeps an object that is in several locations identical."""
         if self.renewed is None:
-            return kept
+            return saved
         old, make = self.renewed
         if id(old) not in made:
             made[id(old)] = make()
         new = made[id(old)]
-        return new if type(kept) is type(old) else getattr(new, kept.__name__)  # it may be a method
+        return new if type(saved) is type(old) else getattr(new, saved.__name__)  # it may be a method
 
     def part(self, contents: Any) -> Any:
-        """What is this page's of the contents of its place."""
+        """Select this entry's part of the contents of its location."""
         return contents
 
 
-class Whole(Page):
-    """All that is in a dictionary, list, deque or set, by the methods of the built-in class."""
+class ContainerEntry(SwapEntry):
+    """The whole contents of a dictionary, list, deque or set, accessed through the built-in class."""
 
     rank = 0
 
-    def __init__(self, place: Any) -> None:
-        self.place, self.key = place, (id(place), None)
-        base = base_of(place)
-        self._take, self._clear = _TAKE[base], base.clear
+    def __init__(self, location: Any) -> None:
+        self.location, self.key = location, (id(location), None)
+        base = base_of(location)
+        self._copy, self._clear = _COPY[base], base.clear
         self._fill = base.update if hasattr(base, "update") else base.extend
         if base is collections.OrderedDict:
-            self.put = functools.partial(_put_ordered, place)  # type: ignore[method-assign]
+            self.restore = functools.partial(_restore_ordered, location)  # type: ignore[method-assign]
 
-    def take(self) -> Any:
-        """What is there now."""
-        return self._take(self.place)
+    def save(self) -> Any:
+        return self._copy(self.location)
 
-    def put(self, kept: Any) -> None:
-        """Let this be there."""
-        self._clear(self.place)
-        if kept:
-            self._fill(self.place, kept)
+    def restore(self, saved: Any) -> None:
+        self._clear(self.location)
+        if saved:
+            self._fill(self.location, saved)
 
 
-class Variable(Page):
+class VariableEntry(SwapEntry):
     """A variable of a module, an attribute of a class, or an entry of a dictionary."""
 
     def __init__(
-        self,
-        place: dict[Any, Any],
-        owner: Any,
-        name: Any,
-        renewed: Renewed | None = None,
+        self, location: dict[Any, Any], owner: Any, name: Any, renewed: Renewed | None = None
     ) -> None:
-        self.place, self.key = place, (id(place), name)
+        self.location, self.key = location, (id(location), name)
         self.renewed = renewed
         self._name = name
         self._class = owner if isinstance(owner, type) else None
 
-    def take(self) -> Any:
-        """As `Page.take`."""
-        return self.place.get(self._name, MISSING)
+    def save(self) -> Any:
+        return self.location.get(self._name, MISSING)
 
-    def put(self, kept: Any) -> None:
-        """As `Page.put`."""
-        if self.place.get(self._name, MISSING) is kept:
+    def restore(self, saved: Any) -> None:
+        if self.location.get(self._name, MISSING) is saved:
             return
         if self._class is None:
-            if kept is MISSING:
-                del self.place[self._name]
+            if saved is MISSING:
+                del self.location[self._name]
             else:
-                self.place[self._name] = kept
-        elif kept is MISSING:
+                self.location[self._name] = saved
+        elif saved is MISSING:
             type.__delattr__(self._class, self._name)
         else:
-            type.__setattr__(self._class, self._name, kept)
+            type.__setattr__(self._class, self._name, saved)
 
     def part(self, contents: Any) -> Any:
-        """As `Page.part`."""
         return contents.get(self._name, MISSING)
 
 
-class Single(Page):
-    """A variable of a closure, or a slot of an instance."""
+class SlotEntry(SwapEntry):
+    """A closure cell, or a slot of an instance."""
 
     def __init__(self, holder: Any, descriptor: Any, renewed: Renewed | None = None) -> None:
         self.key, self.renewed = (id(holder), descriptor), renewed
         self._holder, self._descriptor = holder, descriptor
 
-    def take(self) -> Any:
-        """As `Page.take`."""
-        return read(self._holder, self._descriptor)
+    def save(self) -> Any:
+        return read_slot(self._holder, self._descriptor)
 
-    def put(self, kept: Any) -> None:
-        """As `Page.put`."""
-        if self.take() is kept:
+    def restore(self, saved: Any) -> None:
+        if self.save() is saved:
             return
-        if kept is not MISSING:
-            self._descriptor.__set__(self._holder, kept)
+        if saved is not MISSING:
+            self._descriptor.__set__(self._holder, saved)
         else:
             self._descriptor.__delete__(self._holder)
 
 
-class Generator(Page):
-    """A generator of random numbers, or a setting of `registries`."""
+class SettingEntry(SwapEntry):
+    """An object with `getstate` and `setstate`: a random number generator, or a `Setting`."""
 
-    def __init__(self, generator: Any) -> None:
-        self.key = id(generator), None
-        self._generator = generator
-        self.is_transient = isinstance(generator, Setting)
+    def __init__(self, holder: Any) -> None:
+        self.key = id(holder), None
+        self._holder = holder
+        self.is_transient = isinstance(holder, Setting)
 
-    def take(self) -> Any:
-        """As `Page.take`."""
-        return self._generator.getstate()
+    def save(self) -> Any:
+        return self._holder.getstate()
 
-    def put(self, kept: Any) -> None:
-        """As `Page.put`."""
-        if self._generator.getstate() != kept:
-            self._generator.setstate(kept)
+    def restore(self, saved: Any) -> None:
+        if self._holder.getstate() != saved:
+            self._holder.setstate(saved)
 
 
-def holders(places: Places, opaque: Any, state: Any) -> Iterator[Page]:
-    """Where a counter or a cache is, or a method of it; another process has another one there, as it was."""
-    make = _copy_of(opaque, state)
+def entries_holding(state: GlobalState, opaque: Any, original_state: Any) -> Iterator[SwapEntry]:
+    """Yield the locations that hold a counter, cache or iterator, or a method of it, so that it can be replaced."""
+    make = _factory(opaque, original_state)
     if make is None:
         return
-    renewed = opaque, make
+    renewed = Renewed(opaque, make)
 
-    def is_it(value: Any) -> bool:
+    def refers_to_it(value: Any) -> bool:
         return value is opaque or (type(value) is types.MethodWrapperType and value.__self__ is opaque)
 
-    for place, owner in zip(places.dicts, places.owners, strict=True):
-        yield from (Variable(place, owner, name, renewed) for name, value in place.items() if is_it(value))
-    yield from (Single(*one, renewed) for one in places.singles if is_it(read(*one)))
+    for location, owner in zip(state.dicts, state.owners, strict=True):
+        names = [name for name, value in location.items() if refers_to_it(value)]
+        yield from (VariableEntry(location, owner, name, renewed) for name in names)
+    yield from (SlotEntry(*slot, renewed) for slot in state.slots if refers_to_it(read_slot(*slot)))
 
 
-def _copy_of(opaque: Any, state: Any) -> Callable[[], Any] | None:
+def _factory(opaque: Any, original_state: Any) -> Callable[[], Any] | None:
     if type(opaque) is itertools.count:
-        numbers = state[len("count(") : -1].split(", ")
-        return lambda: itertools.count(*map(_number, numbers))
-    if type(opaque) is not cpython.LruCache:
-        return restored(opaque, state)
-    cached: Any = opaque
-
-    def make() -> Any:
-        return functools.lru_cache(**cached.cache_parameters())(cached.__wrapped__)
-
-    return make
+        arguments = original_state[len("count(") : -1].split(", ")
+        return lambda: itertools.count(*map(_number, arguments))
+    if not isinstance(opaque, cpython.LruCache):
+        return restored(opaque, original_state)
+    return lambda: functools.lru_cache(**opaque.cache_parameters())(opaque.__wrapped__)
 
 
 def _number(text: str) -> Any:

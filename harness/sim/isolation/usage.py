@@ -28,11 +28,11 @@ from typing import Any
 
 from splitbrain.harness.sim.isolation.global_state import (
     CODE,
-    PLACES_MAX,
+    OBJECTS_MAX,
     PLAIN,
     is_constant,
     is_cython_function,
-    is_other,
+    is_stdlib_or_tool,
 )
 from splitbrain.harness.sim.isolation.modules import Bookmark, file_of, is_installed_file
 from splitbrain.harness.sim.kernel import cpython
@@ -63,7 +63,7 @@ class Loaded:
         self.installed: set[str] = set()
         modules: dict[str, Any] = sys.modules.copy()
         for name, module in modules.items():
-            if module is None or is_other(name):
+            if module is None or is_stdlib_or_tool(name):
                 continue
             is_module = issubclass(type(module), types.ModuleType)
             if is_module and _is_alias(name, module):
@@ -111,8 +111,8 @@ class Loaded:
                 if type(value) not in _WITHOUT_STATE and name[:2] != "__"
             ]
             for _ in range(_OWNER_DEPTH):
-                unseen = {id(one): one for one in level if type(one) not in _WITHOUT_STATE}
-                level = [one for key, one in unseen.items() if key not in owners]
+                unseen = {id(obj): obj for obj in level if type(obj) not in _WITHOUT_STATE}
+                level = [obj for key, obj in unseen.items() if key not in owners]
                 owners |= dict.fromkeys(map(id, level), package)
                 level = gc.get_referents(*level)
         return owners
@@ -144,9 +144,7 @@ class Tripwire:
         self._has_released = False
         self._package_of: dict[int, str] = {}
         self._plain: list[types.ModuleType] = []
-        self._special: list[
-            types.ModuleType
-        ] = []  # of a subclass, which may replace itself as lazy modules do
+        self._special: list[types.ModuleType] = []  # of a subclass, such as lazy modules
         for package, modules in loaded.modules.items():
             if package not in used:
                 for module in modules.values():
@@ -239,12 +237,12 @@ def _guarded(base: type) -> type | None:
 
 @functools.cache
 def _subclass(base: Any) -> type | None:
-    def get(module: Any, name: str) -> Any:
+    def get_attribute(module: Any, name: str) -> Any:
         if name not in _METADATA:
             Tripwire.report(module)
         return base if name == "__class__" else base.__getattribute__(module, name)
 
-    def put(module: Any, name: str, value: Any) -> None:
+    def set_attribute(module: Any, name: str, value: Any) -> None:
         Tripwire.report(module)
         base.__setattr__(module, name, value)
 
@@ -254,7 +252,12 @@ def _subclass(base: Any) -> type | None:
 
     if base is not types.ModuleType and not cpython.is_heap_type(base):
         return None
-    methods = {"__getattribute__": get, "__setattr__": put, "__delattr__": delete, "__slots__": ()}
+    methods = {
+        "__getattribute__": get_attribute,
+        "__setattr__": set_attribute,
+        "__delattr__": delete,
+        "__slots__": (),
+    }
     try:
         guarded = type(base)(base.__name__, (base,), methods)
     except TypeError:
@@ -276,64 +279,64 @@ def packages_behind(roots: Iterable[Any], loaded: Loaded, seen: dict[int, Any]) 
     packages: set[str] = set()
     stack = list(roots)
     while stack:
-        one = stack.pop()
-        if type(one) in PLAIN or id(one) in seen:
+        obj = stack.pop()
+        if type(obj) in PLAIN or id(obj) in seen:
             continue
-        if len(seen) >= PLACES_MAX:
+        if len(seen) >= OBJECTS_MAX:
             return set(loaded.installed)
-        seen[id(one)] = one
-        homes = _homes(one)
+        seen[id(obj)] = obj
+        homes = _homes(obj)
         packages |= loaded.installed.intersection(homes)
-        stack += _references(one, homes[0], loaded)
-        # Beside its holder, `seen` and `one` refer to it. If nothing else does, no package has it.
-        is_shared = cpython.reference_count(seen, id(one)) > 3
-        if is_shared and _is_anonymous(one, homes[0]) and id(one) in loaded.owners:
-            packages.add(loaded.owners[id(one)])
+        stack += _references(obj, homes[0], loaded)
+        # Beside its holder, `seen` and `obj` refer to it. If nothing else does, no package has it.
+        is_shared = cpython.reference_count(seen, id(obj)) > 3
+        if is_shared and _is_anonymous(obj, homes[0]) and id(obj) in loaded.owners:
+            packages.add(loaded.owners[id(obj)])
     return packages
 
 
-def _homes(one: Any) -> list[str]:
+def _homes(obj: Any) -> list[str]:
     """Return the top-level package that defines the object, followed by others that it needs."""
-    kind = type(one)
+    cls = type(obj)
     names: list[Any]
-    if kind is types.FunctionType:
-        names = [one.__globals__.get("__name__"), one.__module__]
-    elif issubclass(kind, type):
-        names = [cls.__module__ for cls in (*one.__mro__, kind)]
-    elif kind is types.BuiltinFunctionType or is_cython_function(kind):
-        names = [getattr(one, "__module__", None)]
+    if cls is types.FunctionType:
+        names = [obj.__globals__.get("__name__"), obj.__module__]
+    elif issubclass(cls, type):
+        names = [base.__module__ for base in (*obj.__mro__, cls)]
+    elif cls is types.BuiltinFunctionType or is_cython_function(cls):
+        names = [getattr(obj, "__module__", None)]
     else:
-        names = [kind.__module__]
+        names = [cls.__module__]
     return [str(name).partition(".")[0] for name in names]
 
 
-def _is_anonymous(one: Any, home: str) -> bool:
+def _is_anonymous(obj: Any, home: str) -> bool:
     """Whether it is a mutable object of a standard class, which any package may have made."""
-    is_structure = issubclass(type(one), (*CODE, *_STRUCTURE))
-    return home in sys.stdlib_module_names and not is_structure and not is_constant(one)
+    is_structure = issubclass(type(obj), (*CODE, *_STRUCTURE))
+    return home in sys.stdlib_module_names and not is_structure and not is_constant(obj)
 
 
 _STRUCTURE = (tuple, frozenset, types.CellType, types.MethodType, functools.partial)
 
 
-def _references(one: Any, home: str, loaded: Loaded) -> Iterable[Any]:
+def _references(obj: Any, home: str, loaded: Loaded) -> Iterable[Any]:
     """Return the objects that code can reach from this one without a tripwire noticing."""
-    kind = type(one)
-    is_users = home not in loaded.installed and not is_other(home)
-    if kind is types.FunctionType:
-        return _used_by(one, is_users=is_users)
-    if issubclass(kind, type):
-        return [*one.__mro__, kind, *_public(vars(one), keep=CODE)] if is_users else ()
-    if issubclass(kind, types.ModuleType):
-        name = str(cpython.module_dict(one).get("__name__"))
-        is_users = name.partition(".")[0] not in loaded.installed and not is_other(name)
-        return _public(cpython.module_dict(one)) if is_users else ()
-    if kind is functools.partial:
-        return [one.func, *one.args, *one.keywords.values()]
-    is_tool = is_other(home) and home not in sys.stdlib_module_names and home != "splitbrain"
-    if is_tool or home == "logging" or kind is types.FrameType or (kind is dict and "__spec__" in one):
+    cls = type(obj)
+    is_users = home not in loaded.installed and not is_stdlib_or_tool(home)
+    if cls is types.FunctionType:
+        return _used_by(obj, is_users=is_users)
+    if issubclass(cls, type):
+        return [*obj.__mro__, cls, *_public(vars(obj), keep=CODE)] if is_users else ()
+    if issubclass(cls, types.ModuleType):
+        name = str(cpython.module_dict(obj).get("__name__"))
+        is_users = name.partition(".")[0] not in loaded.installed and not is_stdlib_or_tool(name)
+        return _public(cpython.module_dict(obj)) if is_users else ()
+    if cls is functools.partial:
+        return [obj.func, *obj.args, *obj.keywords.values()]
+    is_tool = is_stdlib_or_tool(home) and home not in sys.stdlib_module_names and home != "splitbrain"
+    if is_tool or home == "logging" or cls is types.FrameType or (cls is dict and "__spec__" in obj):
         return ()
-    return gc.get_referents(one)
+    return gc.get_referents(obj)
 
 
 def _public(variables: Any, keep: tuple[type, ...] = ()) -> list[Any]:

@@ -1,11 +1,9 @@
-"""How a simulated machine fails: what its disk throws, and what ends a process at its crash point.
-
-`nemesis.target` says what can be wrong with a disk, a clock and a process; this package does it.
-"""
+"""The exceptions with which a simulated disk or process fails."""
 
 from __future__ import annotations
 
 import errno
+import os
 from fnmatch import fnmatch
 
 from splitbrain.nemesis.target import Damage
@@ -15,24 +13,29 @@ class DiskError(OSError):
     """An injected failure of a disk: EIO or ENOSPC."""
 
 
+def os_error(code: int, *filenames: object) -> OSError:
+    """Return the subclass of `OSError` that a system call raises for this `errno`."""
+    return OSError(code, os.strerror(code), *filenames)
+
+
 def eio(what: str) -> DiskError:
-    """The device failed."""
+    """Return the error of a failed device."""
     return DiskError(errno.EIO, f"the simulated disk failed to {what}")
 
 
 def enospc() -> DiskError:
-    """There is no room."""
+    """Return the error of a full disk."""
     return DiskError(errno.ENOSPC, "the simulated disk is full")
 
 
 class Crashed(BaseException):
-    """Thrown in a process at its crash point: it does nothing more. Not an `Exception`: no program may catch it."""
+    """Raised in a process at its crash point. It is not an `Exception`, so that programs do not catch it."""
 
 
 class NothingToDamage(Exception):
-    """There is nothing on the disk that the damage could befall."""
+    """The disk holds no data that the damage could affect."""
 
 
 def matches(damage: Damage, name: str) -> bool:
-    """Whether the damage is meant for a file of that name."""
+    """Whether the damage applies to a file of that name."""
     return not damage.path or fnmatch(name, damage.path)

@@ -1,11 +1,9 @@
-"""Python's garbage collector and simulated runs.
+"""Control of Python's garbage collector during simulated runs.
 
-Theory of operation
-    A run makes objects by the million, and nearly all of them are gone as soon as nobody refers to them. So the
-    collector is off while a run lasts, and does not look at what was there before. Each run leaves some circles behind,
-    such as a cluster whose nodes know it. Python looks for circles when there are many new objects, and those of a run
-    are old by the time the collector is on again: a sweep would grow until the memory is full. So they are collected
-    here, before the next run, once there are enough of them to be worth the time.
+A run creates millions of objects, and reference counting frees nearly all of them. So the collector is off during a
+run, and older objects are frozen. Each run leaves some reference cycles, which are old by the time the collector is on
+again; it would hardly ever visit them, and a sweep would run out of memory. They are collected here before a later
+run, once there are enough to be worth the time.
 """
 
 from __future__ import annotations
@@ -15,43 +13,43 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-#: Garbage is looked for when there are so many times as many objects as after the last time, and so many more.
+#: A collection is due when the number of objects has grown by this factor, and by this many more.
 GROWTH, GROWTH_MIN = 1.25, 10_000
 RUNS_BETWEEN_COUNTS = 16
 
 
-class _Known:
-    """How many objects there were the last time, and the runs since they were counted."""
+class _Stats:
+    """The number of objects after the last collection, and the number of runs."""
 
     objects = runs = 0
 
 
 @contextmanager
-def kept_back() -> Iterator[None]:
-    """Run what is in this block without the collector, if it is on."""
+def collector_paused() -> Iterator[None]:
+    """Turn the collector off for the length of the block."""
     if not gc.isenabled():
         yield
         return
     gc.disable()
     try:
         gc.freeze()
-        if _Known.runs % RUNS_BETWEEN_COUNTS == 0:
-            _look()
-        _Known.runs += 1
+        if _Stats.runs % RUNS_BETWEEN_COUNTS == 0:
+            _collect_if_grown()
+        _Stats.runs += 1
         yield
     finally:
         gc.unfreeze()
         gc.enable()
 
 
-def _look() -> None:
-    if not _Known.objects:
-        _Known.objects = _count()
-    elif _count() > _Known.objects * GROWTH + GROWTH_MIN:
+def _collect_if_grown() -> None:
+    if not _Stats.objects:
+        _Stats.objects = _count()
+    elif _count() > _Stats.objects * GROWTH + GROWTH_MIN:
         gc.unfreeze()
         gc.collect()
         gc.freeze()
-        _Known.objects = _count()
+        _Stats.objects = _count()
 
 
 def _count() -> int:
@@ -59,7 +57,7 @@ def _count() -> int:
     return sys.getallocatedblocks() or gc.get_freeze_count()
 
 
-def collect_leftovers() -> None:
-    """Within `kept_back`: collect what was made since, and only that."""
-    # A collection of the oldest generation would make Python think that few objects live long, and look at all soon.
+def collect_young() -> None:
+    """Collect only the objects that were created since `collector_paused` was entered."""
+    # A collection of the oldest generation would make Python think that few objects live long, and scan all soon.
     gc.collect(2 if gc.get_objects(generation=2) else 1)

@@ -1,4 +1,4 @@
-"""Links that a test itself cuts or holds, beside what the nemesis does to the network."""
+"""Links that a test cuts or holds itself, in addition to the faults of the nemesis."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ Ends = tuple[str, str]  # of one direction of a link
 
 
 class LinkControl:
-    """The state of all links, as the test wants it.
+    """The test's settings for all links.
 
     Attributes:
-        cut: nothing passes.
-        held: what arrives waits for `release`, which calls these; a connection never breaks of it.
+        cut: links that deliver nothing.
+        held: links whose deliveries wait for `release`; a connection never times out because of it.
     """
 
     def __init__(self) -> None:
@@ -20,12 +20,12 @@ class LinkControl:
         self.held: dict[Ends, list[Callable[[], object]]] = {}
 
     def hold(self, links: Iterable[Ends]) -> None:
-        """Let what arrives wait."""
+        """Make deliveries on these links wait."""
         for ends in links:
             self.held.setdefault(ends, [])
 
     def waits(self, src: str, dst: str, arrive: Callable[[], object]) -> bool:
-        """Whether something has to wait; if so, `arrive` is called once it may pass."""
+        """Whether the link is held; if so, `arrive` is called when it is released."""
         waiting = self.held.get((src, dst))
         if waiting is None:
             return False
@@ -33,7 +33,7 @@ class LinkControl:
         return True
 
     def release(self, links: Iterable[Ends]) -> None:
-        """Let all that waits arrive, in order."""
+        """Make the waiting deliveries, in order."""
         for ends in links:
             for arrive in self.held.pop(ends, ()):
                 arrive()

@@ -1,29 +1,26 @@
 """An asyncio event loop on virtual time.
 
 Theory of operation
-    Time is an integer of microseconds. The loop runs every callback that is ready, then jumps to the time of the
-    next timer; a minute that holds a thousand events takes a thousand callbacks and no waiting. Callbacks that are
-    ready at the same time run in the order in which they were scheduled (asyncio guarantees that for `call_soon`),
-    timers of equal time in the order in which they were set (a `World` draws that order from its seed, because asyncio
-    guarantees none). So a program whose only inputs are its seeded streams runs the same way every time.
+    Time is an integer number of microseconds. The loop runs every ready callback, then jumps to the next timer.
+    Ready callbacks run in the order in which they were scheduled, as asyncio guarantees. Timers that are due at the
+    same time run in the order in which they were set; asyncio guarantees none, so a `World` draws it from its seed.
+    A program whose only inputs are seeded streams is therefore deterministic.
 
-    What ran is kept as a digest: the time and the number of every timer that fired, and how many callbacks ran.
+    Here the hour takes one step, `b` precedes `c` because it was set first, and `call_soon` precedes both:
+
+    >>> loop, log = SimLoop(), []
+    >>> _ = loop.call_later(3600, log.append, "d")
+    >>> _ = loop.call_later(0, log.append, "b"), loop.call_later(0, log.append, "c")
+    >>> _ = loop.call_soon(log.append, "a")
+    >>> loop.run_forever()
+    >>> log, loop.time()
+    (['a', 'b', 'c', 'd'], 3600.0)
 
 Rules of this module
-    1. No real clock, no real socket, no thread: what would need one raises `NotImplementedError`, as asyncio's
-       abstract loop does, and never falls back on the real thing.
-    2. A loop in which the main task waits and nothing is scheduled is a deadlock: it is reported with the tasks, and
-       where each of them waits.
-    3. Ctrl-C only sets a flag, which is looked at between callbacks, so that no callback is torn in two.
-    4. Garbage is collected between callbacks, every so many of them, and at no other time: what a finalizer does
-       belongs to the run, and must come at the same place each time.
-
->>> import asyncio
->>> async def main():
-...     await asyncio.sleep(3600)
-...     return asyncio.get_running_loop().time()
->>> SimLoop().run_until_complete(main())
-3600.0
+    1. There is no real clock, socket or thread. A method that would need one raises `NotImplementedError`.
+    2. If the main task waits and nothing is scheduled, that is a deadlock. The error says where each task waits.
+    3. Ctrl-C only sets a flag, which is read between callbacks, so that no callback is cut short.
+    4. Garbage is collected only between callbacks, at fixed counts, so that finalizers run deterministically.
 """
 
 from __future__ import annotations
@@ -42,23 +39,26 @@ from typing import Any, NoReturn, TypeVar
 
 from splitbrain.harness.errors import InternalError, Interrupted, SplitbrainError
 from splitbrain.harness.sim.kernel import cpython
-from splitbrain.harness.sim.kernel.gc_control import kept_back
-from splitbrain.harness.sim.kernel.watchdog import ended_if_stuck
+from splitbrain.harness.sim.kernel.gc_control import collector_paused
+from splitbrain.harness.sim.kernel.watchdog import watchdog
 
 T = TypeVar("T")
 
 US_PER_S = 1_000_000
 CLOSES_MAX = 20
 WAITING_SHOWN = 12
-EVENTS_BETWEEN_LOOKS = 1 << 18
+EVENTS_PER_CHECKPOINT = 1 << 18
 NEVER_US = 1 << 62
 SPINS_MAX = 2_000_000  # callbacks in one instant
 ASYNCIO = asyncio.__file__.rsplit("/", 1)[0]
 MAX_EVENTS_DEFAULT = 2_000_000_000
 
+#: Due time, tie-breaker, callback and arguments. A plain tuple, because a run creates millions.
+Event = tuple[int, int, Callable[..., Any], tuple[Any, ...]]
+
 
 class SimTimer:
-    """A pending call on the virtual clock that can be cancelled."""
+    """A scheduled call that can be cancelled."""
 
     __slots__ = ("args", "callback")
 
@@ -67,12 +67,12 @@ class SimTimer:
         self.args = args
 
     def cancel(self) -> None:
-        """Forget the call; its place in the queue is cleared when its time comes."""
+        """Forget the call; its queue entry stays until it is due."""
         self.callback = None
         self.args = ()
 
     def fire(self) -> None:
-        """The time has come."""
+        """Make the call, unless it was cancelled."""
         if self.callback is not None:
             self.callback(*self.args)
 
@@ -82,9 +82,9 @@ class SimDeadlock(InternalError):
 
 
 class SimLoop(asyncio.AbstractEventLoop):
-    """See the module. `post` is the fast way in for simulated parts; the rest is asyncio's interface."""
+    """The event loop. Simulated parts use `post`, which is faster than asyncio's interface."""
 
-    patience_s = 5.0  # of processor time, with a callback that does not return (see `stuck`)
+    patience_s = 5.0  # the CPU time that one callback may take, see `watchdog`
 
     def __init__(self, *, max_events: int = MAX_EVENTS_DEFAULT) -> None:
         self.now_us = 0
@@ -94,7 +94,7 @@ class SimLoop(asyncio.AbstractEventLoop):
             f"the simulation ran {max_events} callbacks without ending; raise max_events"
         )
         self._seq = 0
-        self._heap: list[tuple[int, int, Callable[..., Any], tuple[Any, ...]]] = []
+        self._heap: list[Event] = []
         self._ready: deque[tuple[Callable[..., Any], tuple[Any, ...]]] = deque()
         self._running = False
         self._closed = False
@@ -102,19 +102,19 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._interrupted = False
         self._failure: BaseException | None = None
         self._tasks: list[asyncio.Task[Any]] = []
-        self.pop: Callable[[list[Any]], Any] = heappop  # takes what comes next
+        self.pop: Callable[[list[Event]], Event] = heappop  # chooses the next event
         self._trace = hashlib.sha256()
         self._traced: list[int] = []
 
     # -- the simulator's own interface ------------------------------------------------------------------------
 
     def post(self, delay_us: int, callback: Callable[..., Any], *args: Any) -> None:
-        """Call back `delay_us` microseconds from now (0: after everything that is already due now), for certain."""
+        """Call back in `delay_us` microseconds (0: after everything that is already due); it cannot be cancelled."""
         self._seq = seq = self._seq + 1
         heappush(self._heap, (self.now_us + delay_us if delay_us > 0 else self.now_us, seq, callback, args))
 
     def schedule(self, delay_us: int, callback: Callable[..., Any], *args: Any) -> SimTimer:
-        """Call back `delay_us` microseconds from now, unless it is cancelled before."""
+        """Like `post`, but return a timer that can be cancelled."""
         timer = SimTimer(callback, args)
         self.post(delay_us, timer.fire)
         return timer
@@ -124,7 +124,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._interrupted = self._halted = True
 
     def bound(self, max_events: int, error: SplitbrainError) -> None:
-        """End the run with this error after so many callbacks; to be set before it begins."""
+        """End the run with this error after `max_events` callbacks; call it before the run."""
         self._max_events, self._too_many = max_events, error
 
     def fail(self, error: BaseException) -> None:
@@ -135,7 +135,7 @@ class SimLoop(asyncio.AbstractEventLoop):
 
     @property
     def trace_sha256(self) -> str:
-        """Digest of all that has run: two runs with the same digest went the same way."""
+        """A digest of all timers that fired and of the number of callbacks; runs that diverge differ in it."""
         trace = self._trace.copy()
         trace.update(array("Q", [*self._traced, self.events_run]).tobytes())
         return trace.hexdigest()
@@ -143,7 +143,6 @@ class SimLoop(asyncio.AbstractEventLoop):
     # -- running ----------------------------------------------------------------------------------------------
 
     def run_until_complete(self, future: Awaitable[T]) -> T:  # type: ignore[override]
-        """Run until the coroutine or future is done; return its result or raise its exception."""
         task: asyncio.Future[T] = asyncio.ensure_future(future, loop=self)
         self._run(task)
         return task.result()
@@ -157,22 +156,22 @@ class SimLoop(asyncio.AbstractEventLoop):
             raise RuntimeError("a simulation cannot be started from inside a running event loop")
         self._running = True
         self._halted = self._interrupted or self._failure is not None
-        with kept_back():
+        with collector_paused():
             cpython.set_running_loop(self)
             try:
-                with ended_if_stuck(SimLoop._turn.__code__, "count", self.patience_s):
-                    self._turn(main)
+                with watchdog(SimLoop._run_callbacks.__code__, "count", self.patience_s):
+                    self._run_callbacks(main)
             finally:
                 self._running = False
                 cpython.set_running_loop(None)
 
-    def _turn(self, main: asyncio.Future[Any] | None) -> None:
+    def _run_callbacks(self, main: asyncio.Future[Any] | None) -> None:
         heap, ready, pop = self._heap, self._ready, self.pop
         take, traced = ready.popleft, self._traced
         main_is_done = main.done if main is not None else _never
-        is_task = isinstance(main, asyncio.Task)  # which ends in a callback that is ready, and in no other
+        is_task = isinstance(main, asyncio.Task)  # a task ends only in a ready callback, never in a timer
         count = self.events_run
-        look_at = min(count + EVENTS_BETWEEN_LOOKS, self._max_events)
+        checkpoint_at = min(count + EVENTS_PER_CHECKPOINT, self._max_events)
         spins_at = count + SPINS_MAX
         try:
             while True:
@@ -183,7 +182,7 @@ class SimLoop(asyncio.AbstractEventLoop):
                     if main_is_done():
                         return
                     if count > spins_at:
-                        self._spin()
+                        self._raise_livelock()
                 if self._halted:
                     self._end_early()
                     return
@@ -198,9 +197,9 @@ class SimLoop(asyncio.AbstractEventLoop):
                 traced.append(seq)
                 callback(*args)
                 count += 1
-                if count > look_at:
-                    self._look(count)
-                    look_at = min(count + EVENTS_BETWEEN_LOOKS, self._max_events)
+                if count > checkpoint_at:
+                    self._checkpoint(count)
+                    checkpoint_at = min(count + EVENTS_PER_CHECKPOINT, self._max_events)
                 if not is_task and main_is_done():
                     return
         finally:
@@ -212,8 +211,8 @@ class SimLoop(asyncio.AbstractEventLoop):
         if self._failure is not None:
             raise self._failure
 
-    def _look(self, count: int) -> None:
-        """Every so many callbacks: the bound, the garbage, the digest."""
+    def _checkpoint(self, count: int) -> None:
+        """Check the bound on callbacks, collect garbage and update the digest."""
         if count > self._max_events:
             raise self._too_many
         if not gc.isenabled():
@@ -221,8 +220,8 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._trace.update(array("Q", self._traced).tobytes())
         self._traced.clear()
 
-    def _spin(self) -> NoReturn:
-        """What is ready makes ready what comes next, for ever."""
+    def _raise_livelock(self) -> NoReturn:
+        """Report a livelock: callbacks schedule each other, and time does not pass."""
         at_s = self.now_us / US_PER_S
         raise SimDeadlock(
             f"{SPINS_MAX} callbacks ran at {at_s:.3f} s and no time passed, as where a program goes round "
@@ -233,21 +232,20 @@ class SimLoop(asyncio.AbstractEventLoop):
         return f"deadlock at {self.now_us / US_PER_S:.3f} s: nothing is scheduled any more; {self._waiting()}"
 
     def _waiting(self) -> str:
-        """The tasks that are not done, and where each of them waits."""
+        """Describe the unfinished tasks and where they wait."""
         waiting = [task for task in self._tasks if not task.done()]
         shown = "; ".join(self._describe(task) for task in waiting[:WAITING_SHOWN])
         more = f"; and {len(waiting) - WAITING_SHOWN} more" if len(waiting) > WAITING_SHOWN else ""
         return f"{len(waiting)} tasks wait: {shown}{more}"
 
     def _describe(self, task: asyncio.Task[Any]) -> str:
-        return where(task)
+        return describe_task(task)
 
     def stop(self) -> None:
-        """Leave `run_forever` after the callbacks that are ready."""
         self._halted = True
 
     def close(self) -> None:
-        """Drop everything that is scheduled; tasks that are not done are cancelled without being run."""
+        """Drop everything that is scheduled, and close the coroutines of unfinished tasks."""
         self._closed = True
         self._heap.clear()
         self._ready.clear()
@@ -281,11 +279,9 @@ class SimLoop(asyncio.AbstractEventLoop):
         cpython.leak(task.get_coro())
 
     def is_running(self) -> bool:
-        """Whether the loop is inside `run_until_complete` or `run_forever`."""
         return self._running
 
     def is_closed(self) -> bool:
-        """Whether `close` was called."""
         return self._closed
 
     async def shutdown_asyncgens(self) -> None:
@@ -297,16 +293,15 @@ class SimLoop(asyncio.AbstractEventLoop):
     # -- asyncio's interface ----------------------------------------------------------------------------------
 
     def time(self) -> float:
-        """Virtual seconds since the start."""
         return self.now_us / US_PER_S
 
     def call_soon(  # type: ignore[override]  # asyncio's own signature, without its type variables
         self, callback: Callable[..., Any], *args: Any, context: contextvars.Context | None = None
     ) -> Any:
-        """Run the callback in this instant, after those that are ready already.
+        """Run the callback in this instant, after those that are already ready.
 
-        Who gives a context is asyncio itself, which never asks for the handle and so gets none. All run in one context
-        here: a simulated cluster has no variables of its own in it, and switching costs as much as a callback.
+        Only asyncio itself passes a context, and it never uses the handle, so none is created. The context is ignored:
+        the message-level simulator has no context variables, and a switch costs as much as a callback.
         """
         if context is not None:
             self._ready.append((callback, args))
@@ -322,8 +317,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         *args: Any,
         context: contextvars.Context | None = None,
     ) -> Any:
-        """Run the callback `delay` virtual seconds from now."""
-        return self._call_at_us(self.now_us + whole_us(delay), callback, args, context)
+        return self._call_at_us(self.now_us + to_us(delay), callback, args, context)
 
     def call_at(  # type: ignore[override]
         self,
@@ -332,8 +326,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         *args: Any,
         context: contextvars.Context | None = None,
     ) -> Any:
-        """Run the callback at virtual time `when`, in seconds."""
-        return self._call_at_us(whole_us(when), callback, args, context)
+        return self._call_at_us(to_us(when), callback, args, context)
 
     def _call_at_us(
         self,
@@ -348,36 +341,33 @@ class SimLoop(asyncio.AbstractEventLoop):
         return self.schedule(when_us - self.now_us, callback, *args)
 
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
-        """A cancelled handle stays in the queue and does nothing when its time comes."""
+        """Do nothing: a cancelled handle stays in the queue."""
 
     def create_future(self) -> asyncio.Future[Any]:
-        """A future of this loop."""
         return asyncio.Future(loop=self)
 
     def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
-        """Start a coroutine as a task of this loop."""
         task = asyncio.Task(coro, loop=self, **options)
-        self._keep(task)
+        self._track(task)
         return task
 
-    def _keep(self, task: asyncio.Task[Any]) -> None:
+    def _track(self, task: asyncio.Task[Any]) -> None:
         self._tasks.append(task)
         if len(self._tasks) > 256 and len(self._tasks) % 256 == 0:
             self._tasks = [t for t in self._tasks if not t.done()]
 
     def get_debug(self) -> bool:
-        """Always off: asyncio's debug mode measures real time."""
+        """Return False: asyncio's debug mode measures real time."""
         return False
 
     def set_debug(self, enabled: bool) -> None:  # noqa: FBT001 - asyncio's signature
-        """Ignored, see `get_debug`."""
+        """Do nothing: debug mode stays off."""
 
     def default_exception_handler(self, context: dict[str, Any]) -> None:
-        """See `call_exception_handler`."""
         self.call_exception_handler(context)
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """An exception that nobody caught ends the simulation: it is a bug in the simulated program."""
+        """End the simulation: an uncaught exception is a bug in the simulated program."""
         error = context.get("exception")
         if not self._closed:
             self.fail(error if error is not None else InternalError(str(context.get("message"))))
@@ -394,27 +384,27 @@ def _is_closed(coro: Any) -> bool:
     return inspect.getcoroutinestate(coro) == inspect.CORO_CLOSED
 
 
-def where(task: asyncio.Task[Any]) -> str:
-    """The place at which a task waits: the innermost line that is not of asyncio, and the function it began with."""
+def describe_task(task: asyncio.Task[Any]) -> str:
+    """Name a task's coroutine and the innermost line outside asyncio at which it waits."""
     coro: Any = task.get_coro()
     name = getattr(coro, "__qualname__", str(coro)).replace("<locals>.", "")
-    place = "its start"
-    for frame in filter(None, (one.cr_frame for one in _await_chain(coro))):
+    location = "its start"
+    for frame in filter(None, (coro.cr_frame for coro in _await_chain(coro))):
         code = frame.f_code
         if not code.co_filename.startswith(ASYNCIO):
-            place = f"{code.co_filename.rsplit('/', 1)[-1]}:{frame.f_lineno} in {code.co_name}"
-    return f"{name} at {place}"
+            location = f"{code.co_filename.rsplit('/', 1)[-1]}:{frame.f_lineno} in {code.co_name}"
+    return f"{name} at {location}"
 
 
 def _never() -> bool:
     return False
 
 
-def whole_us(seconds: float) -> int:
-    """Microseconds; programs sleep for `math.inf` too, and what comes then is never scheduled."""
+def to_us(seconds: float) -> int:
+    """Convert seconds to microseconds; a sleep for `math.inf` gives `NEVER_US`, which is never scheduled."""
     try:
         return round(seconds * US_PER_S)
-    except (OverflowError, ValueError):  # infinity, and what is no number
+    except (OverflowError, ValueError):  # infinity and NaN
         return 0 if seconds < 0 else NEVER_US
 
 

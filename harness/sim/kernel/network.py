@@ -1,20 +1,16 @@
-"""Simulated links between hosts, carrying messages as values.
+"""Simulated links between hosts, which carry messages as values.
 
 Theory of operation
-    Each direction of each link has dice of its own, and they depend on the moment of sending: what happens on one
-    link never shifts another, and a message more or less never shifts those at other times. A message draws its
-    delay when it is sent; later messages may draw shorter ones and overtake it. The state of the network is desired
-    state (`nemesis.target.Ruleset`): `set_rules` replaces the whole of it. A link that is blocked when a message is
-    sent, or when it would arrive, loses the message: a partition cuts what is in flight too, as dropping the queues
-    of a real link does.
+    Each direction of each link has its own random number generator, keyed by the time of sending. So traffic on one
+    link never changes another, and one message more or less does not change those sent at other times. A message
+    draws its delay when it is sent, so a later one may overtake it.
 
-    A link with a rate sends one message after the other; what would wait longer than `QUEUE_MAX_US` is dropped. A
-    link that was blocked comes back slowly where the parameters say so: whoever waited with growing pauses does not
-    notice at once. A reset takes everything with it that is under way between the two, both ways.
+    `set_rules` replaces all faults at once (`nemesis.target.Ruleset`). A message is lost if its link is blocked when it
+    is sent or when it would arrive. A reset loses everything in flight between two hosts, in both directions. A link
+    with a rate sends one message after another, and drops those that would wait longer than `QUEUE_MAX_US`. After a
+    partition a link recovers over `slow_start_ms`, like a connection whose retransmissions have backed off.
 
-    Correlated delays and losses remember the message before them; nothing else here has a memory.
-
-    Clients reach nodes over links of their own, which no fault touches: what a partition cuts is the cluster.
+    Clients reach nodes over links of their own, which no fault touches.
 """
 
 from __future__ import annotations
@@ -31,14 +27,14 @@ from splitbrain.harness.sim.kernel.link_control import LinkControl
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 
-RETRANSMIT_US = 200_000  # Linux's shortest retransmission time-out; it doubles each time
+RETRANSMIT_US = 200_000  # Linux's shortest retransmission timeout; it doubles each time
 RETRANSMISSIONS_MAX = 8
 HEADERS_BYTES = 66  # Ethernet, IP and TCP around a small message
-QUEUE_MAX_US = 2_000_000  # a slow link drops what would wait longer
+QUEUE_MAX_US = 2_000_000  # a slow link drops messages that would wait longer
 
 
 class LinkParams(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """One direction of a healthy link that is not like the others; what is None is as on the others."""
+    """Overrides for one direction of a healthy link; None keeps the network's value."""
 
     delay_min_us: int | None = None
     delay_mean_us: int | None = None
@@ -51,8 +47,8 @@ class NetworkParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A healthy network: the delay of a link is `delay_min_us` plus a skewed delay of mean `delay_mean_us`.
 
     Attributes:
-        slow_start_ms: a link that was blocked needs so long until it is as fast as before.
-        links: what is different on some links, by ``n1->n2``.
+        slow_start_ms: the time that a link needs to regain its speed after it was blocked.
+        links: overrides, by names such as ``n1->n2``.
     """
 
     delay_min_us: int = 150
@@ -87,7 +83,7 @@ class _Link:
         self.set_rule(None)
 
     def set_rule(self, rule: LinkRule | None) -> None:
-        """What is wrong with it, and what follows from that."""
+        """Set the link's fault, and derive the effective loss, duplication and rate."""
         self.rule = rule
         self.is_plain = rule is None and not self.own_rate_kbit and self.own_duplicate > 0
         self.loss, self.duplicate, self.rate_kbit = self.own_loss, self.own_duplicate, self.own_rate_kbit
@@ -100,13 +96,13 @@ class _Link:
 
 
 class Wire(Protocol):
-    """Who sees every message; `SimNetwork.observer` is told of those that are lost."""
+    """A listener for all messages; lost ones are reported to `SimNetwork.observer`."""
 
     def sent(self, src: str, dst: str, message: Any) -> None:
-        """A node sends it."""
+        """Report that a node has sent a message."""
 
     def arrived(self, src: str, dst: str, message: Any) -> None:
-        """It is there, perhaps for the second time."""
+        """Report that a message has arrived, possibly as a duplicate."""
 
 
 class SimNetwork:
@@ -114,10 +110,10 @@ class SimNetwork:
 
     Attributes:
         sent, lost, duplicated: counts of messages since the start.
-        observer: is told source, destination and message of what is lost.
-        wire: is told of every message: when it is sent, and when it arrives.
-        may_reset: whether any link breaks connections.
-        control: what a test does to links itself.
+        observer: is called with the source, the destination and the message of each loss.
+        wire: sees every message when it is sent and when it arrives.
+        may_reset: whether any link resets connections.
+        control: the links that a test has cut or holds.
     """
 
     def __init__(self, loop: SimLoop, streams: Streams, params: NetworkParams) -> None:
@@ -131,7 +127,7 @@ class SimNetwork:
         self._receivers: dict[str, Callable[[str, Any], None]] = {}
         self._links: dict[tuple[str, str], _Link] = {}
         self._probes: dict[str, _Link] = {}
-        self._met: dict[tuple[str, str], int] = {}
+        self._faulty_sends: dict[tuple[str, str], int] = {}
         self.observer: Callable[[str, str, Any], None] | None = None
         self.wire: Wire | None = None
         self.control = LinkControl()
@@ -140,11 +136,11 @@ class SimNetwork:
         self.duplicated = 0
 
     def attach(self, name: str, receive: Callable[[str, Any], None]) -> None:
-        """Register a host: `receive(src, message)` is called for what reaches it."""
+        """Register a host; `receive(src, message)` is called for each message that reaches it."""
         self._receivers[name] = receive
 
     def set_rules(self, rules: Ruleset) -> None:
-        """Make the network exactly this."""
+        """Replace all network faults."""
         self._rules = rules
         self._blocked = {ends for ends, rule in rules.links.items() if rule.blocked}
         self.may_reset = any(rule.reset for rule in rules.links.values())
@@ -162,36 +158,36 @@ class SimNetwork:
     def _link(self, src: str, dst: str) -> _Link:
         link = self._links.get((src, dst))
         if link is None:
-            dice = self._streams.dice(f"network/{src}->{dst}", self._loop)
-            link = self._links[src, dst] = _Link(src, dst, dice, self._params)
+            rng = self._streams.dice(f"network/{src}->{dst}", self._loop)
+            link = self._links[src, dst] = _Link(src, dst, rng, self._params)
             link.set_rule(self._rules.links.get((src, dst)))
         return link
 
     # -- streams of bytes -------------------------------------------------------------------------------------
 
     def transit_us(self, src: str, dst: str, size_bytes: int = 0) -> int:
-        """How long a segment takes that is sent again until it is not lost; for what ends within moments."""
-        total_us, again_us = self.flight_us(src, dst, size_bytes), RETRANSMIT_US
+        """Draw the total delay of a segment that is retransmitted until it arrives."""
+        total_us, timeout_us = self.flight_us(src, dst, size_bytes), RETRANSMIT_US
         for _ in range(RETRANSMISSIONS_MAX):
             if not self.loses(src, dst):
                 break
-            total_us += again_us
-            again_us *= 2
+            total_us += timeout_us
+            timeout_us *= 2
         return total_us
 
     def flight_us(self, src: str, dst: str, size_bytes: int = 0) -> int:
-        """How long a segment takes that is not lost."""
+        """Draw the delay of a segment that is not lost."""
         link = self._link(src, dst)
         total_us = self._delay_us(link)
         if link.rate_kbit:
             total_us += self._queue_us(link, size_bytes + HEADERS_BYTES, None)
         self.sent += 1
         if link.rule is not None:
-            self._met[src, dst] = self._met.get((src, dst), 0) + 1
+            self._faulty_sends[src, dst] = self._faulty_sends.get((src, dst), 0) + 1
         return total_us
 
     def launch(self, src: str, dst: str, size_bytes: int = 0) -> tuple[int, bool]:
-        """`flight_us` and `loses` of one segment."""
+        """Draw the delay of a segment and whether it is lost."""
         link = self._links.get((src, dst))
         if link is None or not link.is_plain or link.healed_us is not None:
             return self.flight_us(src, dst, size_bytes), self.loses(src, dst)
@@ -201,7 +197,7 @@ class SimNetwork:
         return int(link.delay_min_us + delay_us), is_lost
 
     def loses(self, src: str, dst: str) -> bool:
-        """Whether a segment is lost, as the link is now. What a partition holds up is not lost by it."""
+        """Draw whether a segment is lost. A partition delays segments, and does not count here."""
         link = self._link(src, dst)
         is_blocked = link.rule is not None and link.rule.blocked
         is_lost = link.rng.random() < (link.own_loss if is_blocked else link.loss)
@@ -209,7 +205,7 @@ class SimNetwork:
         return is_lost
 
     def resets(self, src: str, dst: str) -> bool:
-        """Whether what is sent now breaks the connection that carries it."""
+        """Draw whether the segment that is sent now resets its connection."""
         link = self._link(src, dst)
         return link.rule is not None and link.rule.reset > 0 and link.rng.random() < link.rule.reset
 
@@ -226,18 +222,18 @@ class SimNetwork:
             if delay_us is not None:
                 self._loop.post(int(link.delay_min_us + delay_us), self._arrive, link, message, link.resets)
                 return
-        self._send_by_steps(link, message)
+        self._send_slow_path(link, message)
 
-    def _send_by_steps(self, link: _Link, message: Any) -> None:
-        """The way of any message; `send` has a shorter one to the same end for those that nothing happens to."""
+    def _send_slow_path(self, link: _Link, message: Any) -> None:
+        """Send a message on any link; the fast path of `send` gives the same result on a healthy one."""
         src, dst, random = link.src, link.dst, link.rng.random
         lost = random() < link.loss
         queued_us = 0
         rule = link.rule
         if rule is not None or link.rate_kbit:
             if rule is not None:
-                self._met[src, dst] = self._met.get((src, dst), 0) + 1
-                lost = self._fate(link, rule, lost=lost)
+                self._faulty_sends[src, dst] = self._faulty_sends.get((src, dst), 0) + 1
+                lost = self._is_lost(link, rule, lost=lost)
             if link.rate_kbit and not lost:
                 size_bytes = len(msgspec.msgpack.encode(message)) + HEADERS_BYTES
                 queued_us = self._queue_us(link, size_bytes, QUEUE_MAX_US)
@@ -250,8 +246,8 @@ class SimNetwork:
             self.duplicated += 1
             post(queued_us + self._delay_us(link), self._arrive, link, message, link.resets)
 
-    def _fate(self, link: _Link, rule: LinkRule, *, lost: bool) -> bool:
-        """Whether a message is lost on a link with which something is wrong."""
+    def _is_lost(self, link: _Link, rule: LinkRule, *, lost: bool) -> bool:
+        """Apply correlated loss and resets; return whether the message is lost."""
         if rule.loss_correlation and not rule.blocked:
             if link.rng.random() < rule.loss_correlation:
                 lost = link.was_lost
@@ -262,7 +258,7 @@ class SimNetwork:
         return lost
 
     def cut_in_flight(self, a: str, b: str) -> None:
-        """Lose all that is under way between two hosts, both ways."""
+        """Lose all messages in flight between two hosts, in both directions."""
         self._link(a, b).resets += 1
         self._link(b, a).resets += 1
 
@@ -287,7 +283,7 @@ class SimNetwork:
         return left_us * link.rng.random()
 
     def _queue_us(self, link: _Link, size_bytes: int, limit_us: int | None) -> int:
-        """How long so many bytes wait for their turn on a slow link, and take to get onto it."""
+        """Return the queueing and transmission delay on a link with a rate."""
         now_us = self._loop.now_us
         done_us = max(now_us, link.busy_until_us) + int(size_bytes * 8 * 1000 / link.rate_kbit)
         if limit_us is None or done_us - now_us <= limit_us:
@@ -312,14 +308,14 @@ class SimNetwork:
         self._receivers[link.dst](link.src, message)
 
     def probe_us(self, src: str, dst: str) -> int | None:
-        """How long a probe takes from one host to another and back; None where it is lost. No draw of the run moves."""
+        """Return the round-trip time of a probe, or None if it is lost; probes have random streams of their own."""
         total_us = 0
         for ends in ((src, dst), (dst, src)):
             name = f"{ends[0]}->{ends[1]}"
             link = self._probes.get(name)
             if link is None:
-                dice = self._streams.dice(f"probe/{name}", self._loop)
-                link = self._probes[name] = _Link(*ends, dice, self._params)
+                rng = self._streams.dice(f"probe/{name}", self._loop)
+                link = self._probes[name] = _Link(*ends, rng, self._params)
             link.set_rule(self._rules.links.get(ends))
             rule = link.rule
             breaks = rule is not None and rule.reset > 0 and link.rng.random() < rule.reset
@@ -330,8 +326,8 @@ class SimNetwork:
 
     @property
     def met(self) -> Mapping[tuple[str, str], int]:
-        """How many messages each link was given while something was wrong with it."""
-        return dict(self._met)
+        """The number of messages that each link was given while it had a fault."""
+        return dict(self._faulty_sends)
 
     def _lose(self, link: _Link, message: Any) -> None:
         self.lost += 1
@@ -342,7 +338,7 @@ class SimNetwork:
 def _jitter_ms(link: _Link, rule: LinkRule, rng: HasRandom) -> float:
     """Uniform in [0, jitter], or another distribution of mean jitter / 2 and standard deviation jitter / 4."""
     uniform = rule.distribution == "uniform"
-    share = rng.random() if uniform else max(0.0, 0.5 + 0.25 * _standard(rule.distribution, rng))
+    share = rng.random() if uniform else max(0.0, 0.5 + 0.25 * _standardized(rule.distribution, rng))
     if rule.delay_correlation:
         share = link.last_jitter = (
             rule.delay_correlation * link.last_jitter + (1.0 - rule.delay_correlation) * share
@@ -350,7 +346,7 @@ def _jitter_ms(link: _Link, rule: LinkRule, rng: HasRandom) -> float:
     return rule.jitter_ms * share
 
 
-def _standard(distribution: str, rng: HasRandom) -> float:
+def _standardized(distribution: str, rng: HasRandom) -> float:
     """A number of mean 0 and standard deviation 1.
 
     Built from what IEEE 754 rounds alike everywhere: a sum of twelve for the normal distribution, a fourth root for

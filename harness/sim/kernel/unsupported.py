@@ -32,8 +32,8 @@ def _user_location() -> str | None:
     """Return the innermost source location outside this package and the standard library."""
     frame: FrameType | None = cpython.get_frame(2)
     while frame is not None:
-        top = str(frame.f_globals.get("__name__", "")).partition(".")[0]
-        if top != OWN_PACKAGE and (top == "__main__" or top not in sys.stdlib_module_names):
+        package = str(frame.f_globals.get("__name__", "")).partition(".")[0]
+        if package != OWN_PACKAGE and (package == "__main__" or package not in sys.stdlib_module_names):
             return f"{frame.f_code.co_filename}:{frame.f_lineno}"
         frame = frame.f_back
     return None

@@ -1,58 +1,53 @@
-"""A simulated disk that holds one append-only log of records.
+"""The disk of the message-level simulator: one append-only log of opaque records.
 
-Theory of operation
-    `write` puts records into the page cache; `sync` makes all that was written before it durable after a while and
-    then calls back. Syncs finish in order. When the process is killed with `crash`, the unsynced suffix is cut at a
-    place drawn from the disk's stream: none, some or all of it may have reached the platter, as a real disk may
-    have written back what nobody asked it to.
+`write` appends to the page cache. `sync` makes all earlier writes durable after a delay; syncs finish in order. A crash
+keeps a random prefix of the unsynced records, because a kernel may write pages back on its own:
 
-    What is wrong with a disk is desired state (`nemesis.target.DiskRule`). A write or sync that fails raises
-    `DiskError` in the process: a program that does not handle it dies, as it should. A record that was overwritten by
-    a misdirected write, or has rotted, is `Damaged` for whoever reads the log after a restart; who finds one must not
-    go on as if it had never been there. (Bytes, and checksums over them, are what `files` has.)
+    written     a b c d e
+    synced      a b
+    after crash a b, or a b c, or a b c d, or a b c d e
 
-Records are opaque values. The log is bounded by what the run writes.
+Faults are set by a `nemesis.target.DiskRule`. A failed write or sync raises `DiskError` in the process. A record that
+has rotted, or was hit by a misdirected write, reads as `Damaged`. `harness.sim.fs.disk` models bytes and files.
 """
 
 from __future__ import annotations
 
 import itertools
+from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Any
 
 import msgspec
 
 from splitbrain.harness.seeds import Dice, below
-from splitbrain.harness.sim.kernel.failures import DiskError, NothingToDamage, enospc
+from splitbrain.harness.sim.kernel.failures import NothingToDamage, enospc
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.nemesis.target import HEALTHY_DISK, Damage, DiskRule
 
-__all__ = ["Damaged", "DiskError", "DiskParams", "SimDisk"]
-
-BYTES_PER_RECORD = 64  # what a `truncate` of so many bytes takes for each record
+BYTES_PER_RECORD = 64  # converts the bytes of a `truncate` to records
 
 
 class DiskParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """How fast a disk is: a sync takes `sync_min_us` plus a skewed delay of mean `sync_mean_us`."""
+    """The speed of a disk: a sync takes `sync_min_us` plus a skewed delay of mean `sync_mean_us`."""
 
     sync_min_us: int = 100
     sync_mean_us: int = 400
 
 
 class Damaged(msgspec.Struct, frozen=True):
-    """What is read where a record was."""
+    """A record that can no longer be read."""
 
     record: Any
 
 
 class SimDisk:
-    """The log of one node; survives its processes.
+    """The log of one node, which survives its processes.
 
     Attributes:
-        troubles: how often which field of the rule has struck.
+        troubles: how often each field of the rule has taken effect.
         is_damaged: whether there may be damaged records.
-        folded: what whoever reads the log has made of its first so many records, for the next time; forgotten when
-            one of them changes.
+        folded: a cache for the reader: a number of records and the state that they give. Cleared when one changes.
     """
 
     def __init__(self, loop: SimLoop, rng: Dice, params: DiskParams) -> None:
@@ -67,10 +62,10 @@ class SimDisk:
         self._last_sync_us = 0
         self._rule = HEALTHY_DISK
         self._stalled: list[tuple[int, Callable[..., None], tuple[Any, ...]]] = []
-        self.troubles: dict[str, int] = {}
+        self.troubles = Counter[str]()
 
     def set_rule(self, rule: DiskRule) -> None:
-        """Make the disk exactly this; what stood still goes on when it is no longer stalled."""
+        """Replace the disk fault; stalled syncs continue when the stall ends."""
         self._rule = rule
         if self._stalled and not rule.stalled:
             stalled, self._stalled = self._stalled, []
@@ -79,19 +74,15 @@ class SimDisk:
                 self._loop.post(self._last_sync_us - self._loop.now_us, callback, *args)
 
     def read(self) -> Sequence[Any]:
-        """Everything in the log; right after a start, that is what survived."""
+        """Return all records; right after a start, these are the ones that survived."""
         return self._records
 
     def write(self, records: Sequence[Any]) -> None:
-        """Append records; they are not durable yet.
-
-        Raises:
-            DiskError: the disk is full; nothing was written.
-        """
+        """Append records to the page cache, or raise `DiskError` and write nothing if the disk is full."""
         rule = self._rule
         if rule is not HEALTHY_DISK:
             if rule.write_error and self._rng.random() < rule.write_error:
-                self._trouble("write_error")
+                self.troubles["write_error"] += 1
                 raise enospc()
             if rule.misdirect and self._rng.random() < rule.misdirect:
                 self._misdirect(records)
@@ -99,8 +90,8 @@ class SimDisk:
         self._records.extend(records)
 
     def _misdirect(self, records: Sequence[Any]) -> None:
-        """The records land on older ones: neither is what it should be."""
-        self._trouble("misdirect")
+        """Write the records over an older one, which damages both."""
+        self.troubles["misdirect"] += 1
         self.is_damaged = True
         self.folded = None
         if self._records:
@@ -109,23 +100,23 @@ class SimDisk:
         self._records.extend(map(_damaged, records))
 
     def sync(self, done: Callable[[], None], failed: Callable[[], None]) -> None:
-        """Make all that was written so far durable, then call `done`; or call `failed`, and nothing is durable."""
+        """Make all earlier writes durable and call `done`, or call `failed`."""
         rule = self._rule
         delay_us = self._params.sync_min_us + int(self._rng.skewed(self._params.sync_mean_us))
         if rule is not HEALTHY_DISK:
             if rule.sync_delay_ms:
-                self._trouble("sync_delay_ms")
+                self.troubles["sync_delay_ms"] += 1
                 delay_us += int(rule.sync_delay_ms * 1000)
             if rule.sync_error and self._rng.random() < rule.sync_error:
-                self._trouble("sync_error")
+                self.troubles["sync_error"] += 1
                 self._loop.post(delay_us, failed)
                 return
         count = len(self._records)
         if rule.lying_sync and self._rng.random() < rule.lying_sync:
-            self._trouble("lying_sync")
+            self.troubles["lying_sync"] += 1
             count = 0
         if rule.stalled:
-            self._trouble("stalled")
+            self.troubles["stalled"] += 1
             self._stalled.append((delay_us, self._synced, (self._epoch, count, done)))
             return
         # A disk finishes its flushes in order.
@@ -139,7 +130,7 @@ class SimDisk:
             done()
 
     def crash(self) -> None:
-        """The process is gone: cut the unsynced suffix somewhere; pending syncs never call back."""
+        """Keep a random prefix of the unsynced records; pending syncs never call back."""
         self._epoch += 1
         self._last_sync_us = 0
         unsynced = len(self._records) - self._durable_count
@@ -151,11 +142,7 @@ class SimDisk:
         self._durable_count = len(self._records)
 
     def damage(self, damage: Damage) -> str:
-        """Damage what is durable, once, while no process runs; says what.
-
-        Raises:
-            NothingToDamage: the log is empty.
-        """
+        """Damage durable records while no process runs, and describe how; raise `NothingToDamage` if there are none."""
         records = self._records
         if not records:
             raise NothingToDamage("the disk is empty")
@@ -172,17 +159,14 @@ class SimDisk:
         return f"records {', '.join(map(str, hit))} of {len(records)} damaged"
 
     def cut(self, count: int) -> None:
-        """Keep the first so many records, durably: how a system repairs a torn tail."""
+        """Keep only the first `count` records, as a system does to repair a torn tail."""
         self.folded = None
         del self._records[count:]
         self._durable_count = min(self._durable_count, count)
 
-    def _trouble(self, what: str) -> None:
-        self.troubles[what] = self.troubles.get(what, 0) + 1
-
 
 def intact_prefix(records: Sequence[Any]) -> tuple[Sequence[Any], bool]:
-    """The records before the first damaged one, and whether the rest is but a torn tail: nothing intact follows."""
+    """Return the records before the first damaged one, and whether no intact record follows it."""
     whole = list(itertools.takewhile(lambda record: not isinstance(record, Damaged), records))
     return whole, all(isinstance(record, Damaged) for record in records[len(whole) :])
 

@@ -1,15 +1,11 @@
-"""One simulated machine: a process on a disk, a clock and links; killed, started, paused, resumed.
+"""A machine of the message-level simulator: one process at a time, on a disk that outlives it.
 
-Theory of operation
-    A host runs at most one process at a time, made by a factory at each start; the disk outlives it. Everything
-    that reaches the process (messages, requests, timers, finished syncs) passes through `_run`:
-    - of a process that was killed: dropped (each process has an incarnation number, and a late event carries it);
-    - of a paused one: queued, as the kernel queues bytes for a stopped process, and run in order at `resume`;
-    - of a slow one: each keeps the process busy for a while, and what comes meanwhile is queued;
-    - otherwise: called at once. An exception that the process does not catch ends it, as it would end a real one:
-      the host is dead until it is started again, and the panic is kept for the results.
+Each event for the process (a message, a request, a timer, a finished sync) takes one of four paths:
 
-    A process can be made to die at a crash point: what it does calls `reached`, and there it ends (`Crashed`).
+    killed    It is dropped. A timer carries the incarnation number of its process, so a restart does not revive it.
+    paused    It is queued, as a kernel queues bytes for a stopped process, and runs at `resume`.
+    slow      It keeps the process busy for a while, and later events are queued.
+    running   It runs at once. An uncaught exception kills the process, and is recorded as a panic.
 """
 
 from __future__ import annotations
@@ -28,38 +24,34 @@ from splitbrain.harness.sim.kernel.network import SimNetwork
 from splitbrain.harness.sim.messages.disk import SimDisk
 from splitbrain.nemesis.target import ClockRule, CrashPoint
 
-INBOX_MAX = (
-    100_000  # events that pile up on a paused host; what comes after that is dropped, as a full queue does
-)
-
-
-ENDS = (Exception, Crashed)  # what ends a process that does not catch it
-EVENT_US = 100  # what an event costs a process at its own pace; only counted on a slow host
+INBOX_MAX = 100_000  # queued events of a paused host; more are dropped, as by a full kernel buffer
+FATAL = (Exception, Crashed)
+EVENT_US = 100  # the cost of one event at normal speed; charged only on a slow host
 
 Observer = Callable[..., None]  # (event, **fields)
 
 
 class Process(Protocol):
-    """What runs on a host: a node of the system under test."""
+    """A node of the system under test."""
 
     def start(self) -> None:
-        """Called once, on a disk as the last process left it."""
+        """Start on the disk as the last incarnation left it."""
 
     def on_message(self, src: str, message: Any) -> None:
-        """A message from another node."""
+        """Handle a message from another node."""
 
     def on_request(self, request: Any, reply: Callable[[Any], None]) -> None:
-        """A client's request; `reply` may be called later, at most once."""
+        """Handle a client's request; `reply` may be called later, at most once."""
 
     def leader_term(self) -> int | None:
         """The term in which this node thinks that it leads, or None."""
 
 
 class Exchange(Protocol):
-    """A request of a client that is under way."""
+    """A client's request that is in flight."""
 
     def lost(self) -> None:
-        """The process has died; called at most once."""
+        """Report that the process has died; called at most once."""
 
     def __hash__(self) -> int: ...
 
@@ -82,7 +74,7 @@ class HostTimer:
         self.callback = None
 
     def fire(self) -> None:
-        """The time has come."""
+        """Make the call, or queue it if the process is paused or slow."""
         host = self.host
         callback = self.callback
         if callback is None or self.incarnation != host.incarnation:
@@ -92,16 +84,16 @@ class HostTimer:
             return
         try:
             callback(*self.args)
-        except ENDS as error:
+        except FATAL as error:
             host.died_of(error)
 
     def fail(self) -> None:
-        """What was waited for has failed."""
+        """Raise EIO in the process in place of the call."""
         self.callback = _raise_eio
         self.fire()
 
     def fire_held(self) -> None:
-        """Its turn has come, after the host was held."""
+        """Make the call that was queued."""
         if self.callback is not None and self.incarnation == self.host.incarnation:
             self.host.guard(self.callback, *self.args)
 
@@ -111,7 +103,15 @@ def _raise_eio() -> None:
 
 
 class SimHost:
-    """See the module. Satisfies the Host protocol that nodes are written against, given their storage."""
+    """A machine; it satisfies the `Host` protocol of nodes once their system has set `storage`.
+
+    Attributes:
+        held: whether events are queued, because the process is paused or slow.
+        waited: how often an event waited for a slow process.
+        exchanges: the requests that the process has not answered.
+        joins: whether its processes start as new members, without a configuration.
+        observer, request_observer: are told of events here, and of requests and replies; they change nothing.
+    """
 
     def __init__(
         self,
@@ -128,7 +128,7 @@ class SimHost:
         self.disk = disk
         self.incarnation = 0
         self.paused = False
-        self.held = False  # paused or slow: events wait for their turn
+        self.held = False
         self.process: Process | None = None
         self._factory = factory
         self.panics: list[str] = []
@@ -136,31 +136,29 @@ class SimHost:
         self.clock = SimClock(loop)
         self.crash_point: CrashPoint | None = None
         self.crashes = 0
-        self._true_time = True  # its monotonic clock is right, as it mostly is
+        self._true_time = True  # a fast path: its monotonic clock has never drifted
         self._event_us = 0
-        self.waited = 0  # how often something waited for a slow process
+        self.waited = 0
         self._busy_until_us = 0
         self._draining = False
         self._inbox: deque[Callable[[], None]] = deque()
-        self.exchanges: dict[Exchange, None] = {}  # requests that the process has not answered
+        self.exchanges: dict[Exchange, None] = {}
         self.random = rng.random
         self.send = functools.partial(network.send, name)  # a message to another node
-        self.storage: Any = None  # set by the system: its way of keeping records on the disk
-        self.joins = (
-            False  # its processes are new to the cluster: they know nobody before somebody tells them
-        )
-        self.observer: Observer | None = None  # who wants to be told what happens here; never changes it
-        self.request_observer: Observer | None = None  # and of requests and replies, which are many
+        self.storage: Any = None  # set by the system
+        self.joins = False
+        self.observer: Observer | None = None
+        self.request_observer: Observer | None = None
         network.attach(name, self._on_message)
 
     # -- what the process sees --------------------------------------------------------------------------------
 
     def now_us(self) -> int:
-        """Monotonic microseconds."""
+        """Read the monotonic clock."""
         return self.loop.now_us if self._true_time else self.clock.mono_us()
 
     def wall_us(self) -> int:
-        """The wall clock, which faults may shift; the monotonic one never jumps."""
+        """Read the wall clock."""
         return self.clock.wall_us()
 
     def call_later(self, delay_us: int, callback: Callable[..., None], *args: Any) -> HostTimer:
@@ -172,7 +170,7 @@ class SimHost:
         return timer
 
     def sync(self, done: Callable[[], None]) -> None:
-        """Sync the disk; `done` runs when the process runs."""
+        """Sync the disk, and then call `done` as an event of the process."""
         if self.crash_point is not None:
             self.reached("before-sync")
             done = functools.partial(self._synced, done)
@@ -184,11 +182,7 @@ class SimHost:
         done()
 
     def reached(self, point: CrashPoint) -> None:
-        """The process is at this point of what it does; it may be its last.
-
-        Raises:
-            Crashed: it is.
-        """
+        """Raise `Crashed` if this is the armed crash point."""
         if self.crash_point == point:
             self.crash_point = None
             raise Crashed(point)
@@ -208,7 +202,7 @@ class SimHost:
             self.guard(self.process.start)
 
     def kill(self) -> None:
-        """The process is gone at once, with all that it had not synced; does nothing if none runs."""
+        """Kill the process, if one runs, and lose unsynced writes."""
         if self.process is None:
             return
         self.process = None
@@ -229,42 +223,39 @@ class SimHost:
         if self.process is not None:
             self.paused = self.held = True
 
-    def resume(self, dice: HasRandom | None = None) -> None:
-        """Let the process run on; what has piled up is run first, in order, or in one that the dice draw.
-
-        A real process finds its timers due and its sockets ready all at once, and cannot tell which was first.
-        """
+    def resume(self, rng: HasRandom | None = None) -> None:
+        """Run the queued events, in order or shuffled by `rng`: a real process cannot tell which came first."""
         if self.paused:
             self.paused = False
-            if dice is not None:
-                self._inbox = deque(sorted(self._inbox, key=lambda _: dice.random()))
+            if rng is not None:
+                self._inbox = deque(sorted(self._inbox, key=lambda _: rng.random()))
             if not self._draining:
                 self._drain()
 
     def wipe(self) -> None:
-        """Forget the disk, while no process runs; the next one joins as a new member."""
+        """Erase the disk while no process runs; the next one joins as a new member."""
         self.disk.cut(0)
         self.joins = True
 
     def set_slowness(self, factor: float) -> None:
-        """Let the process take `factor` times as long for each event; 1 is its own pace."""
+        """Make each event take `factor` times as long; 1 is normal speed."""
         self._event_us = round(EVENT_US * (factor - 1.0)) if factor > 1.0 else 0
         self.held = self.paused or self._event_us > 0 or bool(self._inbox)
 
     def set_clock(self, rule: ClockRule) -> None:
-        """Make the clocks exactly this."""
+        """Replace the clock fault."""
         self.clock.set_rule(rule)
         self._true_time = self._true_time and self.clock.rate == 1.0
 
     def hold(self, event: Callable[[], None]) -> None:
-        """An event for a process that is paused or slow: it waits for its turn."""
+        """Queue an event for a process that is paused or slow."""
         if len(self._inbox) < INBOX_MAX:
             self._inbox.append(event)
         if not self.paused and not self._draining:
             self._drain()
 
     def _drain(self) -> None:
-        """Run what waits, as fast as the process is."""
+        """Run queued events at the speed of the process."""
         self._draining = True
         incarnation = self.incarnation
         while self._inbox and not self.paused and self.incarnation == incarnation:
@@ -279,25 +270,25 @@ class SimHost:
         self.held = self.paused or self._event_us > 0
 
     def guard(self, call: Callable[..., None], *args: Any) -> None:
-        """Run code of the process; an exception is the end of the process."""
+        """Run code of the process; an exception kills the process."""
         try:
             call(*args)
-        except ENDS as error:
+        except FATAL as error:
             self.died_of(error)
 
     def died_of(self, error: BaseException) -> None:
-        """The process did not catch this."""
+        """Kill the process because of an uncaught exception."""
         if isinstance(error, Crashed):
             self.crashes += 1
             if self.observer is not None:
                 self.observer("crashed")
         elif isinstance(error, DiskError):
-            self.disk_deaths += 1  # asked for: a program that cannot write should stop
+            self.disk_deaths += 1  # expected: a program that cannot write should stop
         else:
-            place = traceback.extract_tb(error.__traceback__)[-1]
+            frame = traceback.extract_tb(error.__traceback__)[-1]
             self.panics.append(
-                f"{self.name} died of {error!r} at {self.loop.now_us / US_PER_S:.3f} s in {place.name}, line "
-                f"{place.lineno} of {place.filename.rpartition('/')[2]}"
+                f"{self.name} died of {error!r} at {self.loop.now_us / US_PER_S:.3f} s in {frame.name}, line "
+                f"{frame.lineno} of {frame.filename.rpartition('/')[2]}"
             )
         self.kill()
 
@@ -310,29 +301,29 @@ class SimHost:
             return
         try:
             process.on_message(src, message)
-        except ENDS as error:
+        except FATAL as error:
             self.died_of(error)
 
     def deliver_request(self, request: Any, reply: Callable[[Any], None]) -> None:
-        """A client's request has arrived; the caller has looked at `alive`."""
+        """Hand a client's request to the process, if one runs."""
         process = self.process
         if process is None:
             return
         if self.request_observer is not None:
             self.request_observer("request", request=request)
-            reply = _told(self.request_observer, reply)
+            reply = _observed(self.request_observer, reply)
         if self.held:
             self.hold(functools.partial(self.guard, process.on_request, request, reply))
             return
         try:
             process.on_request(request, reply)
-        except ENDS as error:
+        except FATAL as error:
             self.died_of(error)
 
 
-def _told(observer: Observer, reply: Callable[[Any], None]) -> Callable[[Any], None]:
-    def tell(response: Any) -> None:
+def _observed(observer: Observer, reply: Callable[[Any], None]) -> Callable[[Any], None]:
+    def observed_reply(response: Any) -> None:
         observer("reply", response=response)
         reply(response)
 
-    return tell
+    return observed_reply

@@ -1,11 +1,7 @@
-"""The part of a `NetWorld`'s loop that has to do with the network: names, servers, connections and datagrams.
+"""The network methods of a world's event loop: servers, connections and datagrams.
 
-Theory of operation
-    A host has an IPv4 address, an IPv6 address, 127.0.0.0/8 and ::1 (`harness.sim.net.ports`). Its name resolves to the
-    IPv4 address, and to the other one for who asks for IPv6.
-
-    A connection is made by a handshake: one way and back, each as long as the link takes. Who listens is looked up
-    when the first half has arrived.
+A connection is opened by a handshake of one packet in each direction, each with the link's delay and loss. The listener
+is looked up when the first packet arrives.
 """
 
 from __future__ import annotations
@@ -21,15 +17,7 @@ from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.loop import US_PER_S, SimLoop
 from splitbrain.harness.sim.kernel.network import RETRANSMIT_US
 from splitbrain.harness.sim.net import resolver
-from splitbrain.harness.sim.net.ports import (
-    ANY,
-    ANY6,
-    family_of,
-    is_address,
-    plain,
-    seen,
-    source_address,
-)
+from splitbrain.harness.sim.net.ports import ANY, ANY6, family_of, is_address, plain, seen, source_address
 from splitbrain.harness.sim.net.protocols import NetHost, NetProcess, NetWorld
 from splitbrain.harness.sim.net.sockets import SimSocket, file_part, grouped_errors
 from splitbrain.harness.sim.net.transports import (
@@ -45,30 +33,25 @@ from splitbrain.harness.sim.net.transports import (
 
 
 class NetLoop(SimLoop):
-    """See the module."""
+    """An event loop whose network is that of a world."""
 
     def __init__(self, world: NetWorld) -> None:
         super().__init__()
         self._world = world
-        self._unreachable: set[tuple[str, str, Any]] = set()  # of which the story knows
+        self._unreachable: set[tuple[str, str, Any]] = set()  # already reported
         self._debugged: set[NetProcess] = set()
 
     def get_debug(self) -> bool:
-        """Whether the program that runs now has asked for asyncio's debug mode."""
         return self._world.current() in self._debugged if self._debugged else False
 
     def set_debug(self, enabled: bool) -> None:  # noqa: FBT001 - asyncio's signature
-        """Of the program that runs now. Tasks and callbacks then know where they were made; none is slow here."""
+        """Set asyncio's debug mode for the running process."""
         (self._debugged.add if enabled else self._debugged.discard)(self._world.current())
 
-    # -- names ------------------------------------------------------------------------------------------------
-
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
-        """The address of a host of this world."""
         return resolver.getaddrinfo(self._world, host, port, **options)
 
     async def getnameinfo(self, sockaddr: Any, flags: int = 0) -> Any:
-        """As `socket.getnameinfo`."""
         return resolver.getnameinfo(self._world, sockaddr, flags)
 
     # -- servers ----------------------------------------------------------------------------------------------
@@ -77,7 +60,6 @@ class NetLoop(SimLoop):
         self, protocol_factory: Any, host: Any = None, port: int | None = None, *, ssl: Any = None,
         sock: Any = None, start_serving: bool = True, reuse_port: bool | None = None, **_options: Any,
     ) -> Server:  # fmt: skip
-        """Listen on a port of the host that runs now."""
         here = self._world.current().host
         if sock is not None:
             sock.unlisten()
@@ -113,7 +95,6 @@ class NetLoop(SimLoop):
         self, protocol_factory: Any, path: Any = None, *, ssl: Any = None, sock: Any = None,
         start_serving: bool = True, **_options: Any,
     ) -> Server:  # fmt: skip
-        """Listen on a path, which only programs of the same host find."""
         if sock is not None:
             sock.unlisten()
             path = sock.bound
@@ -125,7 +106,6 @@ class NetLoop(SimLoop):
         server_hostname: str | None = None, local_addr: Any = None, family: int = 0, all_errors: bool = False,
         **_options: Any,
     ) -> tuple[Any, Any]:  # fmt: skip
-        """Connect to a port of a host."""
         if server_hostname is not None and not ssl:
             raise ValueError("server_hostname is only meaningful with ssl")
         if sock is not None:
@@ -136,18 +116,17 @@ class NetLoop(SimLoop):
             addresses = [resolver.address_of(self._world, host, family)]
             if not family and not is_address(addresses[0] if host is None else resolver.as_text(host)):
                 addresses.append(resolver.address_of(self._world, host, socket.AF_INET6))  # a name has both
-            there = resolver.host_of(self._world, host)
+            target = resolver.host_of(self._world, host)
             with grouped_errors(is_grouped=all_errors):
-                endpoint = await self._connect(there, int(port), addresses, local_addr)
-        return await self._speak(endpoint, protocol_factory, ssl, server_hostname or host)
+                endpoint = await self._connect(target, int(port), addresses, local_addr)
+        return await self._attach(endpoint, protocol_factory, ssl, server_hostname or host)
 
     async def connect_accepted_socket(
         self, protocol_factory: Any, sock: Any, *, ssl: Any = None, **_options: Any
     ) -> tuple[Any, Any]:
-        """Speak through a connection that a program accepted itself."""
-        return await self._speak(sock.endpoint, protocol_factory, ssl, None, server_side=True)
+        return await self._attach(sock.endpoint, protocol_factory, ssl, None, server_side=True)
 
-    async def _speak(
+    async def _attach(
         self,
         endpoint: Endpoint,
         protocol_factory: Any,
@@ -175,7 +154,6 @@ class NetLoop(SimLoop):
         self, transport: Any, protocol: Any, sslcontext: Any, *, server_side: bool = False,
         server_hostname: str | None = None, **_options: Any,
     ) -> Any:  # fmt: skip
-        """Go on encrypted."""
         waiter = self.create_future()
         encrypted, app_transport = cpython.tls_layer(
             self, protocol, sslcontext, waiter, server_side=server_side, server_hostname=server_hostname,
@@ -194,134 +172,123 @@ class NetLoop(SimLoop):
         self, protocol_factory: Any, path: Any = None, *, ssl: Any = None, sock: Any = None,
         server_hostname: str | None = None, **_options: Any,
     ) -> tuple[Any, Any]:  # fmt: skip
-        """Connect to a path."""
         here = self._world.current().host
         endpoint = (
             sock.endpoint if sock is not None else await self._connect(here, os.fspath(path), [""], None)
         )
-        return await self._speak(endpoint, protocol_factory, ssl, server_hostname)
+        return await self._attach(endpoint, protocol_factory, ssl, server_hostname)
 
     def socketpair(self) -> tuple[SimSocket, SimSocket]:
-        """Two sockets that are connected with each other."""
+        """Simulate `socket.socketpair`."""
         name = self._world.current().host.name
         left, right = connected(self._world, (name, "", ""), (name, "", ""))
         return SimSocket(socket.AF_UNIX, endpoint=left), SimSocket(socket.AF_UNIX, endpoint=right)
 
     async def sock_connect(self, sock: Any, address: Any) -> None:
-        """Connect a socket that a program made itself."""
         if sock.family == socket.AF_UNIX:
             sock.endpoint = await self._connect(self._world.current().host, address, [""], None)
         elif sock.type == socket.SOCK_DGRAM:
             sock.connect_datagrams(address)
         else:
-            there, meant = (
+            target, requested = (
                 resolver.host_of(self._world, address[0]),
                 resolver.address_of(self._world, address[0], sock.family),
             )
-            sock.endpoint = await self._connect(there, int(address[1]), [meant], sock.bound, sock.family)
+            sock.endpoint = await self._connect(target, int(address[1]), [requested], sock.bound, sock.family)
 
     async def sock_accept(self, sock: Any) -> Any:
-        """The next connection of a socket that listens."""
-        return await sock.until(sock.accept)
+        return await sock.when_ready(sock.accept)
 
     async def sock_recv(self, sock: Any, nbytes: int) -> Any:
-        """Bytes, or none at the end."""
-        return await sock.until(functools.partial(sock.recv, nbytes))
+        return await sock.when_ready(functools.partial(sock.recv, nbytes))
 
     async def sock_recv_into(self, sock: Any, buf: Any) -> Any:
-        """Bytes into a buffer."""
-        return await sock.until(functools.partial(sock.recv_into, buf))
+        return await sock.when_ready(functools.partial(sock.recv_into, buf))
 
     async def sock_recvfrom(self, sock: Any, bufsize: int) -> Any:
-        """A datagram and where it comes from."""
-        return await sock.until(functools.partial(sock.recvfrom, bufsize))
+        return await sock.when_ready(functools.partial(sock.recvfrom, bufsize))
 
     async def sock_recvfrom_into(self, sock: Any, buf: Any, nbytes: int = 0) -> Any:
-        """Read a datagram into a buffer; return its length and where it comes from."""
-        return await sock.until(functools.partial(sock.recvfrom_into, buf, nbytes))
+        return await sock.when_ready(functools.partial(sock.recvfrom_into, buf, nbytes))
 
     async def sock_sendfile(
         self, sock: Any, file: Any, offset: int = 0, count: int | None = None, *, fallback: bool | None = True
     ) -> int:
-        """Send the contents of a file."""
         del fallback
         data = file_part(file, offset, count)
         await self.sock_sendall(sock, data)
         return len(data)
 
     async def sock_sendall(self, sock: Any, data: Any) -> None:
-        """Write all."""
         left = memoryview(data).cast("B")
         while left:
-            left = left[await sock.until(functools.partial(sock.send, left)) :]
+            left = left[await sock.when_ready(functools.partial(sock.send, left)) :]
 
     async def sock_sendto(self, sock: Any, data: Any, address: Any) -> Any:
-        """Send a datagram."""
-        return await sock.until(functools.partial(sock.sendto, data, address))
+        return await sock.when_ready(functools.partial(sock.sendto, data, address))
 
     async def sendfile(
         self, transport: Any, file: Any, offset: int = 0, count: int | None = None, *, fallback: bool = True
     ) -> int:
-        """Send what a file holds."""
         del fallback
         data = file_part(file, offset, count)
         transport.write(data)
         return len(data)
 
     async def _connect(
-        self, there: NetHost, port: Any, addresses: list[str], local_addr: Any, family: int = 0
+        self, target: NetHost, port: Any, addresses: list[str], local_addr: Any, family: int = 0
     ) -> Endpoint:
-        """A handshake with whoever listens on the first of these addresses."""
+        """Shake hands with the listener on the first of these addresses that has one."""
         world, here = self._world, self._world.current().host
-        await self._pass(here, there)
-        # While it is paused its kernel would accept, and the program takes it when it runs on.
-        while there.paused and port in there.ports:  # noqa: ASYNC110 - a pause has no event
+        await self._send_handshake(here, target)
+        # The kernel of a paused host would accept, and the program would see the connection after the pause.
+        while target.paused and port in target.ports:  # noqa: ASYNC110 - a pause has no event
             await asyncio.sleep(RETRY_US_MIN / US_PER_S)
         number = (local_addr[1] if local_addr else 0) or here.free_port()
-        for meant in addresses:
-            address = plain(meant)
+        for requested in addresses:
+            address = plain(requested)
             own = source_address(here.address, address)
-            bound = there.ports.find(port, address, (own, number))
+            bound = target.ports.find(port, address, (own, number))
             if bound is not None:
                 break
         else:
-            await self._pass(there, here)
-            raise ConnectionRefusedError(errno.ECONNREFUSED, self._why_refused(here, there, port))
+            await self._send_handshake(target, here)
+            raise ConnectionRefusedError(errno.ECONNREFUSED, self._why_refused(here, target, port))
         local, remote, theirs_local, theirs_remote = "", port, port, ""
         if not isinstance(port, str):
-            mine, theirs = family or family_of(meant), family_of(bound.address)
+            mine, theirs = family or family_of(requested), family_of(bound.address)
             local, remote = seen(own, number, mine), seen(address, port, mine)
             theirs_local, theirs_remote = seen(address, port, theirs), seen(own, number, theirs)
         end, their_end = connected(
-            world, (here.name, local, remote), (there.name, theirs_local, theirs_remote)
+            world, (here.name, local, remote), (target.name, theirs_local, theirs_remote)
         )
         their_end.belongs_to(bound.owner.process)
         self.call_soon(bound.owner.take, their_end, context=bound.owner.context.copy())
-        await self._pass(there, here)
+        await self._send_handshake(target, here)
         return end
 
-    def _why_refused(self, here: NetHost, there: NetHost, port: Any) -> str:
-        """The message of an error, which the story has too, once."""
-        why = f"nobody listens on port {port} of {there.name}"
-        if port in there.ports:
-            where = there.ports.where(port)
-            why = f"{there.name} listens on {where} only, which this connection does not reach; listen on 0.0.0.0"
-            if (here.name, there.name, port) not in self._unreachable:
-                self._unreachable.add((here.name, there.name, port))
+    def _why_refused(self, here: NetHost, target: NetHost, port: Any) -> str:
+        """Explain a refused connection, and report a wrong bind address to the observer once."""
+        why = f"nobody listens on port {port} of {target.name}"
+        if port in target.ports:
+            where = target.ports.where(port)
+            why = f"{target.name} listens on {where} only, which this connection does not reach; listen on 0.0.0.0"
+            if (here.name, target.name, port) not in self._unreachable:
+                self._unreachable.add((here.name, target.name, port))
                 self._world.emit(here.name, f"cannot connect: {why}")
         return why
 
-    async def _pass(self, src: NetHost, dst: NetHost) -> None:
-        """One packet of a handshake, which is sent again while the link loses it or is blocked."""
-        network, started_us, again_us = self._world.network, self.now_us, RETRANSMIT_US
+    async def _send_handshake(self, src: NetHost, dst: NetHost) -> None:
+        """Send one packet of a handshake, and retransmit it while the link loses it or is blocked."""
+        network, started_us, timeout_us = self._world.network, self.now_us, RETRANSMIT_US
         flight_us, is_lost = LOCAL_US, False
         if src is not dst:
             flight_us, is_lost = network.launch(src.name, dst.name)
         await asyncio.sleep(flight_us / US_PER_S)
         while is_lost:
-            await self._wait_again(src, dst, started_us, again_us)
+            await self._back_off(src, dst, started_us, timeout_us)
             is_lost = network.loses(src.name, dst.name)
-            again_us *= 2
+            timeout_us *= 2
         if network.control.held:
             released = asyncio.Event()
             if network.control.waits(src.name, dst.name, released.set):
@@ -329,9 +296,9 @@ class NetLoop(SimLoop):
         if blocked(self._world, src.name, dst.name):
             self._world.emit("network", f"holds up a new connection between {src.name} and {dst.name}")
         while blocked(self._world, src.name, dst.name):
-            await self._wait_again(src, dst, started_us, RETRY_US_MIN)
+            await self._back_off(src, dst, started_us, RETRY_US_MIN)
 
-    async def _wait_again(self, src: NetHost, dst: NetHost, started_us: int, wait_us: int) -> None:
+    async def _back_off(self, src: NetHost, dst: NetHost, started_us: int, wait_us: int) -> None:
         if self.now_us - started_us > CONNECT_TIMEOUT_US:
             raise TimeoutError(errno.ETIMEDOUT, f"connecting {src.name} and {dst.name} timed out")
         await asyncio.sleep(wait_us / US_PER_S)
@@ -340,7 +307,6 @@ class NetLoop(SimLoop):
         self, protocol_factory: Any, local_addr: Any = None, remote_addr: Any = None, *, family: int = 0,
         reuse_port: bool | None = None, allow_broadcast: bool | None = None, sock: Any = None, **_options: Any,
     ) -> tuple[DatagramEndpoint, Any]:  # fmt: skip
-        """A socket for datagrams on the host that runs now."""
         if sock is None:
             known = next(
                 (
@@ -359,7 +325,7 @@ class NetLoop(SimLoop):
         return self.open_datagrams(protocol, sock, remote_addr), protocol
 
     def open_datagrams(self, protocol: Any, sock: SimSocket, remote_addr: Any) -> DatagramEndpoint:
-        """As above, at once."""
+        """Create the transport of a datagram socket, and bind the socket if necessary."""
         here = self._world.current().host
         remote = None
         if remote_addr:

@@ -1,20 +1,15 @@
-"""Simulated connections: what `loop.create_server`, `create_connection` and datagrams are made of.
+"""The asyncio transports of simulated TCP connections, servers and UDP sockets.
 
 Theory of operation
-    A connection is two endpoints, each an asyncio transport, and two pipes, one for each direction. A pipe keeps what
-    was written in order: a segment arrives after the link's delay, never before the one ahead of it. While the link
-    is blocked nothing is lost: the segment at the head is sent again and again, with growing pauses, until it passes
-    or `TIMEOUT_US` is over (or what the program has set as ``TCP_USER_TIMEOUT``), and then the sender's connection
-    breaks. So bytes arrive in order and whole, or the connection is reset; they are never silently missing in the
-    middle. A segment that a link loses is sent again as well, each time with the loss that the link has by then.
+    A connection is two endpoints, each an asyncio transport, and one pipe for each direction. A segment arrives after
+    the link's delay, and never before its predecessor. A lost segment is retransmitted. While the link is blocked, the
+    first segment is retransmitted with backoff until it passes or the sender times out, after `TIMEOUT_US` or its
+    ``TCP_USER_TIMEOUT``. So bytes arrive whole and in order, or the connection is reset.
 
-    A partition leaves both ends believing in the connection (half-open). When a process dies its kernel resets its
-    connections; where the reset cannot pass, the other end learns of it when it next sends something that does.
+    A partition leaves a connection half-open. When a process dies, its kernel resets its connections; if the reset
+    cannot pass, the peer learns of it when it next sends a segment that does.
 
-Rules of this module
-    1. A protocol is called in the context of its own process (`loop.call_soon(..., context=...)`), so that a dead
-       process is never called and a paused one later.
-    2. Both ends know each other only through pipes; a pipe asks the network about its link each time.
+    A protocol is called in the context of its own process, so a dead process is never called, and a paused one later.
 """
 
 from __future__ import annotations
@@ -32,24 +27,12 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.sim.kernel import cpython
-from splitbrain.harness.sim.kernel.failures import Crashed
+from splitbrain.harness.sim.kernel.failures import Crashed, os_error
 from splitbrain.harness.sim.kernel.loop import SimTimer
 from splitbrain.harness.sim.kernel.network import RETRANSMIT_US
-from splitbrain.harness.sim.net.ports import (
-    ANY,
-    ANY6,
-    LOOPBACK,
-    family_of,
-    is_address,
-    is_broadcast,
-    is_group,
-    is_loopback,
-    plain,
-    seen,
-    source_address,
-)
+from splitbrain.harness.sim.net import ports
 from splitbrain.harness.sim.net.protocols import NetProcess, NetWorld
-from splitbrain.harness.sim.net.sockets import ByHand, SimSocket
+from splitbrain.harness.sim.net.sockets import KernelBuffer, SimSocket
 
 TIMEOUT_US = 60_000_000  # of data that is not acknowledged; Linux gives up after minutes
 CONNECT_TIMEOUT_US = 20_000_000
@@ -57,26 +40,24 @@ RETRY_US_MIN, RETRY_US_MAX = 200_000, 3_000_000
 RETRANSMIT_US_MAX = 120_000_000  # Linux's
 HIGH_WATER = 64 * 1024
 CHUNK_BYTES = 256 * 1024  # the most that asyncio reads at once
-KERNEL_BYTES = (
-    1024 * 1024
-)  # what the kernels at both ends take, so that a program need not care for it any more
+KERNEL_BYTES = 1024 * 1024  # the socket buffers of both kernels
 HELD_DATAGRAMS_MAX = 256  # while reading is paused; a kernel drops the rest, too
 DATAGRAM_BYTES_MAX = 65_507
 LOCAL_US = 20
-SHOWN_BYTES = 60  # of what is held up, to an observer
+SHOWN_BYTES = 60  # of a stalled segment, for the observer
 
 Address = tuple[str, int]
-EOF = None  # what a pipe carries besides bytes; and `_BROKEN`, with which the connection ends
-_BROKEN = b""
+EOF = None  # a pipe carries bytes, `EOF`, or `_RESET`
+_RESET = b""
 
 
 class _Segment(msgspec.Struct, gc=False):
-    """What is under way: when it arrives, and when it was sent; lost ones are sent again after `again_us`, if any."""
+    """Bytes in flight; `retry_us` is the next retransmission timeout of a lost segment, and otherwise 0."""
 
     at_us: int
     item: bytes | None
     sent_us: int
-    again_us: int = 0
+    retry_us: int = 0
 
 
 class Pipe:
@@ -96,21 +77,21 @@ class Pipe:
         """Send bytes, or the end of the stream."""
         size_bytes = len(item) if item is not None else 0
         loop, network = self._world.loop, self._world.network
-        flight_us, again_us = LOCAL_US, 0
+        flight_us, retry_us = LOCAL_US, 0
         if self._src != self.dst:
             if network.may_reset and network.resets(self._src, self.dst):
-                item = _BROKEN  # what was written is gone, and only the receiver is told
+                item = _RESET  # what was written is gone, and only the receiver is told
             flight_us, is_lost = network.launch(self._src, self.dst, size_bytes)
             if is_lost:
                 flight_us += RETRANSMIT_US
-                again_us = 2 * RETRANSMIT_US
-        self._queue.append(_Segment(loop.now_us + flight_us, item, loop.now_us, again_us))
+                retry_us = 2 * RETRANSMIT_US
+        self._queue.append(_Segment(loop.now_us + flight_us, item, loop.now_us, retry_us))
         if self._timer is None:
             self._timer = timer = SimTimer(self._due, ())
             loop.post(flight_us, timer.fire)
 
     def cut(self, size_bytes: int) -> None:
-        """Keep so many bytes of what has not arrived."""
+        """Keep only the first `size_bytes` of the data in flight."""
         kept: deque[_Segment] = deque()
         for segment in self._queue:
             size_bytes -= len(segment.item or b"")
@@ -120,21 +101,21 @@ class Pipe:
         self._queue = kept
 
     def pull(self) -> None:
-        """Hand on at once all that is under way within a host."""
+        """Deliver all data at once if both ends are on one host."""
         while self._src == self.dst and self._queue:
             item = self._queue.popleft().item
             self._sender.delivered(len(item or b""))
             self._receiver.receive(item)
 
     def drop(self) -> None:
-        """Forget what has not arrived."""
+        """Discard the data in flight."""
         self._queue.clear()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def kick(self) -> None:
-        """The receiver reads again."""
+    def resume(self) -> None:
+        """Resume delivery, because the receiver reads again."""
         if self._queue and self._timer is None:
             self._wait_until(self._world.loop.now_us)
 
@@ -145,43 +126,43 @@ class Pipe:
     def _due(self) -> None:
         self._timer = None
         control = self._world.network.control
-        if control.held and control.waits(self._src, self.dst, self.kick):
+        if control.held and control.waits(self._src, self.dst, self.resume):
             return
         now_us = self._world.loop.now_us
-        handed_on = 0
+        delivered_bytes = 0
         while self._queue and self._queue[0].at_us <= now_us:
             if not self._passes(now_us):
                 break
             if not self._receiver.readable:
-                return  # `kick` goes on
+                return  # `resume` goes on
             item = self._queue.popleft().item
-            if item is _BROKEN:
+            if item is _RESET:
                 self.drop()
-                self._receiver.reset(ConnectionResetError(104, "Connection reset by peer"))
+                self._receiver.reset(os_error(errno.ECONNRESET))
                 return
             size_bytes = len(item) if item is not None else 0
             self._sender.delivered(size_bytes)
             self._receiver.receive(item)
-            handed_on += size_bytes
-            if handed_on >= CHUNK_BYTES:  # the receiver may want to pause
+            delivered_bytes += size_bytes
+            if delivered_bytes >= CHUNK_BYTES:  # the receiver may want to pause
                 break
         if self._queue and self._timer is None:
             self._wait_until(self._queue[0].at_us)
 
     def _passes(self, now_us: int) -> bool:
-        """Whether the first segment gets through now; else it is sent again later, or the connection breaks."""
+        """Whether the first segment gets through now; if not, schedule a retransmission or the timeout."""
         first = self._queue[0]
         if blocked(self._world, self._src, self.dst):
             self._stall(now_us)
             return False
         self._stalled_us, self._retry_us = None, RETRY_US_MIN
-        if first.again_us and self._world.network.loses(self._src, self.dst):
-            at_us, end_us = first.at_us + first.again_us, first.sent_us + self._sender.patience_us
+        if first.retry_us and self._world.network.loses(self._src, self.dst):
+            at_us, end_us = first.at_us + first.retry_us, first.sent_us + self._sender.timeout_us
             if at_us >= end_us:
                 self._give_up_at(max(now_us, end_us))
-            first.at_us, first.again_us = at_us, min(2 * first.again_us, RETRANSMIT_US_MAX)
+            first.at_us, first.retry_us = at_us, min(2 * first.retry_us, RETRANSMIT_US_MAX)
             return False
-        first.again_us = 0  # it is there, though its program may be yet to read it
+        first.retry_us = 0  # it is there, though its program may be yet to read it
         return True
 
     def _stall(self, now_us: int) -> None:
@@ -190,7 +171,7 @@ class Pipe:
             held = self._queue[0].item
             what = "the end of a connection" if held is EOF else repr(bytes(held[:SHOWN_BYTES]))
             self._world.emit("network", f"holds up {self._src} -> {self.dst}: {what}")
-        end_us = self._stalled_us + self._sender.patience_us
+        end_us = self._stalled_us + self._sender.timeout_us
         if now_us + self._retry_us >= end_us:
             self._give_up_at(max(now_us, end_us))
             return
@@ -207,25 +188,31 @@ class Pipe:
 
 
 def blocked(world: NetWorld, src: str, dst: str) -> bool:
-    """Whether nothing passes now; a host always reaches itself."""
+    """Whether the link is blocked; a host always reaches itself."""
     return src != dst and world.network.blocked(src, dst)
 
 
 def transit_us(world: NetWorld, src: str, dst: str, size_bytes: int = 0) -> int:
-    """How long a segment takes."""
+    """Draw the delay of a segment, retransmissions included."""
     return LOCAL_US if src == dst else world.network.transit_us(src, dst, size_bytes)
 
 
 class Endpoint(asyncio.Transport):
-    """One end of a connection, as its process sees it."""
+    """One end of a connection.
+
+    Attributes:
+        peer_ended: whether the peer's end of stream has arrived.
+        only_writes: whether it is the write end of a pipe, whose protocol has no `eof_received`.
+        pipe: the file object of a pipe, kept so that Python does not close it.
+    """
 
     def __init__(self, world: NetWorld, host: str, local: Any, remote: Any) -> None:
-        family = socket.AF_UNIX if isinstance(local, str) else family_of(local[0])
+        family = socket.AF_UNIX if isinstance(local, str) else ports.family_of(local[0])
         sock = SimSocket(family, endpoint=self)
         super().__init__({"sockname": local, "peername": remote, "socket": sock})
         self._sock = sock
         self.host = host
-        self.out: Pipe  # set by `connect`
+        self.out: Pipe  # set by `connected`
         self.peer: Endpoint
         self._world = world
         self._protocol: asyncio.BaseProtocol | None = None
@@ -233,31 +220,31 @@ class Endpoint(asyncio.Transport):
         self._process = world.current()
         self._reading = True
         self._open = True
-        self._broken: Exception | None = None  # what broke it
+        self._broken: Exception | None = None
         self._eof_sent = False
         self._buffered = 0
         self._writing_paused = False
         self._high, self._low = HIGH_WATER, HIGH_WATER // 4
         self._flushing = False  # closed by its program, with more to send than a kernel takes
         self.peer_ended = False
-        self.server: Server | None = None  # that accepted it
-        self.only_writes = False  # a pipe, whose protocol knows of no end
-        self.pipe: Any = None  # the file that Python would close if nobody had it
+        self.server: Server | None = None
+        self.only_writes = False
+        self.pipe: Any = None
 
     # -- between the two ends ---------------------------------------------------------------------------------
 
     @property
-    def patience_us(self) -> int:
-        """How long its kernel waits for an acknowledgement."""
-        return self._sock.patience_us or TIMEOUT_US
+    def timeout_us(self) -> int:
+        """The time that its kernel waits for an acknowledgement."""
+        return self._sock.timeout_us or TIMEOUT_US
 
     def belongs_to(self, process: NetProcess) -> None:
-        """Its kernel has accepted the connection. If the process ends before it gets to it, the other end is told."""
+        """Assign an accepted connection to a process, so that it is reset if the process dies before attaching."""
         self._process = process
         process.endpoints[self] = None
 
     def attach(self, protocol: asyncio.BaseProtocol) -> None:
-        """The process that runs now speaks through this protocol from now on."""
+        """Connect the endpoint to a protocol of the running process."""
         self._process.endpoints.pop(self, None)
         self._process = self._world.current()
         self._context = contextvars.copy_context()
@@ -268,24 +255,24 @@ class Endpoint(asyncio.Transport):
             return
         self._process.endpoints[self] = None
         protocol.connection_made(self)
-        self.peer.out.kick()
+        self.peer.out.resume()
 
     @property
     def readable(self) -> bool:
-        """Whether something can be delivered now; what is closed takes everything, and answers with a reset."""
+        """Whether data can be delivered now; a closed endpoint takes everything and answers with a reset."""
         return not self._open or (self._protocol is not None and self._reading)
 
     @property
-    def is_free(self) -> bool:
-        """Whether nobody reads it yet."""
+    def is_unattached(self) -> bool:
+        """Whether no protocol is attached yet."""
         return self._protocol is None
 
     def receive(self, item: bytes | None) -> None:
-        """Something has arrived."""
+        """Handle bytes, or the end of the stream."""
         if not self._open or not self._process.alive:
             if item is not EOF and not self._flushing:
                 self._send_reset()
-        elif isinstance(self._protocol, ByHand):  # this is the kernel's buffer, which needs no process
+        elif isinstance(self._protocol, KernelBuffer):  # this is the kernel's buffer, which needs no process
             self.peer_ended = self.peer_ended or item is EOF
             self._eof_received() if item is EOF else self._data_received(item)
         elif item is EOF:
@@ -298,7 +285,7 @@ class Endpoint(asyncio.Transport):
             self._world.loop.call_soon(self._data_received, item, context=self._context)
 
     def delivered(self, count: int) -> None:
-        """So many bytes have left the buffer."""
+        """Remove acknowledged bytes from the write buffer."""
         self._buffered -= count
         if self._flushing and self._buffered <= KERNEL_BYTES:
             self._lose(None)
@@ -308,7 +295,7 @@ class Endpoint(asyncio.Transport):
                 self._call(self._protocol.resume_writing)
 
     def reset(self, error: Exception | None) -> None:
-        """The connection is broken."""
+        """Break the connection at this end."""
         if self._open or self._flushing:
             self._world.emit(self.host, f"loses its connection with {self.peer.host}: {error}")
             self._broken = error
@@ -316,7 +303,7 @@ class Endpoint(asyncio.Transport):
             self._lose(error)
 
     def _lose(self, error: BaseException | None) -> None:
-        """The program is told that the connection is over."""
+        """Tell the protocol that the connection has ended."""
         self._open = self._flushing = False
         self._process.endpoints.pop(self, None)
         if self.server is not None:
@@ -325,7 +312,7 @@ class Endpoint(asyncio.Transport):
             self._call(self._protocol.connection_lost, error)
 
     def die(self) -> None:
-        """The process is gone: its kernel resets the connection."""
+        """Reset the connection, because its process has died."""
         if self._open or self._flushing:
             self._open = self._flushing = False
             self.out.drop()
@@ -335,28 +322,28 @@ class Endpoint(asyncio.Transport):
         world, src, dst = self._world, self.host, self.peer.host
         if blocked(world, src, dst):
             return  # the other end learns of it when it sends something
-        error = ConnectionResetError(104, "Connection reset by peer")
+        error = os_error(errno.ECONNRESET)
         world.loop.post(transit_us(world, src, dst), self._deliver_reset, error)
 
     def _deliver_reset(self, error: Exception) -> None:
         if not blocked(self._world, self.host, self.peer.host):
-            ended = self.peer.peer_ended  # who has read the end meets it when writing
-            self.peer.reset(BrokenPipeError(32, "Broken pipe") if ended else error)
+            ended = self.peer.peer_ended  # a peer that has read the end of the stream notices when it writes
+            self.peer.reset(os_error(errno.EPIPE) if ended else error)
 
     def _call(self, callback: Callable[..., object], *args: Any) -> None:
         self._world.loop.call_soon(callback, *args, context=self._context)
 
     def _data_received(self, data: bytes) -> None:
-        protocol, what = self._protocol, "data_received"
+        protocol, method = self._protocol, "data_received"
         try:
-            # By what it can do, as asyncio: who derives from `BaseProtocol` alone is called too.
+            # Like asyncio, call `data_received` even on a protocol that derives from `BaseProtocol` alone.
             if isinstance(protocol, asyncio.BufferedProtocol):
-                what = "buffer_updated"
+                method = "buffer_updated"
                 _fill(protocol, data)
             else:
                 protocol.data_received(data)  # type: ignore[union-attr]
         except BaseException as error:  # noqa: BLE001 - as asyncio
-            self._failed(what, error)
+            self._failed(method, error)
 
     def _eof_received(self) -> None:
         try:
@@ -365,24 +352,18 @@ class Endpoint(asyncio.Transport):
         except BaseException as error:  # noqa: BLE001 - as asyncio
             self._failed("eof_received", error)
 
-    def _failed(self, what: str, error: BaseException) -> None:
-        """What a protocol raises is told to the loop's exception handler, and ends the connection."""
+    def _failed(self, method: str, error: BaseException) -> None:
+        """Pass a protocol's exception to the loop's handler, and close the connection."""
         if isinstance(error, SystemExit | KeyboardInterrupt | Crashed):
             raise error
-        self._world.loop.call_exception_handler(
-            {
-                "message": f"Fatal error: protocol.{what}() call failed.",
-                "exception": error,
-                "transport": self,
-                "protocol": self._protocol,
-            }
-        )
+        message = f"Fatal error: protocol.{method}() call failed."
+        context = {"message": message, "exception": error, "transport": self, "protocol": self._protocol}
+        self._world.loop.call_exception_handler(context)
         self._force_close(error)
 
     # -- asyncio's interface ----------------------------------------------------------------------------------
 
     def write(self, data: Any) -> None:
-        """Send bytes; on a broken connection they go nowhere, as with asyncio."""
         if not isinstance(data, (bytes, bytearray, memoryview)):
             cpython.SocketTransport.write(self, data)  # raises TypeError, in the words of this Python
         if self._open and self._eof_sent:
@@ -404,17 +385,14 @@ class Endpoint(asyncio.Transport):
         self._process.after_disk(self.out.push, item)
 
     def write_eof(self) -> None:
-        """Close this direction."""
         if self._open and not self._eof_sent:
             self._eof_sent = True
             self._push(EOF)
 
     def can_write_eof(self) -> bool:
-        """Directions close one by one."""
         return True
 
     def close(self) -> None:
-        """Send what is written, then the end."""
         if not self._open or not self._process.alive:
             return
         self.write_eof()
@@ -422,10 +400,10 @@ class Endpoint(asyncio.Transport):
             self._open, self._flushing = False, True
         else:
             self._lose(None)
-        self.peer.out.kick()
+        self.peer.out.resume()
 
     def abort(self) -> None:
-        """Close at once: what the kernel has is sent, the rest is lost."""
+        """Close at once: the bytes that the kernel has taken are sent, and the rest is lost."""
         self._force_close(None)
 
     def _force_close(self, error: BaseException | None) -> None:
@@ -435,44 +413,35 @@ class Endpoint(asyncio.Transport):
             self._open = True
             self.write_eof()
             self._lose(error)
-            self.peer.out.kick()
+            self.peer.out.resume()
 
     def is_closing(self) -> bool:
-        """Whether it is closed or broken."""
         return not self._open
 
     def pause_reading(self) -> None:
-        """Let the other end wait."""
         self._reading = False
 
     def resume_reading(self) -> None:
-        """Go on."""
         self._reading = True
-        self.peer.out.kick()
+        self.peer.out.resume()
 
     def is_reading(self) -> bool:
-        """Whether bytes are taken."""
         return self._reading and self._open
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
-        """Speak through another protocol from now on."""
         self._protocol = protocol
 
     def get_protocol(self) -> asyncio.BaseProtocol:
-        """The protocol."""
         assert self._protocol is not None, "an endpoint is handed out with its protocol"
         return self._protocol
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
-        """More than `high` unsent bytes pause the program, at most `low` let it go on."""
         self._low, self._high = write_limits(high, low)
 
     def get_write_buffer_size(self) -> int:
-        """Bytes that have not arrived."""
         return self._buffered
 
     def get_write_buffer_limits(self) -> tuple[int, int]:
-        """Low and high."""
         return (self._low, self._high)
 
 
@@ -486,7 +455,7 @@ def _fill(protocol: asyncio.BufferedProtocol, data: bytes) -> None:
 
 
 def connected(world: NetWorld, a: tuple[str, Any, Any], b: tuple[str, Any, Any]) -> tuple[Endpoint, Endpoint]:
-    """Both ends of a new connection; for each its host, its own address and the other's as it sees them."""
+    """Create both ends of a connection, each from its host, its own address and its peer's."""
     left, right = Endpoint(world, *a), Endpoint(world, *b)
     left.peer, right.peer = right, left
     left.out, right.out = Pipe(world, left, right), Pipe(world, right, left)
@@ -494,7 +463,7 @@ def connected(world: NetWorld, a: tuple[str, Any, Any], b: tuple[str, Any, Any])
 
 
 class Server(asyncio.AbstractServer):
-    """A listening port of one process, or a path that stands for one."""
+    """The replacement of `asyncio.Server`."""
 
     def __init__(
         self, world: NetWorld, addresses: Sequence[tuple[str, Any]], accept: Callable[[], asyncio.BaseProtocol], *,
@@ -505,76 +474,65 @@ class Server(asyncio.AbstractServer):
         self.accept = accept
         self.process = world.current()
         self.context = contextvars.copy_context()
-        self._how = {"is_shared": is_shared, "only_ipv6": only_ipv6}
+        self._bind_options = {"is_shared": is_shared, "only_ipv6": only_ipv6}
         self._closed = False
         self._forever: asyncio.Future[None] | None = None
-        self._over = world.loop.create_future()  # closed, and with it what it accepted
+        self._finished = world.loop.create_future()  # closed, and with it what it accepted
         self._accepted: dict[Endpoint, None] = {}
 
     @property
     def sockets(self) -> tuple[Any, ...]:
-        """Sockets that know their addresses."""
         return () if self._closed else tuple(SimSocket.at(*address) for address in self.addresses)
 
     def check(self) -> None:
-        """Whether it could listen."""
+        """Raise `OSError` if an address is in use."""
         for address, port in self.addresses:
-            self.process.host.ports.check(port, address, **self._how)
+            self.process.host.ports.check(port, address, **self._bind_options)
 
     def take(self, endpoint: Endpoint) -> None:
-        """A client has connected; runs in the context of the server's process."""
+        """Accept a connection; runs in the context of the server's process."""
         endpoint.server = self
         self._accepted[endpoint] = None
         endpoint.attach(self.accept())
 
     def forget(self, endpoint: Endpoint) -> None:
-        """A connection that it accepted is over."""
+        """Note that an accepted connection has ended."""
         self._accepted.pop(endpoint, None)
-        self._look()
+        self._finish_if_done()
 
     def close(self) -> None:
-        """Listen no more; connections stay."""
         if self._closed:
             return
         self._closed = True
         self.process.host.ports.remove(self)
         if self._forever is not None:
             self._forever.cancel()
-        self._look()
+        self._finish_if_done()
 
     if sys.version_info >= (3, 13):
 
         def close_clients(self) -> None:
-            """Close the connections that it has accepted."""
             for endpoint in list(self._accepted):
                 endpoint.close()
 
         def abort_clients(self) -> None:
-            """Close them without sending what is buffered."""
             for endpoint in list(self._accepted):
                 endpoint.abort()
 
-    def _look(self) -> None:
-        # Before Python 3.12 nobody waited for the connections.
-        if self._closed and not self._over.done() and (sys.version_info < (3, 12) or not self._accepted):
-            self._over.set_result(None)
+    def _finish_if_done(self) -> None:
+        # Before Python 3.12, `wait_closed` did not wait for the connections.
+        if self._closed and not self._finished.done() and (sys.version_info < (3, 12) or not self._accepted):
+            self._finished.set_result(None)
 
     async def wait_closed(self) -> None:
-        """Wait for `close`, and since Python 3.12 for the connections."""
-        await asyncio.shield(self._over)
+        await asyncio.shield(self._finished)
 
     async def start_serving(self) -> None:
-        """Listen, if it does not yet."""
         if not self._closed and not self.is_serving():
             for address, port in self.addresses:
-                self.process.host.ports.add(port, address, self, **self._how)
+                self.process.host.ports.add(port, address, self, **self._bind_options)
 
     async def serve_forever(self) -> None:
-        """Wait until cancelled or closed, which cancels it.
-
-        Raises:
-            RuntimeError: it is closed, or somebody waits already.
-        """
         if self._forever is not None:
             raise RuntimeError(f"server {self!r} is already being awaited on serve_forever()")
         if self._closed:
@@ -588,11 +546,9 @@ class Server(asyncio.AbstractServer):
             self.close()
 
     def get_loop(self) -> asyncio.AbstractEventLoop:
-        """The simulator's loop."""
         return self.world.loop
 
     def is_serving(self) -> bool:
-        """Whether clients can connect."""
         return self.process.host.ports.has(self)
 
     def __repr__(self) -> str:
@@ -600,12 +556,12 @@ class Server(asyncio.AbstractServer):
 
 
 class DatagramEndpoint(asyncio.DatagramTransport):
-    """A socket for datagrams: each arrives once, twice or never."""
+    """A datagram transport; each datagram arrives once, twice or never."""
 
     def __init__(
         self, world: NetWorld, sock: SimSocket, remote: Address | None, protocol: asyncio.DatagramProtocol
     ) -> None:
-        self._peer = seen(*remote, sock.family) if remote is not None else None
+        self._peer = ports.seen(*remote, sock.family) if remote is not None else None
         super().__init__({"sockname": sock.bound, "peername": self._peer, "socket": sock})
         sock.endpoint = self
         self._world = world
@@ -624,7 +580,6 @@ class DatagramEndpoint(asyncio.DatagramTransport):
         )
 
     def sendto(self, data: bytes | bytearray | memoryview[Any], addr: Any = None) -> None:
-        """Send a datagram."""
         if not isinstance(data, (bytes, bytearray, memoryview)):
             raise TypeError(f"data argument must be a bytes-like object, not {type(data).__name__!r}")
         if self._remote is not None and addr not in (None, self._peer, self._remote):
@@ -637,64 +592,59 @@ class DatagramEndpoint(asyncio.DatagramTransport):
             self._protocol.error_received(error)
 
     def send(self, data: bytes, to: Any = None) -> None:
-        """Send a datagram, to where the socket is connected if to anywhere.
-
-        Raises:
-            OSError: it cannot be sent.
-        """
+        """Send a datagram, to the connected peer if there is one, or raise `OSError`."""
         to = self._remote or to
         if to is None:
             raise OSError(errno.EDESTADDRREQ, "Destination address required")
         if len(data) > DATAGRAM_BYTES_MAX:
             raise OSError(errno.EMSGSIZE, "Message too long")
-        here, address = self.process.host, plain("255.255.255.255" if to[0] == "<broadcast>" else to[0])
-        if is_broadcast(address) and not self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST):
+        here, address = self.process.host, ports.plain("255.255.255.255" if to[0] == "<broadcast>" else to[0])
+        if ports.is_broadcast(address) and not self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST):
             raise PermissionError(errno.EACCES, "Permission denied: broadcasts need allow_broadcast=True")
-        if is_group(address) or is_broadcast(address):
-            there = [
-                host for host in self._world.hosts.values() if host is not here or self._sock.hears_itself
+        if ports.is_group(address) or ports.is_broadcast(address):
+            targets = [
+                host for host in self._world.hosts.values() if host is not here or self._sock.loops_back
             ]
         else:
-            found = here.find_host(address)
-            if found is None and not is_address(address):
+            target = here.find_host(address)
+            if target is None and not ports.is_address(address):
                 raise socket.gaierror(socket.EAI_NONAME, f"Name or service not known: {address!r}")
-            there = [found] if found is not None else []
-            if found is not None and not is_address(address):
-                address = LOOPBACK if found is here else found.address
+            targets = [target] if target is not None else []
+            if target is not None and not ports.is_address(address):
+                address = ports.LOOPBACK if target is here else target.address
         own = self._local[0]
-        if is_loopback(own) and there != [here]:
+        if ports.is_loopback(own) and targets != [here]:
             raise OSError(errno.EINVAL, f"Invalid argument: {own} reaches its own host only")
-        if own in (ANY, ANY6):
-            own = source_address(here.address, address)
+        if own in (ports.ANY, ports.ANY6):
+            own = ports.source_address(here.address, address)
         message = ((own, self._local[1]), (address, to[1]), data)
-        for host in there:
+        for host in targets:
             self.process.after_disk(self._world.network.send, here.name, host.name, message)
 
     def receive(self, source: Address, data: bytes, address: str) -> None:
-        """A datagram has arrived at this address."""
+        """Handle a datagram that has arrived at this address."""
         if self._held is not None:
             if len(self._held) < HELD_DATAGRAMS_MAX:
                 self._held.append((source, data, address))
         elif self._open and self.process.alive and self._remote in (None, source):
             received: Any = self._protocol.datagram_received
-            if isinstance(self._protocol, ByHand):
+            if isinstance(self._protocol, KernelBuffer):
                 received = functools.partial(self._protocol.message_received, address)
-            told = seen(*source, self._sock.family)
-            self._world.loop.call_soon(received, data, told, context=self._context)
+            sender = ports.seen(*source, self._sock.family)
+            self._world.loop.call_soon(received, data, sender, context=self._context)
 
-    def hear(self, address: str, source: Address, data: bytes) -> None:
-        """A datagram for many has arrived; those for a group are for its members."""
-        if is_broadcast(address) or address in self._sock.groups:
+    def receive_multicast(self, address: str, source: Address, data: bytes) -> None:
+        """Handle a broadcast, or a multicast if the socket has joined its group."""
+        if ports.is_broadcast(address) or address in self._sock.groups:
             self.receive(source, data, address)
 
     def refused(self) -> None:
-        """Nobody listens where a datagram went; who sends to one address only is told."""
+        """Report an ICMP "port unreachable", which only a connected socket sees."""
         if self._open and self.process.alive and self._remote is not None:
             error = ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
             self._world.loop.call_soon(self._protocol.error_received, error, context=self._context)
 
     def close(self) -> None:
-        """Close the socket."""
         if self._open:
             self._open = False
             self.process.host.datagram_ports.remove(self)
@@ -703,41 +653,32 @@ class DatagramEndpoint(asyncio.DatagramTransport):
     abort = close
 
     def is_closing(self) -> bool:
-        """Whether it is closed."""
         return not self._open
 
     def pause_reading(self) -> None:
-        """Keep arriving datagrams until `resume_reading`."""
         self._held = self._held or []
 
     def resume_reading(self) -> None:
-        """Deliver the datagrams that were kept, and later ones."""
         held, self._held = self._held or [], None
         for datagram in held:
             self.receive(*datagram)
 
     def is_reading(self) -> bool:
-        """Whether datagrams are delivered."""
         return self._open and self._held is None
 
     def set_protocol(self, protocol: Any) -> None:
-        """Deliver to another protocol from now on."""
         self._protocol = protocol
 
     def get_protocol(self) -> asyncio.BaseProtocol:
-        """Return the current protocol."""
         return self._protocol
 
     def get_write_buffer_size(self) -> int:
-        """Return 0: a datagram is sent at once."""
         return 0
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
-        """Store the limits, which are never reached."""
         self._limits = write_limits(high, low)
 
     def get_write_buffer_limits(self) -> tuple[int, int]:
-        """Return the low and the high limit."""
         return self._limits
 
 

@@ -18,8 +18,9 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from splitbrain.harness.sim.fs import sqlite
-from splitbrain.harness.sim.fs.open_files import Files, Opened, RawFile, open_file
+from splitbrain.harness.sim.fs.open_files import Files, OpenFile, RawFile, open_file
 from splitbrain.harness.sim.kernel import cpython
+from splitbrain.harness.sim.kernel.failures import os_error
 from splitbrain.harness.sim.kernel.protocols import FIRST_FD
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net.sockets import (
@@ -181,7 +182,7 @@ def _guarded_mmap(real: Any) -> type:
     return Map
 
 
-def _simulated_file(file: Any) -> Opened | None:
+def _simulated_file(file: Any) -> OpenFile | None:
     files = current_files()
     return files.at(descriptor_of(file)) if files is not None and files.knows(descriptor_of(file)) else None
 
@@ -214,17 +215,17 @@ def _lock(
         return
     if any(span):
         raise NotSimulated("parts of a simulated file cannot be locked; lock the whole file")
-    process, locks, inode = opened.files.process, opened.files.tree.locks, opened.own
+    process, locks, inode = opened.files.process, opened.files.tree.locks, opened.copy_up()
     owner = opened if kind == "flock" else process
     if operation & fcntl.LOCK_UN:
-        locks.free(kind, inode, owner)
+        locks.release(kind, inode, owner)
         return
     if not operation & (fcntl.LOCK_SH | fcntl.LOCK_EX):
-        raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+        raise os_error(errno.EINVAL)
     wait_s = FIRST_WAIT_S
-    while not locks.take(kind, inode, owner, process, alone=bool(operation & fcntl.LOCK_EX)):
+    while not locks.take(kind, inode, owner, process, exclusive=bool(operation & fcntl.LOCK_EX)):
         if operation & fcntl.LOCK_NB:
-            raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
+            raise os_error(errno.EAGAIN)
         if not world.threads.sleep(wait_s):
             raise NotSimulated(
                 f"fcntl.{kind} in the event loop would stop the whole program until another gives the lock back; add "

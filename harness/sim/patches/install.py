@@ -68,7 +68,7 @@ def installed(world: PatchedWorld, unchanged: Bookmark | None = None) -> Iterato
     before = Active.world, Active.originals, NotSimulated.listener
     random_state = random.getstate()
     Active.world, Active.originals, NotSimulated.listener = world, (originals, aliases), world.on_unsupported
-    threads_before = threads.running(world.threads)
+    threads_before = threads.activate(world.threads)
     try:
         with time_patches.dates(world):
             functions = (*_functions(), *files.sqlite_functions())
@@ -82,7 +82,7 @@ def installed(world: PatchedWorld, unchanged: Bookmark | None = None) -> Iterato
             _variables(module)[name] = original
         _undo(originals)
         Active.world, Active.originals, NotSimulated.listener = before
-        threads.running(threads_before)
+        threads.activate(threads_before)
         random.setstate(random_state)
 
 

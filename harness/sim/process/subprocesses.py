@@ -1,16 +1,9 @@
-"""Python programs that a simulated program starts: processes of the same host.
+"""Subprocesses of simulated programs.
 
-Theory of operation
-    `subprocess` and `asyncio.create_subprocess_exec` run a command that begins with Python (`sys.executable`, or a name
-    like ``python3``) as a new process of the host that asks. It has modules, an environment and standard files of its
-    own, and shares the host's disk and ports. Its main program runs in a simulated thread. Pipes are simulated
-    connections.
-
-    It ends with an exit code, or by a signal. It is killed with its host, and paused with it.
-
-Rules of this module
-    1. Any other command is a foreign program, whose time and chance nobody could fix. It is refused.
-    2. What a child has written is read, whatever ends it.
+`subprocess` and `asyncio.create_subprocess_exec` can start Python (`sys.executable`, or a name like ``python3``) as a
+new process on the same host. The child has its own modules, environment and standard streams, and shares the host's
+disk and ports. Its main program runs in a simulated thread, and its pipes are simulated connections. It is killed and
+paused with its host. Any other command is rejected, because its clock and its randomness cannot be controlled.
 """
 
 from __future__ import annotations
@@ -66,11 +59,11 @@ class OsProcess(BaseProcess, Protocol):
 
 
 class Command:
-    """What Python is asked to run.
+    """A parsed Python command line.
 
     Attributes:
-        argv: as the program sees it.
-        module, code: with ``-m`` and ``-c``; else a script is run.
+        argv: the child's `sys.argv`.
+        module, code: the values of ``-m`` and ``-c``; with neither, a script is run.
     """
 
     def __init__(self, words: Sequence[Any], executable: Any = None) -> None:
@@ -103,7 +96,7 @@ class Command:
         self.argv = rest
 
     def run(self) -> None:
-        """Run it as the main program of the process that runs now."""
+        """Run the command as the main program of the current process."""
         main = sys.modules["__main__"]
         if self.module is not None:
             cpython.run_module_as_main(self.module)
@@ -118,10 +111,10 @@ class Command:
 
 
 class Child(subprocess.Popen):  # type: ignore[type-arg]
-    """As `subprocess.Popen`."""
+    """The replacement of `subprocess.Popen`."""
 
     def __new__(cls, *args: Any, **options: Any) -> Any:
-        """Who kept this class after a run gets a real process."""
+        """Start a real process if the caller has kept this class beyond a run."""
         return _Popen(*args, **options) if threads.simulated() is None else super().__new__(cls)
 
     def __init__(  # noqa: PLR0913, PLR0917 - as there
@@ -150,47 +143,47 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         parent = cast("OsProcess", simulated.world.current())
         self.process = child = parent.spawn(self, None if cwd is None else os.fsdecode(cwd))
         self.pid = child.pid
-        self._over = threading.Event()
-        self._watchers: list[Callable[[], None]] = []
-        ours, theirs = self._pipes((stdin, stdout, stderr))
-        child.environment = Environment(parent.environment, command.argv, theirs, env)
+        self._done = threading.Event()
+        self._callbacks: list[Callable[[], None]] = []
+        parent_ends, child_ends = self._pipes((stdin, stdout, stderr))
+        child.environment = Environment(parent.environment, command.argv, child_ends, env)
         is_text = text or universal_newlines or encoding or errors
         self.stdin, self.stdout, self.stderr = (
-            _file(sock, "wb" if at == 0 else "rb", bufsize, (encoding, errors) if is_text else None)
-            for at, sock in enumerate(ours)
+            _file(sock, "wb" if fd == 0 else "rb", bufsize, (encoding, errors) if is_text else None)
+            for fd, sock in enumerate(parent_ends)
         )
         self._child_created = True
         child.context().run(simulated.start, lambda: self._main(command))
 
-    def _pipes(self, asked: tuple[Any, ...]) -> tuple[list[Any], list[Any]]:
-        ours: list[Any] = []
-        theirs: list[Any] = []
-        for at, one in enumerate(asked):
-            mine: Any = None
-            given: Any
-            if one == subprocess.PIPE:
-                mine, given = socket.socketpair()
-                self.process.pipes.append(given)
-                self.process.standard_fds[at] = given.fileno()
-            elif one == subprocess.STDOUT and at == 2:
-                given = theirs[1]
+    def _pipes(self, streams: tuple[Any, ...]) -> tuple[list[Any], list[Any]]:
+        parent_ends: list[Any] = []
+        child_ends: list[Any] = []
+        for fd, stream in enumerate(streams):
+            parent_end: Any = None
+            child_end: Any
+            if stream == subprocess.PIPE:
+                parent_end, child_end = socket.socketpair()
+                self.process.pipes.append(child_end)
+                self.process.standard_fds[fd] = child_end.fileno()
+            elif stream == subprocess.STDOUT and fd == 2:
+                child_end = child_ends[1]
                 if 1 in self.process.standard_fds:
                     self.process.standard_fds[2] = self.process.standard_fds[1]
-            elif one == subprocess.DEVNULL:
-                given = open(os.devnull, "r" if at == 0 else "w", encoding="utf-8")  # noqa: PTH123, SIM115 - it stays open
-            elif one is None:
-                given = (sys.stdin, sys.stdout, sys.stderr)[at]
+            elif stream == subprocess.DEVNULL:
+                child_end = open(os.devnull, "r" if fd == 0 else "w", encoding="utf-8")  # noqa: PTH123, SIM115 - it stays open
+            elif stream is None:
+                child_end = (sys.stdin, sys.stdout, sys.stderr)[fd]
             else:
-                given = (
-                    one
-                    if hasattr(one, "write") or hasattr(one, "read")
-                    else os.fdopen(os.dup(one), "r" if at == 0 else "w")
+                child_end = (
+                    stream
+                    if hasattr(stream, "write") or hasattr(stream, "read")
+                    else os.fdopen(os.dup(stream), "r" if fd == 0 else "w")
                 )
-            ours.append(mine)
-            theirs.append(given)
-        return ours, theirs
+            parent_ends.append(parent_end)
+            child_ends.append(child_end)
+        return parent_ends, child_ends
 
-    # -- its life ---------------------------------------------------------------------------------------------
+    # -- running ----------------------------------------------------------------------------------------------
 
     def _main(self, command: Command) -> None:
         environment = self.process.environment
@@ -200,7 +193,7 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         try:
             command.run()
             for thread in threading.enumerate():
-                if thread is not threading.current_thread() and self._is_ours(thread):
+                if thread is not threading.current_thread() and self._must_be_joined(thread):
                     thread.join()
         except SystemExit as error:
             code = error.code
@@ -211,12 +204,12 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
             code = 1
         self.exit(code)
 
-    def _is_ours(self, thread: Any) -> bool:
+    def _must_be_joined(self, thread: Any) -> bool:
         simulated = getattr(thread, "splitbrain_thread", None)
         return simulated is not None and simulated.process is self.process and not thread.daemon
 
     def exit(self, code: Any) -> None:
-        """It has called `sys.exit`, or come to its end."""
+        """End the child, which has called `sys.exit` or returned."""
         if code is not None and not isinstance(code, int):
             sys.stderr.write(f"{code}\n")
             code = 1
@@ -226,39 +219,36 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         self.process.end(code or 0)
 
     def ended(self, code: int) -> None:
-        """For its host."""
+        """Record the exit code, and wake those who wait for it."""
         self.returncode = code
-        self._over.set()
-        watchers, self._watchers = self._watchers, []
-        for watcher in watchers:
-            watcher()
+        self._done.set()
+        callbacks, self._callbacks = self._callbacks, []
+        for callback in callbacks:
+            callback()
 
     def add_done_callback(self, callback: Callable[[], None]) -> None:
-        """Call back once it has ended."""
-        self._watchers.append(callback)
+        """Call back when the child has ended."""
+        self._callbacks.append(callback)
 
     # -- as `subprocess.Popen` ----------------------------------------------------------------------------------
 
     def poll(self) -> int | None:
-        """Its exit code, if it has ended."""
         return self.returncode
 
     def wait(self, timeout: float | None = None) -> int:
-        """Its exit code, once it has ended."""
-        if not self._over.wait(timeout):
+        if not self._done.wait(timeout):
             raise subprocess.TimeoutExpired(self.args, timeout or 0)
         assert self.returncode is not None, "it is over"
         return self.returncode
 
     def communicate(self, input: Any = None, timeout: float | None = None) -> tuple[Any, Any]:  # noqa: A002
-        """Write, read to the end, wait."""
-        found: list[Any] = [None, None]
+        output: list[Any] = [None, None]
 
-        def read(at: int, file: Any) -> None:
-            found[at] = file.read()
+        def read(fd: int, file: Any) -> None:
+            output[fd] = file.read()
 
-        files = [(at, file) for at, file in enumerate((self.stdout, self.stderr)) if file is not None]
-        readers = [threading.Thread(target=read, args=one, daemon=True) for one in files]
+        files = [(fd, file) for fd, file in enumerate((self.stdout, self.stderr)) if file is not None]
+        readers = [threading.Thread(target=read, args=pair, daemon=True) for pair in files]
         for reader in readers:
             reader.start()
         if self.stdin is not None:
@@ -269,10 +259,9 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         self.wait(timeout)
         for reader in readers:
             reader.join()
-        return found[0], found[1]
+        return output[0], output[1]
 
     def send_signal(self, sig: int) -> None:
-        """As `os.kill`."""
         if self.returncode is None:
             self.process.send_signal(sig)
 
@@ -283,7 +272,7 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         self.wait()
 
     def __del__(self, *_args: Any) -> None:
-        """The world ends what is left."""
+        """Do nothing: the world ends its processes."""
 
 
 def _file(sock: Any, mode: str, bufsize: int, text: tuple[str | None, str | None] | None) -> Any:
@@ -299,7 +288,7 @@ def _file(sock: Any, mode: str, bufsize: int, text: tuple[str | None, str | None
 async def start(
     loop: Any, protocol_factory: Any, args: Any, *, has_shell: bool, **options: Any
 ) -> tuple[Any, Any]:
-    """As `loop.subprocess_exec`."""
+    """Simulate `loop.subprocess_exec` and `loop.subprocess_shell`."""
     protocol = protocol_factory()
     waiter = loop.create_future()
     given = {name: options.pop(name, subprocess.PIPE) for name in ("stdin", "stdout", "stderr")}

@@ -1,19 +1,20 @@
-"""Threads of simulated programs: real ones of which one runs at a time, on virtual time.
+"""Threads of simulated programs: real threads, of which only one runs at a time.
 
 Theory of operation
-    A thread runs until it waits: for a lock (all of `threading`, `queue` and `concurrent.futures` is made of locks),
-    for a time, for the disk, for another thread. Then the loop goes on. Whoever can go on does so after a short time
-    that the seed draws, if its process lives and is not paused; so between a program's `await` of a thread and its
-    result other tasks run, as in reality, and a seed fixes in which order.
+    A thread runs until it blocks: on a lock (`threading`, `queue` and `concurrent.futures` are all built on locks), on
+    a sleep, or on the disk. Then the event loop continues. A thread that becomes runnable is resumed after a short
+    seeded delay, so threads and tasks interleave as in reality, but deterministically. Two real locks pass control:
 
-    Where the loop's own thread waits, the threads of its process run until it need not wait any more; time cannot pass
-    meanwhile, and if only that would help it is refused.
+        loop     resume(): releases `_go`, blocks on `back` . . . . . . . continues
+        thread   . . . . . runs until wait(): releases `back`, blocks on `_go`
+
+    If the event loop itself blocks on a lock, it runs the threads of its process until the lock is free. Time cannot
+    pass meanwhile; if nothing else would free the lock, the call is rejected.
 
 Rules of this module
-    1. A `SimLock` is a lock to every thread: what is made in a run and kept after it works in the real world.
-    2. The threads of a process that was killed never run again. At the end of the world they unwind, with `Ended`.
-    3. Locks from before the run are real. Where a thread waits for one that another holds, the run is given up after
-       `STUCK_S` seconds.
+    1. A `SimLock` works for every thread, so a lock that outlives its run still works.
+    2. The threads of a killed process never run again. When the world ends they are unwound with `Ended`.
+    3. Locks from before the run are real. A thread that blocks on one aborts the run after `STUCK_S` seconds.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from splitbrain.harness.sim.kernel.failures import Crashed
 from splitbrain.harness.sim.kernel.protocols import BaseProcess, BaseWorld
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 
-TURN_US = 1000  # within which a thread that can go on does so
+TURN_US = 1000  # the longest delay before a runnable thread resumes
 STUCK_S = 60.0  # of real time
 THREADS_MAX = 1000  # of one world at once
 UNWINDS_MAX = 20
@@ -47,16 +48,16 @@ _RLock, REAL_SIMPLE_QUEUE = threading.RLock, queue.SimpleQueue
 
 
 class Ended(BaseException):
-    """Thrown in a thread whose world is over. Not an `Exception`: no program may catch it."""
+    """Raised in a thread whose world has ended. It is not an `Exception`, so that programs do not catch it."""
 
 
 class SimThread:
     """One thread of a program.
 
     Attributes:
-        process: whose it is.
-        done: a lock that is held until it has ended.
-        ready: what will let it go on, if something will.
+        done: a lock that is held until the thread has ended.
+        ready: the timer that will resume it, if there is one.
+        ending: how often `Ended` has been raised in it.
     """
 
     def __init__(self, threads: Threads, process: BaseProcess, body: Callable[[], Any]) -> None:
@@ -73,7 +74,7 @@ class SimThread:
         self.ident = 0
 
     def begin(self) -> None:
-        """Make the real thread; it waits for its turn."""
+        """Start the real thread, which blocks until it is resumed."""
         self.ident = _start_new_thread(self._main, ())
 
     def _main(self) -> None:
@@ -81,12 +82,11 @@ class SimThread:
         self._go.acquire()
         try:
             if not self.ending:
-                context = contextvars.Context()
-                context.run(self._in_context)
+                contextvars.Context().run(self._in_context)
         except (Ended, Crashed, SystemExit):
             pass
-        except BaseException as error:  # noqa: BLE001 - it ends the thread, and nobody else
-            threads.raised(self, error)
+        except BaseException as error:  # noqa: BLE001 - it ends only this thread
+            threads.report(self, error)
         finally:
             self.alive = False
             cpython.unregister_thread(_get_ident())
@@ -101,8 +101,8 @@ class SimThread:
             sys.settrace(trace)  # as `Thread` does: for debuggers, coverage and recorders
         self._body()
 
-    def go(self) -> None:
-        """Let it run until it waits; for the loop's thread."""
+    def resume(self) -> None:
+        """Run the thread until it blocks; called by the event loop."""
         back = self._threads.back
         self.ready = None
         self._go.release()
@@ -113,7 +113,7 @@ class SimThread:
             )
 
     def wait(self) -> None:
-        """Let the loop go on until somebody calls `Threads.wake`; for the thread itself."""
+        """Block until `Threads.wake` resumes the thread; called by the thread itself."""
         if not self.ending:
             self._threads.back.release()
             self._go.acquire()
@@ -136,7 +136,7 @@ class Threads:
         self.known: dict[int, SimThread] = {}
 
     def start(self, body: Callable[[], Any]) -> SimThread:
-        """A thread of the process that runs now."""
+        """Start a thread in the running process."""
         if len(self.known) >= THREADS_MAX:
             raise RuntimeError("can't start new thread")
         thread = SimThread(self, self.world.current(), body)
@@ -146,17 +146,17 @@ class Threads:
         return thread
 
     def wake(self, thread: SimThread, delay_us: int | None = None) -> None:
-        """Let it go on soon, or then."""
+        """Schedule the thread to resume after `delay_us`, by default after a short random delay."""
         if thread.ready is None and thread.alive:
             turn_us = 1 + int(self._rng.random() * TURN_US) if delay_us is None else delay_us
-            thread.ready = self.world.call_for(thread.process, turn_us, thread.go)
+            thread.ready = self.world.call_for(thread.process, turn_us, thread.resume)
 
     def current(self) -> SimThread | None:
-        """The one that runs now; None in the loop's thread."""
+        """Return the running thread, or None in the event loop."""
         return self.known.get(_get_ident())
 
-    def in_turn(self, function: Callable[..., Any], *args: Any) -> Any:
-        """Call it, after all that other threads may do first: a pool hands out jobs in order, and they run in any."""
+    def run_job(self, function: Callable[..., Any], *args: Any) -> Any:
+        """Yield to other threads, then call the function: a pool hands out jobs in order, but they run in any."""
         thread = self.current()
         if thread is not None:
             self.wake(thread)
@@ -164,7 +164,7 @@ class Threads:
         return function(*args)
 
     def sleep(self, seconds: float) -> bool:
-        """Let so much pass on the clock of the host; False if the loop's own thread would have to stand still."""
+        """Sleep on the host's clock; return False if that would block the event loop."""
         thread = self.current()
         if thread is not None:
             delay_us = thread.process.host.clock.true_delay_us(round(min(seconds, 1e9) * 1e6))
@@ -184,20 +184,16 @@ class Threads:
             return False
         thread, wakeup = runnable[int(self._rng.random() * len(runnable))]
         wakeup.cancel()
-        thread.go()
+        thread.resume()
         return True
 
-    def raised(self, thread: SimThread, error: BaseException) -> None:
-        """What nobody caught in it."""
+    def report(self, thread: SimThread, error: BaseException) -> None:
+        """Pass an exception that ended a thread to the exception handler of its process."""
         context = {"message": f"Exception in thread {threading.current_thread().name}", "exception": error}
-        contextvars.Context().run(self._report, thread.process, context)
-
-    def _report(self, process: BaseProcess, context: dict[str, Any]) -> None:
-        process.enter()
-        self.world.loop.call_exception_handler(context)
+        thread.process.context().run(self.world.loop.call_exception_handler, context)
 
     def close(self) -> None:
-        """Unwind all that is left."""
+        """Unwind all remaining threads."""
         if not self.known:
             return
         logger = logging.getLogger("concurrent.futures")  # a pool would log the end of each of its threads
@@ -205,17 +201,17 @@ class Threads:
         for thread in list(self.known.values()):
             if thread.alive:
                 thread.ending = 1
-                thread.go()
+                thread.resume()
         logger.disabled = disabled
         queues = cpython.pool_threads()
-        for one in list(queues):
-            if hasattr(one, "splitbrain_thread"):
-                queues.pop(one, None)
+        for thread in list(queues):
+            if hasattr(thread, "splitbrain_thread"):
+                queues.pop(thread, None)
         self.known.clear()
 
 
 class _Running:
-    """The threads of the world that runs now, and the thread of its loop."""
+    """The threads of the running world, and the identifier of its event loop's thread."""
 
     threads: Threads | None = None
     loop_thread = 0
@@ -227,15 +223,15 @@ def in_thread() -> bool:
     return threads is not None and threads.current() is not None
 
 
-def running(threads: Threads | None) -> Threads | None:
-    """From now on these are the simulated threads; which were before."""
+def activate(threads: Threads | None) -> Threads | None:
+    """Make these the simulated threads, and return the previous ones."""
     before, _Running.threads = _Running.threads, threads
     _Running.loop_thread = _get_ident()
     return before
 
 
 def simulated() -> Threads | None:
-    """The simulation to which the thread that asks belongs."""
+    """Return the threads of the simulation that the calling thread belongs to, if any."""
     threads = _Running.threads
     if threads is not None and (_get_ident() == _Running.loop_thread or _get_ident() in threads.known):
         return threads
@@ -243,7 +239,7 @@ def simulated() -> Threads | None:
 
 
 class SimLock:
-    """A lock; see the module."""
+    """A `threading.Lock` on which simulated threads block in virtual time."""
 
     __slots__ = ("__weakref__", "_real", "_waiting")
 
@@ -252,7 +248,6 @@ class SimLock:
         self._waiting: list[SimThread] = []
 
     def acquire(self, blocking: bool = True, timeout: float = NEVER) -> bool:  # noqa: FBT001, FBT002 - the lock's signature
-        """As `threading.Lock`."""
         if self._real.acquire(False):
             return True
         if not blocking:
@@ -290,17 +285,15 @@ class SimLock:
         return True
 
     def release(self) -> None:
-        """As `threading.Lock`."""
         self._real.release()
         if self._waiting and _Running.threads is not None:
             thread = self._waiting.pop(0)
-            if thread.ready is not None:  # it would have gone on when its time was over
+            if thread.ready is not None:  # its timeout
                 thread.ready.cancel()
                 thread.ready = None
             _Running.threads.wake(thread)
 
     def locked(self) -> bool:
-        """As `threading.Lock`."""
         return self._real.locked()
 
     acquire_lock, release_lock, locked_lock = acquire, release, locked
@@ -315,16 +308,16 @@ class SimLock:
         self.release()
 
 
-# -- what takes the place of the standard library's ------------------------------------------------------------------
+# -- replacements for `threading` and `queue` -----------------------------------------------------------------
 
 
 def make_lock() -> Any:
-    """A lock for who asks."""
+    """Return a simulated lock to a simulated thread, and a real one to any other."""
     return _allocate() if simulated() is None else SimLock()
 
 
 def make_rlock() -> Any:
-    """A lock that its owner can take again."""
+    """Like `make_lock`, for `threading.RLock`."""
     return _RLock() if simulated() is None else cpython.PyRLock()
 
 
@@ -332,7 +325,6 @@ class SimpleQueue:
     """A queue made of locks for a simulated thread, and the standard library's for others."""
 
     def __new__(cls) -> Any:
-        """A queue for who asks."""
         return REAL_SIMPLE_QUEUE() if simulated() is None else cpython.PySimpleQueue()
 
     __class_getitem__: Any = classmethod(types.GenericAlias)
@@ -352,7 +344,7 @@ def start_thread(self: threading.Thread) -> None:
 
 
 def _body_of(thread: threading.Thread, threads: Threads) -> Callable[[], None]:
-    """Return what runs the thread in the context that `Thread(context=...)` or Python's settings ask for."""
+    """Return a function that runs the thread in the context that `Thread(context=...)` or Python's settings ask for."""
     context = cpython.thread_context(thread)
     if context is None and getattr(sys.flags, "thread_inherit_context", False):
         context = contextvars.copy_context()

@@ -1,18 +1,12 @@
-r"""A world of simulated hosts for anybody's asyncio programs: names, addresses, connections, clocks, power cuts.
+r"""Full-stack simulation: a world of hosts that run unmodified asyncio programs.
 
-Theory of operation
-    Each host runs one program, an async function. Its tasks and callbacks carry their process in a context variable,
-    which asyncio hands on from task to task; the loop looks at it before each callback: those of a dead process are
-    dropped, those of a paused one wait. So killing a process needs no help from the program, no `finally` block of
-    it runs, and what it had not stored in `Host.storage` is gone, as after a power cut.
+Each host runs one program, an async function. Its tasks and callbacks carry their process in a context variable, which
+asyncio hands on from task to task. The loop reads it before each callback: it drops those of a dead process, queues
+those of a paused one, and swaps in the process's global state. So a kill needs no help from the program and runs none
+of its `finally` blocks, as in a power cut.
 
-    Faults are the nemesis' (`nemesis.target.Target`): `World` is a cluster as the nemesis sees it.
-
-Rules of this module
-    1. One seed fixes the world: links, nodes and the test draw from named streams; equal times run in the order in
-       which they were scheduled.
-    2. What is not simulated (programs that are not Python, real sockets) is refused by name.
-    3. A program that ends or raises is a process that has exited: it is recorded, and not an error of the world.
+A run is deterministic for its seed. An operation that is not simulated raises `NotSimulated`. A program that returns or
+raises is a process that has exited, which is recorded and does not end the run.
 
 >>> async def server():
 ...     async def on_client(reader, writer):
@@ -35,6 +29,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import io
 import itertools
 import logging
@@ -44,11 +39,12 @@ from collections.abc import Callable, Coroutine, Iterator, Sequence
 from typing import Any, TypeVar
 
 from splitbrain.harness.seeds import Streams
-from splitbrain.harness.sim.isolation.environment import Environment, kept
+from splitbrain.harness.sim.isolation.environment import Environment, restoring_loggers
 from splitbrain.harness.sim.isolation.memory import Memory
 from splitbrain.harness.sim.isolation.modules import Switch
 from splitbrain.harness.sim.kernel.clock import SimClock
-from splitbrain.harness.sim.kernel.gc_control import collect_leftovers, kept_back
+from splitbrain.harness.sim.kernel.failures import os_error
+from splitbrain.harness.sim.kernel.gc_control import collect_young, collector_paused
 from splitbrain.harness.sim.kernel.loop import US_PER_S
 from splitbrain.harness.sim.kernel.network import NetworkParams, SimNetwork
 from splitbrain.harness.sim.kernel.protocols import FIRST_FD, FIRST_PID, BaseProcess
@@ -64,21 +60,21 @@ from splitbrain.nemesis.target import ClockRule, CrashPoint, Damage, DiskRule, R
 T = TypeVar("T")
 
 UNCAUGHT_MAX = 1000
-CLOCK_READS_MAX = 2_000_000  # at the clocks in one instant, of all programs
+CLOCK_READS_MAX = 2_000_000  # in one instant, by all programs
 TEST = "test"
 
 
 class World(HostWorld):
-    """See the module. Satisfies `nemesis.target.Target`.
+    """All hosts of one run, and their network; a `nemesis.target.Target`.
 
     Attributes:
-        uncaught: what asyncio would have logged of tasks and callbacks, for each as (host, message).
-        inline_executor: functions for executors run at once, in the loop; otherwise in simulated threads.
-        switch: gives each process modules of its own; None where they share those that are loaded.
-        memory: gives each process what installed packages keep; None as above.
-        unsupported: what was refused, for each as (host, message), whether or not the program caught it.
+        uncaught: the errors that asyncio would have logged, each as (host, message).
+        inline_executor: whether an executor's functions run at once in the loop, and not in simulated threads.
+        switch, memory: give each process its own modules and its own state of installed packages; set by `isolated`.
+        unsupported: the unsupported operations that were tried, each as (host, message), even if the error was caught.
+        clocks_agree: whether no monotonic clock has ever drifted.
         checks: are called after each callback of a program.
-        observer: is told who, and what happens there; it changes nothing.
+        observer: is called with the source and the text of each event; it changes nothing.
     """
 
     def __init__(
@@ -90,7 +86,7 @@ class World(HostWorld):
         self.threads = Threads(self)
         self.switch: Switch | None = None
         self.memory: Memory | None = None
-        self.sockets: dict[int, Any] = {}  # that programs made themselves and asked for their number
+        self.sockets: dict[int, Any] = {}  # by descriptor
         self.next_pid = itertools.count(FIRST_PID).__next__
         self.next_fd = itertools.count(FIRST_FD).__next__  # of sockets and open files
         self.loop: WorldLoop = WorldLoop(self)
@@ -100,21 +96,21 @@ class World(HostWorld):
         self.host_by_address: dict[str, Host] = {}  # by address
         self.uncaught: list[tuple[str, str]] = []
         self.unsupported: dict[tuple[str, str], None] = {}
-        self.clocks_agree = True  # no monotonic clock has ever been wrong
+        self.clocks_agree = True
         self.observer: Callable[[str, str], None] | None = None
         self.checks: tuple[Callable[[], None], ...] = ()
-        self._runs = False
+        self._is_running = False
         self._clock_read_at_us = self._clock_reads = 0
-        self._environment: Environment | None = None  # those that Python has now
+        self._environment: Environment | None = None  # the installed one
         self._test = self._add(TEST, None)
         self._outside = SimProcess(self._test)
 
     def host(self, name: str, program: Program) -> Host:
-        """Add a host that runs the program; it starts with the world, or at once where that runs."""
+        """Add a host that runs the program; it starts with the world, or at once if that is running."""
         if name in self.hosts:
             raise ValueError(f"there are two hosts named {name!r}; give each its own name")
         host = self._add(name, program)
-        if self._runs:
+        if self._is_running:
             host.start()
         return host
 
@@ -127,37 +123,40 @@ class World(HostWorld):
         return host
 
     def run(self, test: Callable[[], Coroutine[Any, Any, T]], *, limit_s: float = 3600.0) -> T:
-        """Start all hosts, run the test on the host ``test``, end the world; its result or its exception.
+        """Start all hosts, run the test on the host ``test``, end the world, and return the test's result.
 
         Raises:
-            SimDeadlock: the test waits for something that can never happen, or is not over after `limit_s`.
-            NotSimulated: a program asked for something real.
+            SimDeadlock: the test waits for something that can never happen, or has not ended after `limit_s`.
+            NotSimulated: a program tried an unsupported operation.
         """
         process = self._test.process = SimProcess(self._test)
         process.modules, process.environment = self._outside.modules, self._outside.environment
-        with kept_back(), kept() if self.memory is None else contextlib.nullcontext(), self.patched():
+        with (
+            collector_paused(),
+            restoring_loggers() if self.memory is None else contextlib.nullcontext(),
+            self.patched(),
+        ):
             try:
                 for host in self.hosts.values():
                     host.start()
-                self._runs = True
+                self._is_running = True
                 self.loop.limit(limit_s)
                 return process.context().run(self.loop.run_until_complete, test())
             finally:
-                self._runs, self.observer = False, None
+                self._is_running, self.observer = False, None
                 for host in self.hosts.values():
                     host.kill()
-                with _unheard():
+                with _silenced():
                     self.loop.close()
                     self.threads.close()
-                    collect_leftovers()
+                    collect_young()
                 self.switch_to(self._outside)
 
     def patched(self) -> contextlib.AbstractContextManager[None]:
-        """Time and chance of this world, for what is done before it runs."""
+        """Patch the standard library for this world, for code that runs before `run`."""
         return install.installed(self, self.memory.unchanged if self.memory is not None else None)
 
     def current(self) -> SimProcess:
-        """The process that runs now."""
         return current_process.get(self._outside)
 
     # -- the nemesis' side ------------------------------------------------------------------------------------
@@ -168,83 +167,67 @@ class World(HostWorld):
         return [name for name in self.hosts if name != TEST]
 
     async def leader(self) -> str | None:
-        """Nobody knows: the drawn nodes stand."""
+        """Return None: the leader of an arbitrary program is unknown."""
         return None
 
     async def set_network(self, rules: Ruleset) -> None:
-        """Replace all rules."""
         self.network.set_rules(rules)
 
     async def kill(self, node: str) -> None:
-        """See `Host.kill`."""
         self.hosts[node].kill()
 
     async def start(self, node: str) -> None:
-        """See `Host.start`."""
         self.hosts[node].start()
 
     async def pause(self, node: str) -> None:
-        """See `Host.pause`."""
         self.hosts[node].pause()
 
     async def resume(self, node: str) -> None:
-        """See `Host.resume`."""
         self.hosts[node].resume()
 
     async def set_clock(self, node: str, rule: ClockRule) -> None:
-        """Make the clocks of a host exactly this."""
         self.hosts[node].clock.set_rule(rule)
         self.clocks_agree = self.clocks_agree and self.hosts[node].clock.rate == 1.0
 
     async def set_disk(self, node: str, rule: DiskRule) -> None:
-        """Make the disk of a host exactly this."""
         self.hosts[node].files.set_rule(rule)
 
     async def damage_disk(self, node: str, damage: Damage) -> str:
-        """Damage the disk of a host on which nothing runs."""
         return self.hosts[node].files.damage(damage)
 
     async def set_slowness(self, node: str, factor: float) -> None:
-        """See `Host.set_slowness`."""
         self.hosts[node].set_slowness(factor)
 
     async def set_crash_point(self, node: str, point: CrashPoint | None) -> None:
-        """See `Host.crash_point`."""
         self.hosts[node].crash_point = point
 
     def reset_connections(self, a: str, b: str) -> None:
         """Break all connections between two hosts; both ends see it at once."""
         for endpoint in self._between(a, b):
-            endpoint.reset(ConnectionResetError(104, "Connection reset by peer"))
+            endpoint.reset(os_error(errno.ECONNRESET))
 
     def half_open(self, a: str, b: str) -> None:
         """Break the ends at `b` of all connections with `a`, which notices when it next sends."""
         for endpoint in self._between(a, b):
             if endpoint.host == b:
-                endpoint.reset(ConnectionResetError(104, "Connection reset by peer"))
+                endpoint.reset(os_error(errno.ECONNRESET))
 
-    def _between(self, a: str, b: str) -> list[Endpoint]:
-        found: list[Endpoint] = []
+    def _between(self, a: str, b: str) -> Iterator[Endpoint]:
         for here, there in ((a, b), (b, a)):
-            process = self.hosts[here].process
-            found += (
-                [end for end in process.endpoints if end.peer.host == there] if process is not None else []
-            )
-        return found
+            if (process := self.hosts[here].process) is not None:
+                yield from [endpoint for endpoint in process.endpoints if endpoint.peer.host == there]
 
     # -- the loop's side --------------------------------------------------------------------------------------
 
     def call_for(
         self, process: BaseProcess, delay_us: int, callback: Callable[[], object]
     ) -> asyncio.TimerHandle:
-        """Schedule a callback of that process: it waits while the process is paused, and dies with it."""
         when_s = (self.loop.now_us + delay_us) / US_PER_S
         handle = asyncio.TimerHandle(when_s, callback, (), self.loop, process.context())
         self.loop.post(delay_us, self.loop.dispatch, handle)
         return handle
 
     def read_clock(self) -> SimClock:
-        """Return the current host's clock; raise `NotSimulated` if a program polls it in a busy loop."""
         if self.loop.now_us != self._clock_read_at_us:
             self._clock_read_at_us, self._clock_reads = self.loop.now_us, 0
         self._clock_reads += 1
@@ -257,12 +240,10 @@ class World(HostWorld):
         return host.clock
 
     def on_unsupported(self, error: NotSimulated) -> None:
-        """Record that the running program has tried an unsupported operation."""
         if len(self.unsupported) < UNCAUGHT_MAX:
             self.unsupported[self.current().host.name, str(error)] = None
 
     def switch_to(self, process: SimProcess) -> None:
-        """The process runs now."""
         if self.switch is None or self.switch.holds is process.modules:
             return
         self.switch.to(process.modules)
@@ -275,7 +256,7 @@ class World(HostWorld):
 
     @contextlib.contextmanager
     def isolated(self, scenario: Any = None) -> Iterator[None]:
-        """From here to the end each process has modules and memory of its own, the test too.
+        """Give each process, the test's too, its own modules and global state for the length of the block.
 
         Args:
             scenario: a function from which all programs of the run can be reached.
@@ -299,21 +280,20 @@ class World(HostWorld):
             self.switch.back()
 
     def log(self, message: str, host: str | None = None) -> None:
-        """What asyncio would log, on the host that runs now unless another is named."""
+        """Record an error that asyncio would log, by default for the current host."""
         name = host or self.current().host.name
         if len(self.uncaught) < UNCAUGHT_MAX:
             self.uncaught.append((name, message))
         self.emit(name, message)
 
-    def emit(self, who: str, what: str) -> None:
-        """Tell the observer, if there is one."""
+    def emit(self, source: str, message: str) -> None:
         if self.observer is not None:
-            self.observer(who, what)
+            self.observer(source, message)
 
 
 @contextlib.contextmanager
-def _unheard() -> Iterator[None]:
-    """Show nothing that programs print and log: they are dead, but Python runs `finally` blocks when it frees them."""
+def _silenced() -> Iterator[None]:
+    """Hide the output of dead programs, whose `finally` blocks run when Python frees them."""
     level, hook = logging.root.manager.disable, sys.unraisablehook
     logging.disable(logging.CRITICAL)
     sys.unraisablehook = lambda _: None

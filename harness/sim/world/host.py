@@ -1,12 +1,10 @@
-"""One machine of a `HostWorld`: a program that is killed, paused, slowed and crashed, on files that outlive it.
+"""A machine of a `World`, and the processes that run on it.
 
-Theory of operation
-    Every callback of a process passes `admit` while its host is `held`: paused, slow, or busy with a disk that its
-    program waits for without an executor. What cannot run yet is kept in order and run in order. A slow process takes
-    `EVENT_US` times (factor - 1) for each callback.
+While a host is `held` (paused, slow, or blocked on its disk), each of its callbacks passes `Host.admit`. Those that
+cannot run yet are queued, and later run in order. On a slow host each callback takes `EVENT_US` times (factor - 1).
 
-    A process that reaches its crash point ends there, with all its connections, and its disk is as the disk was when
-    what it had asked for was done: a sync that it never learned of has happened.
+A process that reaches its crash point dies there. The disk first completes its requests, so a sync can have happened
+although the process never learned of it.
 """
 
 from __future__ import annotations
@@ -32,6 +30,7 @@ from splitbrain.harness.sim.isolation.modules import Modules, Switch
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.sim.kernel.failures import Crashed
+from splitbrain.harness.sim.kernel.loop import NEVER_US
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net.ports import ANY6, Ports, is_broadcast, is_group, is_loopback, plain
 from splitbrain.harness.sim.net.protocols import NetHost
@@ -43,8 +42,7 @@ from splitbrain.nemesis.target import CrashPoint
 Program = Callable[[], Coroutine[Any, Any, Any]]
 INBOX_MAX = 100_000
 EPHEMERAL_PORT, EPHEMERAL_PORTS = 49_152, 16_384
-EVENT_US = 100  # what a callback costs a process at its own pace; only counted on a slow host
-FOREVER_US = 1 << 62
+EVENT_US = 100  # the cost of one callback at normal speed; charged only on a slow host
 LOST_SHOWN = 4  # files
 CHILDREN_MAX = 1000  # of one host at once
 OWN_NAMES = ("", "0.0.0.0", "::", "localhost", "::1")  # noqa: S104 - names, not a bind
@@ -89,22 +87,22 @@ def run_callback(handle: asyncio.Handle) -> None:
 
 
 class SimProcess(PatchedProcess):
-    """One life of a host's program."""
+    """One incarnation of a host's program, or a child process of it."""
 
     def __init__(self, host: Host) -> None:
         self.host: Host = host
         self.alive = True
         self.pid: int = host.world.next_pid()
-        self.child: Child | None = None  # what its parent knows of it
+        self.child: Child | None = None  # the `Popen` that its parent holds
         self.pipes = []
         self.standard_fds = {}
         self.environment: Environment | None = None
         self.endpoints: dict[Endpoint, None] = {}
         self.main: asyncio.Task[Any] | None = None
         self.executor: Any = None  # the default one
-        self.modules: Modules = {}  # of the program, as this life has them
+        self.modules: Modules = {}  # its copies of the program's modules
         self.handlers: dict[int, Any] = {}  # of signals
-        self.loop_handlers: dict[int, asyncio.Handle] = {}  # those that the loop calls, which come first
+        self.loop_handlers: dict[int, asyncio.Handle] = {}  # set through the loop; these take precedence
         self.files: Files | None = (
             Files(self, host.tree, host.world.next_fd) if host.tree is not None else None
         )
@@ -177,28 +175,27 @@ class SimProcess(PatchedProcess):
         return number not in HARMLESS and has_default and number not in self.loop_handlers
 
     def run_at_exit(self) -> None:
-        """What the program has left with `atexit`, the last first, and in files that it has not closed."""
         while self.at_exit:
             try:
                 self.at_exit.pop()()
-            except Exception as error:  # noqa: BLE001 - as Python: it is told, and the others run
+            except Exception as error:  # noqa: BLE001 - like Python, log it and run the others
                 self.host.world.log(f"Exception ignored in atexit callback: {error!r}")
         if self.files is not None:
             self.files.flush()
 
 
 class Host(NetHost):
-    """One machine.
+    """One simulated machine.
 
     Attributes:
-        name, address: how others reach it.
-        storage: what outlives the process, at once and for certain.
-        files: its disk, which outlives the process as a disk does.
+        name, address: the name and the IPv4 address by which other hosts reach it.
+        storage: a dictionary that survives kills; each change is durable at once.
+        files: its disk, on which only synced data is certain to survive a kill.
         clock: its clocks.
-        exits: how each life of its program ended.
-        crash_point: where the program is to die, once.
-        held: its callbacks have to ask `admit`.
-        on_end: is told how a life of its program ended.
+        exits: how each incarnation of its program ended.
+        crash_point: the point at which the program is to die, once.
+        held: whether its callbacks must pass `admit`.
+        on_end: is called with the way in which an incarnation ended.
         waited: how often a callback waited for a slow program.
     """
 
@@ -210,7 +207,7 @@ class Host(NetHost):
         self.files.blocks = self._wait_for_disk
         self.files.reached = self.reached
         self.clock = SimClock(world.loop)
-        # The test has no program, and none of this.
+        # The test's host has no program, and uses the real disk.
         self.tree = None if program is None else Tree(self.files, self.clock.unix_ns)
         self.exits: list[str] = []
         self.crash_point: CrashPoint | None = None
@@ -221,7 +218,7 @@ class Host(NetHost):
         self.datagram_ports = Ports()
         self.process: SimProcess | None = None
         self.children: dict[SimProcess, None] = {}  # that the program has started
-        self.inbox: deque[tuple[SimProcess, asyncio.Handle]] = deque()  # what waits while it is paused
+        self.inbox: deque[tuple[SimProcess, asyncio.Handle]] = deque()  # queued while it is held
         self.paused = False
         self.rng = world.streams.stream(f"node/{name}")
         self.world = world
@@ -234,14 +231,12 @@ class Host(NetHost):
         world.network.attach(name, self._on_datagram)
 
     def free_port(self) -> int:
-        """A port that nobody listens on."""
         for port in itertools.islice(self._free_ports, EPHEMERAL_PORTS):
             if port not in self.ports and port not in self.datagram_ports:
                 return port
         raise OSError(errno.EADDRNOTAVAIL, f"Cannot assign requested address: no port of {self.name} is free")
 
     def find_host(self, name: str | None) -> Host | None:
-        """Return the host that a name or an address means on this one."""
         if name is None or name in OWN_NAMES or name.startswith("127."):
             return self
         host = self.world.hosts.get(name) or self.world.host_by_address.get(name)
@@ -254,7 +249,7 @@ class Host(NetHost):
 
     @property
     def skew_us(self) -> int:
-        """How far its wall clock is ahead, faults aside."""
+        """The offset of its wall clock, in addition to that of faults."""
         return self.clock.skew_us
 
     @skew_us.setter
@@ -272,9 +267,7 @@ class Host(NetHost):
         process = self.process
         assert process is not None, "started"
         assert self._program is not None, "only hosts with a program are started"
-        if decimal := sys.modules.get(
-            "decimal"
-        ):  # its context would be the very object of who started the host
+        if decimal := sys.modules.get("decimal"):  # or it would share the context of its starter
             decimal.setcontext(decimal.getcontext().copy())
         try:
             process.main = asyncio.ensure_future(self._program())
@@ -294,7 +287,7 @@ class Host(NetHost):
         self._end("exited" if error is None else f"raised {error!r}")
 
     def exit(self, process: SimProcess, code: Any) -> None:
-        """The process has called `sys.exit`."""
+        """End a process that has called `sys.exit`."""
         if process is self.process:
             self._end("exited" if code in (None, 0) else f"exited with {code!r}")
         elif process.child is not None:
@@ -305,13 +298,13 @@ class Host(NetHost):
         self._end("killed")
 
     def signal(self, number: int, process: SimProcess | None = None) -> None:
-        """Send the program a signal, or a process it has started; SIGTERM ends it if it has no handler for that."""
+        """Send a signal to the program, or to one of its children; without a handler, SIGTERM ends it."""
         process = process or self.process
         if process is not None:
             process.send_signal(number)
 
     def deliver_signal(self, process: SimProcess, number: int) -> None:
-        """Do what the signal does."""
+        """Run the handler of a signal, or its default action."""
         if number == signal.SIGKILL:
             process.loop_handlers.clear()
             process.handlers.clear()
@@ -328,11 +321,7 @@ class Host(NetHost):
                 process.end(-number)
 
     def reached(self, point: CrashPoint) -> None:
-        """The program is at this point of what it does; it may be its last.
-
-        Raises:
-            Crashed: it is.
-        """
+        """Kill the program and raise `Crashed` if this is the armed crash point."""
         if self.crash_point == point and self.process is not None:
             self.crash_point = None
             self._end(f"crashed {point}", self.files.end_us)
@@ -349,37 +338,37 @@ class Host(NetHost):
         self.held = self._event_us > 0
         self.ports.clear()
         self.datagram_ports.clear()
-        for one in (process, *self.children):
-            one.alive = False
-            for endpoint in list(one.endpoints):
+        for member in (process, *self.children):
+            member.alive = False
+            for endpoint in list(member.endpoints):
                 endpoint.die()
-            one.endpoints.clear()
+            member.endpoints.clear()
         self.children.clear()
         if lost := self.files.crash(at_us):
             more = f" and {len(lost) - LOST_SHOWN} more" if len(lost) > LOST_SHOWN else ""
             self.world.emit(self.name, f"lost what was not synced: {', '.join(lost[:LOST_SHOWN])}{more}")
 
-    # -- who may run when -------------------------------------------------------------------------------------
+    # -- scheduling -------------------------------------------------------------------------------------------
 
     def pause(self) -> None:
-        """SIGSTOP."""
+        """Stop the program, like SIGSTOP."""
         if self.process is not None:
             self.paused = self.held = True
 
     def resume(self) -> None:
-        """SIGCONT: what has waited runs, in order."""
+        """Continue the program, like SIGCONT; its queued callbacks run in order."""
         if self.paused:
             self.paused = False
             self._drain_in(0)
 
     def set_slowness(self, factor: float) -> None:
-        """Let the program take `factor` times as long for each callback; 1 is its own pace."""
+        """Make each callback take `factor` times as long; 1 is normal speed."""
         self._event_us = round(EVENT_US * (factor - 1.0)) if factor > 1.0 else 0
         self.held = True
         self._drain_in(0)
 
     def admit(self, process: SimProcess, handle: asyncio.Handle) -> bool:
-        """Whether a callback may run now, on a host that is held; if not, it is kept."""
+        """Whether a callback of a held host may run now; if not, queue it."""
         now_us = self.world.loop.now_us
         if not (self.paused or self.inbox or now_us < self._busy_until_us):
             self._busy_until_us = now_us + self._event_us
@@ -402,12 +391,12 @@ class Host(NetHost):
         self._drain_in(self._busy_until_us - self.world.loop.now_us)
 
     def _drain_in(self, wait_us: int) -> None:
-        if not self._draining and wait_us < FOREVER_US // 2:
+        if not self._draining and wait_us < NEVER_US // 2:
             self._draining = True
             self.world.loop.post(wait_us, self._drain)
 
     def _drain(self) -> None:
-        """Run what waits, as fast as the process is."""
+        """Run queued callbacks at the speed of the host."""
         self._draining = False
         loop = self.world.loop
         while not self.paused:
@@ -425,7 +414,7 @@ class Host(NetHost):
                     run_callback(handle)
 
     def _wait_for_disk(self) -> None:
-        """The program asked the disk for something: its thread, or all of it, stands still until that is done."""
+        """Block the calling thread, or else the whole host, until the disk has completed its requests."""
         thread = self.world.threads.current()
         if thread is not None:
             while (end_us := self.files.end_us) is None or end_us > self.world.loop.now_us:
@@ -437,19 +426,19 @@ class Host(NetHost):
             return
         self.held = True
         end_us = self.files.end_us
-        self._busy_until_us = self.disk_busy_until_us = FOREVER_US if end_us is None else end_us
+        self._busy_until_us = self.disk_busy_until_us = NEVER_US if end_us is None else end_us
         if end_us is None:
-            self.files.when_unstalled(self._disk_goes_on)
+            self.files.when_unstalled(self._on_disk_unstalled)
 
-    def _disk_goes_on(self) -> None:
+    def _on_disk_unstalled(self) -> None:
         self._wait_for_disk()
         self._drain_in(self._busy_until_us - self.world.loop.now_us)
 
     def _on_datagram(self, src: str, message: Any) -> None:
         source, (address, port), data = message
         if is_group(address) or is_broadcast(address):
-            for endpoint in self.datagram_ports.everybody(port, address):
-                endpoint.hear(address, source, data)
+            for endpoint in self.datagram_ports.find_all(port, address):
+                endpoint.receive_multicast(address, source, data)
             return
         bound = self.datagram_ports.find(port, address, source)
         if bound is not None:

@@ -653,8 +653,8 @@ def test_the_state_of_unused_packages_is_never_read(imported):
         "warnings.simplefilter('ignore', Deprecated)\n"
     )
     assert_isolated(lambda name: [name] if package.watched == [] else [])
-    assert "kept_watched" in memory._Known.places.packages
+    assert "kept_watched" in memory._Cache.state.packages
     package.reads[0] = 0
     assert_isolated(lambda name: [name])
     assert package.reads[0] == 0
-    assert "kept_watched" not in memory._Known.places.packages
+    assert "kept_watched" not in memory._Cache.state.packages
