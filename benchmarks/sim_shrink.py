@@ -26,7 +26,7 @@ from splitbrain.harness.shrink.shrinker import Budget, shrink
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import config_of
-from splitbrain.harness.systems import SYSTEMS
+from splitbrain.harness.systems import by_name
 
 OPERATIONS_MAX, FAULTS_MAX = 12, 5
 
@@ -41,7 +41,7 @@ def main():
     parser.add_argument("bugs", nargs="*", metavar="BUG")
     args = parser.parse_args()
     rows = []
-    for bug in args.bugs or [name for name, bug in SYSTEMS["raft"].bugs.items() if bug.breaks]:
+    for bug in args.bugs or [name for name, bug in by_name("raft").bugs.items() if bug.breaks]:
         plan = failing(bug, args.look_s)
         if plan is None:
             print(f"{bug}: not found in {args.look_s:g} s", flush=True)

@@ -44,7 +44,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     add(
         "--system", metavar="NAME",
-        help=f"the system under test: {', '.join(systems.SYSTEMS)}, or your own as FILE.py:CLASS, see "
+        help=f"the system under test: {', '.join(systems.names())}, or your own as FILE.py:CLASS, see "
         f"docs/own-system.md (default {d.system})",
     )  # fmt: skip
     add(

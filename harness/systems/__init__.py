@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import TYPE_CHECKING
 
@@ -16,11 +15,7 @@ RAFT = "raft"
 
 @cache
 def by_name(name: str) -> Driver:
-    """Return the driver for a known name, for FILE.py:CLASS or for maelstrom:COMMAND.
-
-    Raises:
-        ConfigError: there is none.
-    """
+    """Return the driver for a known name, for FILE.py:CLASS or for maelstrom:COMMAND, or raise `ConfigError`."""
     # Each is imported when it is asked for: the process of the clients needs none of the reference system.
     if name == RAFT:
         from splitbrain.harness.systems.raft import RaftDriver  # noqa: PLC0415
@@ -36,21 +31,8 @@ def by_name(name: str) -> Driver:
     return ExternalDriver(system_at(name), name)
 
 
-class _Systems(Mapping[str, "Driver"]):
-    """The drivers of all known systems, imported on first use."""
+def names() -> tuple[str, ...]:
+    """Return the names of all known systems."""
+    from splitbrain.harness.systems import adapters  # noqa: PLC0415
 
-    def __getitem__(self, name: str) -> Driver:
-        if name not in list(self):
-            raise KeyError(name)
-        return by_name(name)
-
-    def __iter__(self) -> Iterator[str]:
-        from splitbrain.harness.systems.adapters import names  # noqa: PLC0415
-
-        return iter((RAFT, *names()))
-
-    def __len__(self) -> int:
-        return len(list(iter(self)))
-
-
-SYSTEMS: Mapping[str, Driver] = _Systems()
+    return RAFT, *adapters.names()

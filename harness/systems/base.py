@@ -137,18 +137,6 @@ class DigestingService(Protocol):
         """What was answered; a ValueError where that makes no sense."""
 
 
-class Bug(Protocol):
-    """A seeded bug of a system: one decision made wrongly."""
-
-    @property
-    def name(self) -> str:
-        """What `--bug` takes."""
-
-    @property
-    def summary(self) -> str:
-        """What is wrong, in a sentence."""
-
-
 class Call(NamedTuple):
     """A request as it goes over HTTP."""
 

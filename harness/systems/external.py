@@ -27,16 +27,15 @@ GRACE_S = 0.05  # so that it is rather the driver that says that its time is up
 
 
 class ExternalService:
-    """How its nodes run; see `harness.systems.base.Service`.
+    """The `harness.systems.base.Service` of a `System`.
 
     Attributes:
-        place: by which the process of the clients finds the system.
-        keep: what to keep of the directory of a node.
-        programs: files of this machine that nodes run.
-        install: what brings its programs into an image.
-        ready_timeout_s: how long a new cluster may take.
-        look_timeout_s: how long a node may take to say whether it leads.
-        tells_digests: whether the system says what a node holds.
+        place: the import spec by which the clients' process finds the system.
+        keep: the files of a node's directory that are stored with the run.
+        programs: the files of this machine that nodes run.
+        install: the shell command that installs the system into an image.
+        ready_timeout_s, look_timeout_s: the time limits for a new cluster, and for a node to say whether it leads.
+        tells_digests: whether the system reports the contents of a node.
     """
 
     status_path = leader_path = ""
@@ -57,17 +56,13 @@ class ExternalService:
     def argv(
         self, python: str, node: str, addresses: Mapping[str, str], data: Path, bug: str | None
     ) -> list[str]:
-        """A node's programs, started where it runs."""
+        """Return the command line that starts a node's programs."""
         del bug
         order = self.order(Node(node, addresses[node], str(data), dict(addresses), python))
         return [python, "-m", "splitbrain.nemesis.linux.programs", order.encode()]
 
     def order(self, node: Node) -> Order:
-        """What the system says that a node needs.
-
-        Raises:
-            ConfigError: it does not say it.
-        """
+        """Ask the system for a node's commands and files; raise `ConfigError` if that fails."""
         system = self.system
         # Where programs are on this machine, and where they were brought to on others.
         path = [str(program.parent) for program in self.programs]
@@ -86,25 +81,25 @@ class ExternalService:
             ) from error
 
     def serving_argv(self) -> list[str]:
-        """The process of the clients."""
+        """Return the command line of the clients' process."""
         return [sys.executable, "-m", "splitbrain.harness.systems.serving", self.place]
 
     def event(self, line: str) -> tuple[int, str, dict[str, Any]] | None:
-        """Its logs are not understood."""
+        """Return None: its logs are not parsed."""
         del line
         return None
 
     def leader_term(self, status: Any) -> int | None:
-        """What `System.leads` said."""
+        """Return the result of `System.leads`."""
         term: int | None = status["term"]
         return term
 
     def encode(self, request: Any) -> Call:
-        """Nobody speaks HTTP to it from here."""
+        """Never called: its clients run in a process of their own."""
         raise NotImplementedError(request)
 
     def decode(self, status: int, body: bytes) -> Any:
-        """Likewise."""
+        """Never called: its clients run in a process of their own."""
         raise NotImplementedError(status, body)
 
 
@@ -115,7 +110,7 @@ def _apt(packages: Sequence[str]) -> str:
 
 
 def _lines(commands: Any, needed: str = "") -> list[list[str]]:
-    """Command lines, of which there may be a single one."""
+    """Normalize one command line, or several, to a list of them."""
     given = list(commands)
     if given and isinstance(given[0], str):
         given = [given]
@@ -140,11 +135,11 @@ class ExternalDriver:
     def client(
         self, transport: Transport, nodes: tuple[str, ...], home: str, client_id: str, options: ClientOptions
     ) -> ExternalClient:
-        """A client in the network of the nodes."""
+        """Create a client that runs in the network of the nodes."""
         return ExternalClient(transport, nodes, home, client_id, options)
 
     def why_not(self, workload: str, operations: Iterable[str]) -> str:
-        """Why it does not serve that workload, which asks for these operations; "" where it does."""
+        """Say why the system cannot serve a workload with these operations; return "" if it can."""
         wanted = dict.fromkeys(operation_of(workload, f).method for f in operations)
         lacking = [method for method in wanted if not callable(getattr(self.system, method, None))]
         if not lacking:
@@ -155,7 +150,7 @@ class ExternalDriver:
         )
 
     def commands(self, nodes: Sequence[str]) -> list[str]:
-        """The programs that its nodes start, by their names."""
+        """Return the names of the programs that its nodes start."""
         addresses = {node: f"10.0.0.{number}" for number, node in enumerate(nodes, start=1)}
         place = Node(nodes[0], addresses[nodes[0]], "/nowhere", addresses)
         order = self.service.order(place)
@@ -163,7 +158,7 @@ class ExternalDriver:
 
 
 class ExternalClient:
-    """One process' connection, in the process of the clients."""
+    """A proxy for one client in the clients' process."""
 
     def __init__(
         self, transport: Transport, nodes: tuple[str, ...], home: str, client_id: str, options: ClientOptions
@@ -176,18 +171,12 @@ class ExternalClient:
         self._is_open = False
 
     async def invoke(self, f: str, key: Any, value: Any) -> Outcome:
-        """Have it done; what is not answered in time is unknown."""
+        """Perform an operation; without a response in time, its outcome is unknown."""
         timeout_s = self._options.op_timeout_ms / 1000
         if not self._is_open:
             self._is_open = True
-            opened = (
-                "open",
-                self._id,
-                self._nodes,
-                timeout_s,
-                self._options.workload,
-                self._options.settings,
-            )
+            options = self._options
+            opened = "open", self._id, self._nodes, timeout_s, options.workload, options.settings
             await self._transport.request(self._nodes[0], opened, timeout_s)
         try:
             async with asyncio.timeout(timeout_s + GRACE_S):
@@ -199,7 +188,7 @@ class ExternalClient:
         return Outcome(**said)
 
     async def close(self) -> None:
-        """Give up; what still goes on there is closed after it."""
+        """Close the client, once its pending operation has ended."""
         if self._is_open:
             self._is_open = False
             await self._transport.request(self._nodes[0], ("close", self._id), 0)

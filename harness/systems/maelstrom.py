@@ -21,11 +21,7 @@ from splitbrain.harness.workloads.maelstrom.messages import Body, MistakeError, 
 
 
 class MaelstromDriver:
-    """The `harness.systems.base.Driver` of a program that speaks Maelstrom's protocol.
-
-    Attributes:
-        command: the program and its arguments.
-    """
+    """The `harness.systems.base.Driver` of a program that speaks Maelstrom's protocol, started by `command`."""
 
     bugs: Mapping[str, Any] = {}
     contracts: Mapping[str, Any] = {}
@@ -69,13 +65,7 @@ class MaelstromClient:
         self._workload = workload
 
     async def rpc(self, body: Body) -> Body:
-        """Ask the node and wait for its answer.
-
-        Raises:
-            RpcError: it answered with an error.
-            TimeoutError: it did not answer.
-            MistakeError: it answered with something else.
-        """
+        """Send a request and return the response; raise `RpcError`, `TimeoutError` or `MistakeError`."""
         answer: Body = await self._transport.request(self.node, (self._name, body), self._timeout_s)
         wanted = f"{body['type']}_ok"
         if answer["type"] == "error":
@@ -95,7 +85,7 @@ class MaelstromClient:
         """Perform an operation and classify its outcome."""
         is_read = f in self._workload.reads
         try:
-            told = await self._workload.invoke(self, f, key, value)
+            result = await self._workload.invoke(self, f, key, value)
         except RpcError as error:
             definite = error.definite or is_read
             return Outcome("fail" if definite else "info", error=error.name, node=self.node)
@@ -106,7 +96,7 @@ class MaelstromClient:
         except MistakeError as error:
             self._transport.give_up(CutShort(f"{self.node} {error}"))
             return Outcome("info", error="malformed-answer", node=self.node)
-        return Outcome("ok", told, node=self.node)
+        return Outcome("ok", result, node=self.node)
 
     async def close(self) -> None:
         """Late answers are dropped by their numbers."""

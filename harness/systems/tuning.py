@@ -10,36 +10,26 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 from splitbrain.harness import systems
+from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError
-
-if TYPE_CHECKING:
-    from splitbrain.harness.config import Config
-    from splitbrain.harness.systems.base import Driver
+from splitbrain.harness.systems.base import Driver
 
 
 @runtime_checkable
 class TunableDriver(Protocol):
-    """A system whose nodes have options.
-
-    Attributes:
-        tunables: by name, the values that a search draws from.
-    """
+    """A driver whose nodes have options; `tunables` has the values that a search draws for each."""
 
     tunables: Mapping[str, Sequence[Any]]
 
     def with_options(self, options: Mapping[str, Any]) -> Driver:
-        """The same system with these options of its nodes; a ValueError says in a sentence what is wrong with one."""
+        """Return a driver with these options of its nodes, or raise `ValueError` for a bad one."""
 
 
 def tuned(system: Driver, options: Mapping[str, Any]) -> Driver:
-    """The system with these options.
-
-    Raises:
-        ConfigError: it has no such option, or not with that value.
-    """
+    """Return the driver with these options; raise `ConfigError` for an unknown option or a bad value."""
     if not options:
         return system
     if not isinstance(system, TunableDriver):
@@ -56,9 +46,5 @@ def tuned(system: Driver, options: Mapping[str, Any]) -> Driver:
 
 
 def system_of(config: Config) -> Driver:
-    """The system that the configuration names, with the options that it sets.
-
-    Raises:
-        ConfigError: there is none of that name, or it has no such option.
-    """
+    """Return the driver that the configuration names, with its options, or raise `ConfigError`."""
     return tuned(systems.by_name(config.system), config.system_options)

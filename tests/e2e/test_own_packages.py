@@ -202,3 +202,19 @@ def test_the_start_of_python_loads_one_small_module(tmp_path):
     argv = [sys.executable, "-S", "-c", program]
     done = subprocess.run(argv, capture_output=True, text=True, cwd=tmp_path, check=True)
     assert done.stdout.split() == ["splitbrain-startup"]
+
+
+@pytest.mark.parametrize("prefix", ["", "splitbrain."])
+def test_the_simulators_released_names_work(prefix, tmp_path):
+    program = f"""
+import {prefix}harness.sim.entropy, splitbrain, time
+from {prefix}harness.sim.world import Host, World
+with {prefix}harness.sim.entropy.importing():
+    kept = [time.time]
+async def test(): return kept[0]()
+print(Host is splitbrain.Host, World(seed=1).run(test))
+"""
+    done = subprocess.run(
+        [sys.executable, "-c", program], capture_output=True, text=True, cwd=tmp_path, check=False
+    )
+    assert done.stdout == "True 1700000000.0\n", done.stderr

@@ -168,6 +168,8 @@ class RawFile(io.RawIOBase):
 
     @property
     def _opened(self) -> OpenFile:
+        if self.closed:
+            raise ValueError("I/O operation on closed file.")
         return self._files.at(self._fd)  # `os.dup2` may have put another one there
 
     def readable(self) -> bool:
@@ -187,22 +189,15 @@ class RawFile(io.RawIOBase):
         return self._fd
 
     def readinto(self, buffer: Any) -> int:
-        self._check()
-        view = memoryview(buffer).cast("B")
-        data = self._opened.read(len(view))
-        view[: len(data)] = data
-        return len(data)
+        return _fill([buffer], self._opened.read)
 
     def write(self, data: Any) -> int:
-        self._check()
         return self._opened.write(memoryview(data).cast("B"))
 
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
-        self._check()
         return self._opened.seek(offset, whence)
 
     def truncate(self, size: int | None = None) -> int:
-        self._check()
         size = self._opened.position if size is None else size
         self._opened.cut(size)
         return size
@@ -212,10 +207,6 @@ class RawFile(io.RawIOBase):
             super().close()
             if self._closes:
                 self._files.forget(self._fd)
-
-    def _check(self) -> None:
-        if self.closed:
-            raise ValueError("I/O operation on closed file.")
 
     def __repr__(self) -> str:
         return f"<file name={self.name!r} mode={self.mode!r}>"
@@ -232,7 +223,7 @@ class Files:
         self.sqlite: str | None = None  # the name of its SQLite VFS
         self._mask = 0o022
         self._opened: dict[int, OpenFile] = {}
-        self._buffers: dict[int, weakref.ref[Any]] = {}  # what `open` returned, by number
+        self._buffers: dict[int, weakref.ref[Any]] = {}  # what `open` returned, by descriptor
 
     # -- descriptors ------------------------------------------------------------------------------------------
 
@@ -338,7 +329,7 @@ class Files:
         opened.descriptors += 1
         return self._add(opened)
 
-    # -- of open files ----------------------------------------------------------------------------------------
+    # -- by descriptor ----------------------------------------------------------------------------------------
 
     def read(self, fd: int, length: int) -> bytes:
         return self.at(fd).read(length)
@@ -359,7 +350,7 @@ class Files:
         return self.at(fd).write(b"".join(buffers), offset)
 
     def readv(self, fd: int, buffers: Any) -> int:
-        return _fill(buffers, lambda size: self.at(fd).read(size))
+        return _fill(buffers, self.at(fd).read)
 
     def readinto(self, fd: int, buffer: Any) -> int:
         return self.readv(fd, [buffer])
@@ -393,11 +384,12 @@ class Files:
         self.at(fd)
         return False
 
-    def set_inheritable(self, fd: int, _inheritable: bool) -> None:  # noqa: FBT001 - as there
+    isatty = get_inheritable
+
+    def fchown(self, fd: int, *_ignored: int) -> None:
         self.at(fd)
 
-    def fchown(self, fd: int, *_owner: int) -> None:
-        self.at(fd)
+    posix_fadvise = set_blocking = set_inheritable = fchown
 
     def fstatvfs(self, fd: int) -> os.statvfs_result:
         self.at(fd)
@@ -427,21 +419,11 @@ class Files:
         if offset + length > opened.size:
             opened.cut(offset + length)
 
-    def posix_fadvise(self, fd: int, *_advice: int) -> None:
-        self.at(fd)
-
-    def isatty(self, fd: int) -> bool:
-        self.at(fd)
-        return False
-
-    def set_blocking(self, fd: int, _blocking: bool) -> None:  # noqa: FBT001 - as there
-        self.at(fd)
-
     def get_blocking(self, fd: int) -> bool:
         self.at(fd)
         return True
 
-    # -- of paths ---------------------------------------------------------------------------------------------
+    # -- by path ----------------------------------------------------------------------------------------------
 
     def stat(self, path: Any, *, dir_fd: int | None = None, follow_symlinks: bool = True) -> os.stat_result:
         if isinstance(path, int):
@@ -469,10 +451,10 @@ class Files:
         found = self.tree.children(name)
         return [os.fsencode(child) for child in found] if isinstance(path, bytes) else found
 
-    def scandir(self, path: Any = ".") -> Entries:
+    def scandir(self, path: Any = ".") -> ScandirIterator:
         if isinstance(path, int):
-            return Entries(self, "", self.at(path).path, self.listdir(path))
-        return Entries(self, os.fspath(path), self._name(path), self.listdir(path))
+            return ScandirIterator(self, "", self.at(path).path, self.listdir(path))
+        return ScandirIterator(self, os.fspath(path), self._name(path), self.listdir(path))
 
     def mkdir(self, path: Any, mode: int = 0o777, *, dir_fd: int | None = None) -> None:
         self.tree.make_directory(self._name(path, dir_fd, follows=False), mode & ~self._mask)
@@ -585,17 +567,17 @@ class Files:
     mknod = mkfifo
 
 
-class Entries:
+class ScandirIterator:
     """The result of `os.scandir`."""
 
     def __init__(self, files: Files, path: Any, name: str, children: list[Any]) -> None:
-        self._left = iter([Entry(files, path, name, child) for child in children])
+        self._entries = iter([DirEntry(files, path, name, child) for child in children])
 
-    def __iter__(self) -> Iterator[Entry]:
-        return self._left
+    def __iter__(self) -> Iterator[DirEntry]:
+        return self._entries
 
-    def __next__(self) -> Entry:
-        return next(self._left)
+    def __next__(self) -> DirEntry:
+        return next(self._entries)
 
     def __enter__(self) -> Self:
         return self
@@ -607,7 +589,7 @@ class Entries:
         """Do nothing: no resource is held."""
 
 
-class Entry:
+class DirEntry:
     """The replacement of `os.DirEntry`."""
 
     def __init__(self, files: Files, directory: Any, name: str, child: Any) -> None:
@@ -651,14 +633,9 @@ class Entry:
 
 
 def _fill(buffers: Any, read: Callable[[int], bytes]) -> int:
+    """Read as many bytes as the buffers hold, and scatter them."""
     views = [memoryview(buffer).cast("B") for buffer in buffers]
-    data = read(sum(map(len, views)))
-    at = 0
-    for view in views:
-        piece = data[at : at + len(view)]
-        view[: len(piece)] = piece
-        at += len(piece)
-    return len(data)
+    return sum(map(io.BytesIO(read(sum(map(len, views)))).readinto, views))
 
 
 # -- `open` ----------------------------------------------------------------------------------------------------------
@@ -676,23 +653,18 @@ def open_file(  # noqa: PLR0913, PLR0917 - as the built-in function
     kind, flags = _parse_mode(mode, text)
     if not kind or not (closefd or isinstance(file, int)):
         return _open_real(os.devnull, mode, buffering, *text, closefd)  # raises the proper error
-    name = file
     if isinstance(file, int):
-        if not files.knows(file):
-            return _open_real(file, mode, buffering, *text, closefd)
         fd = file
     elif opener is not None:
         fd = opener(file, flags)
-        if not files.knows(fd):
-            return _open_real(fd, mode, buffering, *text)
     else:
         fd = files.open(file, flags, 0o666)
-        if not files.knows(fd):
-            return _open_real(fd, mode, buffering, *text)
-        if files.at(fd).is_directory:
-            files.close(fd)
-            raise os_error(errno.EISDIR, os.fspath(file))
-    raw = RawFile(files, fd, name, mode, closes=closefd)
+    if not files.knows(fd):
+        return _open_real(fd, mode, buffering, *text, closefd)
+    if opener is None and not isinstance(file, int) and files.at(fd).is_directory:
+        files.close(fd)
+        raise os_error(errno.EISDIR, os.fspath(file))
+    raw = RawFile(files, fd, file, mode, closes=closefd)
     if kind == "a":
         raw.seek(0, os.SEEK_END)
     return files.buffered(fd, _buffered(raw, mode, buffering, *text))

@@ -32,7 +32,7 @@ from __future__ import annotations
 
 import sys
 import types
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from splitbrain.harness.sim.isolation import swap
@@ -44,7 +44,7 @@ from splitbrain.harness.sim.isolation.global_state import (
     Snapshot,
     is_shareable,
 )
-from splitbrain.harness.sim.isolation.modules import Bookmark, is_installed_file
+from splitbrain.harness.sim.isolation.modules import Bookmark, Switch, is_installed_file
 from splitbrain.harness.sim.isolation.stdlib_state import LOGGER, SETTINGS, VARIABLES
 from splitbrain.harness.sim.isolation.swap import ContainerEntry, SwapEntry
 from splitbrain.harness.sim.isolation.usage import Loaded, Tripwire, packages_behind
@@ -145,9 +145,7 @@ class Memory:
     """The state of installed packages for all processes of one run.
 
     Args:
-        without: packages of which each process loads its own copy.
-        outside: the program's modules as they were loaded before the run.
-        program: the test's copies of them, once it has loaded them.
+        switch: swaps the program's modules; it holds the test's copies of them.
         scenario: the function that the run starts from.
         is_simulated: returns whether the caller is simulated code.
         patched: returns the simulator's current patches, each as (owner, name, original).
@@ -161,9 +159,7 @@ class Memory:
 
     def __init__(
         self,
-        without: Collection[str],
-        outside: Mapping[str, Any],
-        program: Mapping[str, Any],
+        switch: Switch,
         scenario: Any,
         is_simulated: Callable[[], bool],
         patched: Callable[[], Iterable[tuple[Any, str, Any]]],
@@ -171,7 +167,7 @@ class Memory:
         self.needs_rerun = False
         self.shared: dict[str, None] = {}
         self.mixed: dict[str, None] = {}
-        self._without, self._outside, self._program = without, outside, program
+        self._without, self._outside, self._program = switch.isolated, switch.outside, switch.holds
         self._is_simulated, self._patched = is_simulated, patched
         is_same_scenario = _Cache.announced is not None and _Cache.announced is _Cache.last_announced
         is_known = _Cache.is_repeated or is_same_scenario
@@ -181,7 +177,7 @@ class Memory:
         self._before, self._tripwire = _prepare(scenario, is_known=is_known)
         self._state, self.unchanged = _Cache.state, _Cache.unchanged
         if not is_known:
-            _Cache.unloaded = self._unloaded(outside, self._state.containers)
+            _Cache.unloaded = self._unloaded(self._outside, self._state.containers)
         self._entries: list[SwapEntry] = []
         self._new_keys: set[Any] = set()  # the entries that this run has found, for the next one
         self._original: list[Any] = []  # before the run

@@ -27,13 +27,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import contextvars
 import gc
 import hashlib
 import inspect
 from array import array
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextvars import Context
 from heapq import heappop, heappush
 from typing import Any, NoReturn, TypeVar
 
@@ -142,7 +142,7 @@ class SimLoop(asyncio.AbstractEventLoop):
 
     # -- running ----------------------------------------------------------------------------------------------
 
-    def run_until_complete(self, future: Awaitable[T]) -> T:  # type: ignore[override]
+    def run_until_complete(self, future: Awaitable[T]) -> T:
         task: asyncio.Future[T] = asyncio.ensure_future(future, loop=self)
         self._run(task)
         return task.result()
@@ -295,9 +295,7 @@ class SimLoop(asyncio.AbstractEventLoop):
     def time(self) -> float:
         return self.now_us / US_PER_S
 
-    def call_soon(  # type: ignore[override]  # asyncio's own signature, without its type variables
-        self, callback: Callable[..., Any], *args: Any, context: contextvars.Context | None = None
-    ) -> Any:
+    def call_soon(self, callback: Callable[..., Any], *args: Any, context: Context | None = None) -> Any:
         """Run the callback in this instant, after those that are already ready.
 
         Only asyncio itself passes a context, and it never uses the handle, so none is created. The context is ignored:
@@ -310,30 +308,18 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._ready.append((timer.fire, ()))
         return timer
 
-    def call_later(  # type: ignore[override]
-        self,
-        delay: float,
-        callback: Callable[..., Any],
-        *args: Any,
-        context: contextvars.Context | None = None,
+    def call_later(
+        self, delay: float, callback: Callable[..., Any], *args: Any, context: Context | None = None
     ) -> Any:
         return self._call_at_us(self.now_us + to_us(delay), callback, args, context)
 
-    def call_at(  # type: ignore[override]
-        self,
-        when: float,
-        callback: Callable[..., Any],
-        *args: Any,
-        context: contextvars.Context | None = None,
+    def call_at(
+        self, when: float, callback: Callable[..., Any], *args: Any, context: Context | None = None
     ) -> Any:
         return self._call_at_us(to_us(when), callback, args, context)
 
     def _call_at_us(
-        self,
-        when_us: int,
-        callback: Callable[..., Any],
-        args: tuple[Any, ...],
-        context: contextvars.Context | None,
+        self, when_us: int, callback: Callable[..., Any], args: tuple[Any, ...], context: Context | None
     ) -> Any:
         del context  # see `call_soon`
         if when_us >= NEVER_US:

@@ -253,14 +253,10 @@ class SimNetwork:
                 lost = link.was_lost
             link.was_lost = lost
         if rule.reset and not lost and link.rng.random() < rule.reset:
-            self.cut_in_flight(link.src, link.dst)
+            link.resets += 1  # loses all messages in flight, in both directions
+            self._link(link.dst, link.src).resets += 1
             return True
         return lost
-
-    def cut_in_flight(self, a: str, b: str) -> None:
-        """Lose all messages in flight between two hosts, in both directions."""
-        self._link(a, b).resets += 1
-        self._link(b, a).resets += 1
 
     def _delay_us(self, link: _Link) -> int:
         rng, rule = link.rng, link.rule

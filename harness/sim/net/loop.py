@@ -16,20 +16,13 @@ from typing import Any
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.loop import US_PER_S, SimLoop
 from splitbrain.harness.sim.kernel.network import RETRANSMIT_US
-from splitbrain.harness.sim.net import resolver
+from splitbrain.harness.sim.net import resolver, transports
 from splitbrain.harness.sim.net.ports import ANY, ANY6, family_of, is_address, plain, seen, source_address
 from splitbrain.harness.sim.net.protocols import NetHost, NetProcess, NetWorld
 from splitbrain.harness.sim.net.sockets import SimSocket, file_part, grouped_errors
-from splitbrain.harness.sim.net.transports import (
-    CONNECT_TIMEOUT_US,
-    LOCAL_US,
-    RETRY_US_MIN,
-    DatagramEndpoint,
-    Endpoint,
-    Server,
-    blocked,
-    connected,
-)
+from splitbrain.harness.sim.net.transports import DatagramEndpoint, Endpoint, Server, blocked, connected
+
+CONNECT_TIMEOUT_US = 20_000_000
 
 
 class NetLoop(SimLoop):
@@ -56,7 +49,7 @@ class NetLoop(SimLoop):
 
     # -- servers ----------------------------------------------------------------------------------------------
 
-    async def create_server(  # type: ignore[override]
+    async def create_server(
         self, protocol_factory: Any, host: Any = None, port: int | None = None, *, ssl: Any = None,
         sock: Any = None, start_serving: bool = True, reuse_port: bool | None = None, **_options: Any,
     ) -> Server:  # fmt: skip
@@ -91,7 +84,7 @@ class NetLoop(SimLoop):
             await server.start_serving()
         return server
 
-    async def create_unix_server(  # type: ignore[override]
+    async def create_unix_server(
         self, protocol_factory: Any, path: Any = None, *, ssl: Any = None, sock: Any = None,
         start_serving: bool = True, **_options: Any,
     ) -> Server:  # fmt: skip
@@ -119,30 +112,23 @@ class NetLoop(SimLoop):
             target = resolver.host_of(self._world, host)
             with grouped_errors(is_grouped=all_errors):
                 endpoint = await self._connect(target, int(port), addresses, local_addr)
-        return await self._attach(endpoint, protocol_factory, ssl, server_hostname or host)
+        return await self._attach(endpoint, protocol_factory, ssl, server_hostname=server_hostname or host)
 
     async def connect_accepted_socket(
         self, protocol_factory: Any, sock: Any, *, ssl: Any = None, **_options: Any
     ) -> tuple[Any, Any]:
-        return await self._attach(sock.endpoint, protocol_factory, ssl, None, server_side=True)
+        return await self._attach(sock.endpoint, protocol_factory, ssl, server_side=True)
 
     async def _attach(
-        self,
-        endpoint: Endpoint,
-        protocol_factory: Any,
-        ssl: Any,
-        server_hostname: str | None,
-        *,
-        server_side: bool = False,
+        self, endpoint: Endpoint, protocol_factory: Any, ssl: Any = None, **tls: Any
     ) -> tuple[Any, Any]:
+        """Connect a new protocol to the endpoint, through TLS with these options if `ssl` is given."""
+        protocol = protocol_factory()
         if not ssl:
-            protocol = protocol_factory()
             endpoint.attach(protocol)
             return endpoint, protocol
         waiter = self.create_future()
-        protocol = protocol_factory()
-        options = {"server_side": server_side, "server_hostname": server_hostname}
-        layer, transport = cpython.tls_layer(self, protocol, _tls_context(ssl), waiter, **options)
+        layer, transport = cpython.tls_layer(self, protocol, _tls_context(ssl), waiter, **tls)
         endpoint.attach(layer)
         await waiter
         return transport, protocol
@@ -172,11 +158,11 @@ class NetLoop(SimLoop):
         self, protocol_factory: Any, path: Any = None, *, ssl: Any = None, sock: Any = None,
         server_hostname: str | None = None, **_options: Any,
     ) -> tuple[Any, Any]:  # fmt: skip
-        here = self._world.current().host
-        endpoint = (
-            sock.endpoint if sock is not None else await self._connect(here, os.fspath(path), [""], None)
-        )
-        return await self._attach(endpoint, protocol_factory, ssl, server_hostname)
+        endpoint = sock.endpoint if sock is not None else await self._connect_unix(path)
+        return await self._attach(endpoint, protocol_factory, ssl, server_hostname=server_hostname)
+
+    async def _connect_unix(self, path: Any) -> Endpoint:
+        return await self._connect(self._world.current().host, os.fspath(path), [""], None)
 
     def socketpair(self) -> tuple[SimSocket, SimSocket]:
         """Simulate `socket.socketpair`."""
@@ -186,30 +172,28 @@ class NetLoop(SimLoop):
 
     async def sock_connect(self, sock: Any, address: Any) -> None:
         if sock.family == socket.AF_UNIX:
-            sock.endpoint = await self._connect(self._world.current().host, address, [""], None)
+            sock.endpoint = await self._connect_unix(address)
         elif sock.type == socket.SOCK_DGRAM:
             sock.connect_datagrams(address)
         else:
-            target, requested = (
-                resolver.host_of(self._world, address[0]),
-                resolver.address_of(self._world, address[0], sock.family),
-            )
+            target = resolver.host_of(self._world, address[0])
+            requested = resolver.address_of(self._world, address[0], sock.family)
             sock.endpoint = await self._connect(target, int(address[1]), [requested], sock.bound, sock.family)
 
     async def sock_accept(self, sock: Any) -> Any:
         return await sock.when_ready(sock.accept)
 
     async def sock_recv(self, sock: Any, nbytes: int) -> Any:
-        return await sock.when_ready(functools.partial(sock.recv, nbytes))
+        return await sock.when_ready(sock.recv, nbytes)
 
     async def sock_recv_into(self, sock: Any, buf: Any) -> Any:
-        return await sock.when_ready(functools.partial(sock.recv_into, buf))
+        return await sock.when_ready(sock.recv_into, buf)
 
     async def sock_recvfrom(self, sock: Any, bufsize: int) -> Any:
-        return await sock.when_ready(functools.partial(sock.recvfrom, bufsize))
+        return await sock.when_ready(sock.recvfrom, bufsize)
 
     async def sock_recvfrom_into(self, sock: Any, buf: Any, nbytes: int = 0) -> Any:
-        return await sock.when_ready(functools.partial(sock.recvfrom_into, buf, nbytes))
+        return await sock.when_ready(sock.recvfrom_into, buf, nbytes)
 
     async def sock_sendfile(
         self, sock: Any, file: Any, offset: int = 0, count: int | None = None, *, fallback: bool | None = True
@@ -222,10 +206,10 @@ class NetLoop(SimLoop):
     async def sock_sendall(self, sock: Any, data: Any) -> None:
         left = memoryview(data).cast("B")
         while left:
-            left = left[await sock.when_ready(functools.partial(sock.send, left)) :]
+            left = left[await sock.when_ready(sock.send, left) :]
 
     async def sock_sendto(self, sock: Any, data: Any, address: Any) -> Any:
-        return await sock.when_ready(functools.partial(sock.sendto, data, address))
+        return await sock.when_ready(sock.sendto, data, address)
 
     async def sendfile(
         self, transport: Any, file: Any, offset: int = 0, count: int | None = None, *, fallback: bool = True
@@ -243,7 +227,7 @@ class NetLoop(SimLoop):
         await self._send_handshake(here, target)
         # The kernel of a paused host would accept, and the program would see the connection after the pause.
         while target.paused and port in target.ports:  # noqa: ASYNC110 - a pause has no event
-            await asyncio.sleep(RETRY_US_MIN / US_PER_S)
+            await asyncio.sleep(transports.RETRY_US_MIN / US_PER_S)
         number = (local_addr[1] if local_addr else 0) or here.free_port()
         for requested in addresses:
             address = plain(requested)
@@ -269,7 +253,7 @@ class NetLoop(SimLoop):
 
     def _why_refused(self, here: NetHost, target: NetHost, port: Any) -> str:
         """Explain a refused connection, and report a wrong bind address to the observer once."""
-        why = f"nobody listens on port {port} of {target.name}"
+        why = f"nothing listens on port {port} of {target.name}"
         if port in target.ports:
             where = target.ports.where(port)
             why = f"{target.name} listens on {where} only, which this connection does not reach; listen on 0.0.0.0"
@@ -281,7 +265,7 @@ class NetLoop(SimLoop):
     async def _send_handshake(self, src: NetHost, dst: NetHost) -> None:
         """Send one packet of a handshake, and retransmit it while the link loses it or is blocked."""
         network, started_us, timeout_us = self._world.network, self.now_us, RETRANSMIT_US
-        flight_us, is_lost = LOCAL_US, False
+        flight_us, is_lost = transports.LOCAL_US, False
         if src is not dst:
             flight_us, is_lost = network.launch(src.name, dst.name)
         await asyncio.sleep(flight_us / US_PER_S)
@@ -296,7 +280,7 @@ class NetLoop(SimLoop):
         if blocked(self._world, src.name, dst.name):
             self._world.emit("network", f"holds up a new connection between {src.name} and {dst.name}")
         while blocked(self._world, src.name, dst.name):
-            await self._back_off(src, dst, started_us, RETRY_US_MIN)
+            await self._back_off(src, dst, started_us, transports.RETRY_US_MIN)
 
     async def _back_off(self, src: NetHost, dst: NetHost, started_us: int, wait_us: int) -> None:
         if self.now_us - started_us > CONNECT_TIMEOUT_US:
@@ -308,15 +292,8 @@ class NetLoop(SimLoop):
         reuse_port: bool | None = None, allow_broadcast: bool | None = None, sock: Any = None, **_options: Any,
     ) -> tuple[DatagramEndpoint, Any]:  # fmt: skip
         if sock is None:
-            known = next(
-                (
-                    resolver.as_text(address[0])
-                    for address in (local_addr, remote_addr)
-                    if address and address[0]
-                ),
-                ANY,
-            )
-            sock = SimSocket(family or family_of(known), socket.SOCK_DGRAM)
+            names = (address[0] for address in (local_addr, remote_addr) if address and address[0])
+            sock = SimSocket(family or family_of(resolver.as_text(next(names, ANY))), socket.SOCK_DGRAM)
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, int(bool(reuse_port)))
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, int(bool(allow_broadcast)))
             if local_addr:
@@ -329,10 +306,8 @@ class NetLoop(SimLoop):
         here = self._world.current().host
         remote = None
         if remote_addr:
-            remote = (
-                plain(resolver.address_of(self._world, remote_addr[0], sock.family, socket.AI_V4MAPPED)),
-                remote_addr[1],
-            )
+            address = resolver.address_of(self._world, remote_addr[0], sock.family, socket.AI_V4MAPPED)
+            remote = plain(address), remote_addr[1]
         if sock.bound is None:
             any_address = ANY6 if sock.family == socket.AF_INET6 else ANY
             sock.bind((source_address(here.address, remote[0]) if remote is not None else any_address, 0))

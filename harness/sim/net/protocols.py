@@ -19,7 +19,7 @@ class NetHost(BaseHost, Protocol):
     def free_port(self) -> int:
         """Return an unused ephemeral port."""
 
-    def find_host(self, name: str | None) -> NetHost | None:
+    def find_host(self, name: str) -> NetHost | None:
         """Return the host that a name or an address means on this one."""
 
 

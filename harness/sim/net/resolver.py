@@ -36,12 +36,9 @@ def address_of(world: NetWorld, host: Any, family: int = 0, flags: int = 0) -> s
     """Return the address that a name means on the current host."""
     text = as_text(host)
     wants_6 = family == socket.AF_INET6
-    if not text:
-        any_or_own = (
-            (ports.ANY, ports.ANY6) if flags & socket.AI_PASSIVE else (ports.LOOPBACK, ports.LOOPBACK6)
-        )
-        return any_or_own[wants_6]
-    if text == "localhost":
+    if not text and flags & socket.AI_PASSIVE:
+        return ports.ANY6 if wants_6 else ports.ANY
+    if text in ("", "localhost"):
         return ports.LOOPBACK6 if wants_6 else ports.LOOPBACK
     if ports.is_address(text.partition("%")[0]):
         if family in (0, ports.family_of(text)):
@@ -58,23 +55,20 @@ def address_of(world: NetWorld, host: Any, family: int = 0, flags: int = 0) -> s
 def getnameinfo(world: NetWorld, sockaddr: Any, flags: int = 0) -> tuple[str, str]:
     """Simulate `socket.getnameinfo`."""
     address = ports.plain(str(sockaddr[0]))
-    found = world.current().host.find_host(address)
-    if flags & socket.NI_NUMERICHOST or found is None:
+    host = world.current().host.find_host(address)
+    if flags & socket.NI_NUMERICHOST or host is None:
         return address, str(sockaddr[1])
-    return "localhost" if ports.is_loopback(address) else found.name, str(sockaddr[1])
+    return "localhost" if ports.is_loopback(address) else host.name, str(sockaddr[1])
 
 
 def host_of(world: NetWorld, name: Any) -> NetHost:
     """Return the host with that name or address, or raise `socket.gaierror`."""
     text = as_text(name)
-    found = world.current().host.find_host(text)
-    if found is None:
-        known = ", ".join(world.hosts)
-        raise socket.gaierror(
-            socket.EAI_NONAME,
-            f"Name or service not known: {text!r}; the hosts of this world are {known}",
-        )
-    return found
+    host = world.current().host.find_host(text)
+    if host is None:
+        message = f"Name or service not known: {text!r}; the hosts of this world are {', '.join(world.hosts)}"
+        raise socket.gaierror(socket.EAI_NONAME, message)
+    return host
 
 
 def bind_address(world: NetWorld, name: Any, port: Any, family: int = 0) -> str:

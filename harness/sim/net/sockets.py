@@ -21,7 +21,7 @@ import struct
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import Any, Literal, NamedTuple, NoReturn, Self, cast
+from typing import Any, Literal, NamedTuple, NoReturn, Self, TypeVar, cast
 
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.failures import os_error
@@ -48,6 +48,7 @@ PKTINFO = getattr(socket, "IPV6_PKTINFO", -1)
 POLLIN, POLLOUT = getattr(select, "POLLIN", 1), getattr(select, "POLLOUT", 4)  # Windows has no `poll`
 _real_socket = socket.socket
 
+T = TypeVar("T")
 Condition = Literal["readable", "writable"]
 
 
@@ -81,16 +82,14 @@ class SimSocket:
         self.bound = bound
         self.groups: set[str] = set()
         self._options: dict[Any, Any] = {}
-        self._timeout: float | None = (
-            None if threads.simulated() is None else _world().current().socket_timeout
-        )
+        self._timeout = None if threads.simulated() is None else _world().current().socket_timeout
         self._fd = 0
         self._inheritable = False
         self._closed = False
         self._close_requested = False  # by the program; a file from `makefile` may still use it
         self._io_refs = 0  # of `makefile`
         self._listener: _Listener | None = None
-        self._buffer: _ReceiveBuffer | None = None
+        self._buffer: ReceiveBuffer | None = None
         self._connecting: asyncio.Task[Any] | None = None
         self._error = 0
         self.watchers: list[Callable[[], None]] = []
@@ -233,9 +232,8 @@ class SimSocket:
             return
         if self._connecting is None:
             loop = _world().loop
-            self._connecting = _in_loop(
-                lambda: loop.create_task(loop.sock_connect(cast("Any", self), address))
-            )
+            connecting = loop.sock_connect(cast("Any", self), address)
+            self._connecting = _in_loop(loop.create_task, connecting)
             self._connecting.add_done_callback(self._connected)
             if self._timeout == 0.0:
                 raise BlockingIOError(errno.EINPROGRESS, "Operation now in progress")
@@ -247,7 +245,7 @@ class SimSocket:
 
     def connect_datagrams(self, address: Any) -> None:
         """Connect a datagram socket."""
-        self._buffer = _ReceiveBuffer(self)
+        self._buffer = ReceiveBuffer(self)
         _world().open_datagrams(self._buffer, self, address)
 
     def connect_ex(self, address: Any) -> int:
@@ -277,18 +275,18 @@ class SimSocket:
     def accept(self) -> tuple[SimSocket, Any]:
         listener = self._listener
         if listener is None:
-            raise OSError(errno.EINVAL, "Invalid argument")
+            raise os_error(errno.EINVAL)
         self._wait(lambda: bool(listener.waiting))
         endpoint = listener.waiting.popleft()
         return SimSocket(self.family, self.type, endpoint=endpoint), endpoint.get_extra_info("peername")
 
     # -- bytes ------------------------------------------------------------------------------------------------
 
-    def _open_buffer(self) -> _ReceiveBuffer:
+    def _open_buffer(self) -> ReceiveBuffer:
         if self._buffer is None:
             if self.endpoint is None and self.type == socket.SOCK_STREAM:
                 raise os_error(errno.ENOTCONN)
-            self._buffer = _ReceiveBuffer(self)
+            self._buffer = ReceiveBuffer(self)
             if self.endpoint is None:
                 _world().open_datagrams(self._buffer, self, None)
             else:
@@ -312,11 +310,11 @@ class SimSocket:
         return data, ancdata, 0, source
 
     def _receive(self, size: int, flags: int) -> _Chunk:
-        received = self._open_buffer()
-        if not received.readable:
-            received.pull()
-        self._wait(lambda: received.readable, 0.0 if flags & getattr(socket, "MSG_DONTWAIT", 0) else None)
-        return received.take(size, is_peek=bool(flags & socket.MSG_PEEK))
+        buffer = self._open_buffer()
+        if not buffer.readable:
+            buffer.pull()
+        self._wait(lambda: buffer.readable, 0.0 if flags & getattr(socket, "MSG_DONTWAIT", 0) else None)
+        return buffer.take(size, is_peek=bool(flags & socket.MSG_PEEK))
 
     def recv_into(self, buffer: Any, size: int = 0, flags: int = 0) -> int:
         return self.recvfrom_into(buffer, size, flags)[0]
@@ -326,13 +324,10 @@ class SimSocket:
         memoryview(buffer).cast("B")[: len(data)] = data
         return len(data), source
 
-    def recvmsg_into(
-        self, buffers: Any, ancbufsize: int = 0, flags: int = 0
-    ) -> tuple[int, list[Any], int, Any]:
+    def recvmsg_into(self, buffers: Any, ancbufsize: int = 0, flags: int = 0) -> tuple[Any, ...]:
         views = [memoryview(buffer).cast("B") for buffer in buffers]
-        data, ancillary, flags, source = self.recvmsg(sum(map(len, views)), ancbufsize, flags)
-        stream = io.BytesIO(data)
-        return sum(map(stream.readinto, views)), ancillary, flags, source
+        data, *rest = self.recvmsg(sum(map(len, views)), ancbufsize, flags)
+        return sum(map(io.BytesIO(data).readinto, views)), *rest
 
     def sendfile(self, file: Any, offset: int = 0, count: int | None = None) -> int:
         data = file_part(file, offset, count)
@@ -345,12 +340,12 @@ class SimSocket:
     def send(self, data: Any, _flags: int = 0) -> int:
         if self.type == socket.SOCK_DGRAM:
             return self.sendto(data, None)
-        received = self._open_buffer()
-        self._wait(lambda: received.room > 0)
-        if received.error is not None or received.transport.is_closing():
+        buffer = self._open_buffer()
+        self._wait(lambda: buffer.room > 0)
+        if buffer.error is not None or buffer.transport.is_closing():
             raise BrokenPipeError(errno.EPIPE, "Broken pipe")
-        piece = bytes(memoryview(data).cast("B")[: received.room])
-        _in_loop(lambda: received.transport.write(piece))
+        piece = bytes(memoryview(data).cast("B")[: buffer.room])
+        _in_loop(buffer.transport.write, piece)
         return len(piece)
 
     def sendall(self, data: Any, _flags: int = 0) -> None:
@@ -361,7 +356,7 @@ class SimSocket:
     def sendto(self, data: Any, *args: Any) -> int:
         if self.endpoint is None:
             self._open_buffer()
-        _in_loop(lambda: self.endpoint.send(bytes(data), args[-1]))
+        _in_loop(self.endpoint.send, bytes(data), args[-1])
         return len(data)
 
     def sendmsg(self, buffers: Any, ancdata: Any = (), flags: int = 0, address: Any = None) -> int:
@@ -435,12 +430,12 @@ class SimSocket:
             except concurrent.futures.TimeoutError:
                 raise TimeoutError("timed out") from None
 
-    async def when_ready(self, call: Callable[[], Any]) -> Any:
+    async def when_ready(self, call: Callable[..., Any], *args: Any) -> Any:
         """Retry a non-blocking call until it succeeds; for the loop's `sock_*` methods."""
         while True:
             timeout, self._timeout = self._timeout, 0.0
             try:
-                return call()
+                return call(*args)
             except BlockingIOError:
                 waiter = asyncio.get_running_loop().create_future()
                 self.watchers.append(lambda waiter=waiter: waiter.done() or waiter.set_result(None))  # type: ignore[misc]
@@ -488,11 +483,8 @@ class SimSocket:
         if self._connecting is not None and not self._connecting.done():
             return False
         if self._buffer is None and self.endpoint is not None:  # a protocol reads it, and leaves only the end
-            return (
-                condition == "writable"
-                or self.endpoint.is_closing()
-                or getattr(self.endpoint, "peer_ended", False)
-            )
+            has_ended = self.endpoint.is_closing() or getattr(self.endpoint, "peer_ended", False)
+            return condition == "writable" or has_ended
         if self._buffer is None:
             return self._connecting is not None
         return self._buffer.readable if condition == "readable" else self._buffer.room > 0
@@ -606,16 +598,8 @@ def _woken_by(watched: list[SimSocket]) -> Iterator[concurrent.futures.Future[No
                 sock.watchers.remove(wake)
 
 
-class KernelBuffer(asyncio.BaseProtocol):
-    """A protocol that stands for a kernel's receive buffer, and is not part of a program."""
-
-    def message_received(self, address: str, data: bytes, source: Any) -> None:
-        """Handle a datagram that has arrived at this address."""
-        raise NotImplementedError
-
-
-class _ReceiveBuffer(KernelBuffer, asyncio.Protocol, asyncio.DatagramProtocol):
-    """The receive buffer of a socket that its program reads directly."""
+class ReceiveBuffer(asyncio.Protocol, asyncio.DatagramProtocol):
+    """The kernel's receive buffer for a socket that its program reads directly."""
 
     def __init__(self, owner: SimSocket) -> None:
         self._owner = owner
@@ -638,7 +622,7 @@ class _ReceiveBuffer(KernelBuffer, asyncio.Protocol, asyncio.DatagramProtocol):
     @property
     def room(self) -> int:
         """The number of bytes that can be written without blocking."""
-        if self.transport.is_closing() or not hasattr(self.transport, "get_write_buffer_size"):
+        if self.transport.is_closing():
             return ROOM_BYTES
         unsent: int = self.transport.get_write_buffer_size()
         return max(0, ROOM_BYTES - unsent)
@@ -660,14 +644,14 @@ class _ReceiveBuffer(KernelBuffer, asyncio.Protocol, asyncio.DatagramProtocol):
     def connection_made(self, transport: Any) -> None:
         self.transport = transport
         self._owner.endpoint = transport
-        if hasattr(transport, "set_write_buffer_limits"):
-            transport.set_write_buffer_limits(high=ROOM_BYTES - 1, low=ROOM_BYTES // 2)
+        transport.set_write_buffer_limits(high=ROOM_BYTES - 1, low=ROOM_BYTES // 2)
 
     def data_received(self, data: bytes) -> None:
         self._arrived.append(_Chunk(data))
         self._owner.changed()
 
     def message_received(self, address: str, data: bytes, source: Any) -> None:
+        """Store a datagram that has arrived at this address."""
         self._arrived.append(_Chunk(data, source, address))
         self._owner.changed()
 
@@ -716,12 +700,12 @@ def _world() -> NetWorld:
     return cast("NetWorld", simulation.world)
 
 
-def _in_loop(call: Callable[[], Any]) -> Any:
+def _in_loop(call: Callable[..., T], *args: Any) -> T:
     """Make a call with the world's loop as the running one, which a thread does not have."""
     loop = _world().loop
     before = cpython.get_running_loop()
     cpython.set_running_loop(loop)
     try:
-        return call()
+        return call(*args)
     finally:
         cpython.set_running_loop(before)

@@ -32,10 +32,9 @@ from splitbrain.harness.sim.kernel.loop import SimTimer
 from splitbrain.harness.sim.kernel.network import RETRANSMIT_US
 from splitbrain.harness.sim.net import ports
 from splitbrain.harness.sim.net.protocols import NetProcess, NetWorld
-from splitbrain.harness.sim.net.sockets import KernelBuffer, SimSocket
+from splitbrain.harness.sim.net.sockets import ReceiveBuffer, SimSocket
 
 TIMEOUT_US = 60_000_000  # of data that is not acknowledged; Linux gives up after minutes
-CONNECT_TIMEOUT_US = 20_000_000
 RETRY_US_MIN, RETRY_US_MAX = 200_000, 3_000_000
 RETRANSMIT_US_MAX = 120_000_000  # Linux's
 HIGH_WATER = 64 * 1024
@@ -272,7 +271,7 @@ class Endpoint(asyncio.Transport):
         if not self._open or not self._process.alive:
             if item is not EOF and not self._flushing:
                 self._send_reset()
-        elif isinstance(self._protocol, KernelBuffer):  # this is the kernel's buffer, which needs no process
+        elif isinstance(self._protocol, ReceiveBuffer):  # this is the kernel's buffer, which needs no process
             self.peer_ended = self.peer_ended or item is EOF
             self._eof_received() if item is EOF else self._data_received(item)
         elif item is EOF:
@@ -628,7 +627,7 @@ class DatagramEndpoint(asyncio.DatagramTransport):
                 self._held.append((source, data, address))
         elif self._open and self.process.alive and self._remote in (None, source):
             received: Any = self._protocol.datagram_received
-            if isinstance(self._protocol, KernelBuffer):
+            if isinstance(self._protocol, ReceiveBuffer):
                 received = functools.partial(self._protocol.message_received, address)
             sender = ports.seen(*source, self._sock.family)
             self._world.loop.call_soon(received, data, sender, context=self._context)

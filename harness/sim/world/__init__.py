@@ -93,7 +93,7 @@ class World(HostWorld):
         self.open_datagrams = self.loop.open_datagrams
         self.network = SimNetwork(self.loop, self.streams, params or NetworkParams())
         self.hosts: dict[str, Host] = {}
-        self.host_by_address: dict[str, Host] = {}  # by address
+        self.host_by_address: dict[str, Host] = {}
         self.uncaught: list[tuple[str, str]] = []
         self.unsupported: dict[tuple[str, str], None] = {}
         self.clocks_agree = True
@@ -117,9 +117,8 @@ class World(HostWorld):
     def _add(self, name: str, program: Program | None) -> Host:
         number = len(self.hosts)
         host = Host(self, name, f"10.0.{number // 250}.{number % 250 + 1}", program)
-        self.hosts[name] = self.host_by_address[host.address] = self.host_by_address[
-            address6(host.address)
-        ] = host
+        self.hosts[name] = host
+        self.host_by_address |= {host.address: host, address6(host.address): host}
         return host
 
     def run(self, test: Callable[[], Coroutine[Any, Any, T]], *, limit_s: float = 3600.0) -> T:
@@ -131,11 +130,8 @@ class World(HostWorld):
         """
         process = self._test.process = SimProcess(self._test)
         process.modules, process.environment = self._outside.modules, self._outside.environment
-        with (
-            collector_paused(),
-            restoring_loggers() if self.memory is None else contextlib.nullcontext(),
-            self.patched(),
-        ):
+        loggers = restoring_loggers() if self.memory is None else contextlib.nullcontext()
+        with collector_paused(), loggers, self.patched():
             try:
                 for host in self.hosts.values():
                     host.start()
@@ -159,7 +155,7 @@ class World(HostWorld):
     def current(self) -> SimProcess:
         return current_process.get(self._outside)
 
-    # -- the nemesis' side ------------------------------------------------------------------------------------
+    # -- faults -----------------------------------------------------------------------------------------------
 
     @property
     def nodes(self) -> Sequence[str]:
@@ -217,7 +213,7 @@ class World(HostWorld):
             if (process := self.hosts[here].process) is not None:
                 yield from [endpoint for endpoint in process.endpoints if endpoint.peer.host == there]
 
-    # -- the loop's side --------------------------------------------------------------------------------------
+    # -- processes --------------------------------------------------------------------------------------------
 
     def call_for(
         self, process: BaseProcess, delay_us: int, callback: Callable[[], object]
@@ -263,14 +259,7 @@ class World(HostWorld):
         """
         self.switch = Switch()
         self.switch.to(self._outside.modules)
-        self.memory = Memory(
-            self.switch.isolated,
-            self.switch.outside,
-            self._outside.modules,
-            scenario,
-            lambda: simulated() is self.threads,
-            install.patched,
-        )
+        self.memory = Memory(self.switch, scenario, lambda: simulated() is self.threads, install.patched)
         self._outside.environment = self._environment = Environment.outside(self.memory)
         try:
             yield

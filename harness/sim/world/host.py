@@ -29,10 +29,10 @@ from splitbrain.harness.sim.isolation.environment import Environment
 from splitbrain.harness.sim.isolation.modules import Modules, Switch
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.clock import SimClock
-from splitbrain.harness.sim.kernel.failures import Crashed
+from splitbrain.harness.sim.kernel.failures import Crashed, os_error
 from splitbrain.harness.sim.kernel.loop import NEVER_US
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
-from splitbrain.harness.sim.net.ports import ANY6, Ports, is_broadcast, is_group, is_loopback, plain
+from splitbrain.harness.sim.net.ports import ANY, ANY6, Ports, is_broadcast, is_group, is_loopback, plain
 from splitbrain.harness.sim.net.protocols import NetHost
 from splitbrain.harness.sim.net.transports import Endpoint, blocked, transit_us
 from splitbrain.harness.sim.patches.base import PatchedProcess, PatchedWorld
@@ -45,7 +45,6 @@ EPHEMERAL_PORT, EPHEMERAL_PORTS = 49_152, 16_384
 EVENT_US = 100  # the cost of one callback at normal speed; charged only on a slow host
 LOST_SHOWN = 4  # files
 CHILDREN_MAX = 1000  # of one host at once
-OWN_NAMES = ("", "0.0.0.0", "::", "localhost", "::1")  # noqa: S104 - names, not a bind
 
 HARMLESS = tuple(
     number for number in signal.Signals if number.name in ("SIGCHLD", "SIGURG", "SIGWINCH", "SIGCONT")
@@ -103,9 +102,7 @@ class SimProcess(PatchedProcess):
         self.modules: Modules = {}  # its copies of the program's modules
         self.handlers: dict[int, Any] = {}  # of signals
         self.loop_handlers: dict[int, asyncio.Handle] = {}  # set through the loop; these take precedence
-        self.files: Files | None = (
-            Files(self, host.tree, host.world.next_fd) if host.tree is not None else None
-        )
+        self.files = None if host.tree is None else Files(self, host.tree, host.world.next_fd)
         self.at_exit: list[Callable[[], object]] = []
         self.socket_timeout: float | None = None  # of new sockets
         self.uuid_state: dict[str, Any] = {}
@@ -132,7 +129,7 @@ class SimProcess(PatchedProcess):
                 "the test cannot start processes; add a node whose program is that of the process"
             )
         if len(self.host.children) >= CHILDREN_MAX:
-            raise BlockingIOError(errno.EAGAIN, "Resource temporarily unavailable")
+            raise os_error(errno.EAGAIN)
         process = SimProcess(self.host)
         assert process.files is not None, "it has the disk of its parent"
         process.child, process.files.cwd = child, self.files.cwd
@@ -159,7 +156,7 @@ class SimProcess(PatchedProcess):
         candidates = (self, self.host.process, *self.host.children)
         target = next((process for process in candidates if process is not None and process.pid == pid), None)
         if target is None:
-            raise ProcessLookupError(errno.ESRCH, "No such process")
+            raise os_error(errno.ESRCH)
         if number and target is self and self.files is not None and self.is_fatal(number):
             self.host.deliver_signal(self, number)
             raise Crashed("it has ended itself")
@@ -236,16 +233,11 @@ class Host(NetHost):
                 return port
         raise OSError(errno.EADDRNOTAVAIL, f"Cannot assign requested address: no port of {self.name} is free")
 
-    def find_host(self, name: str | None) -> Host | None:
-        if name is None or name in OWN_NAMES or name.startswith("127."):
+    def find_host(self, name: str) -> Host | None:
+        address = plain(name)
+        if address in ("", "localhost", ANY, ANY6) or is_loopback(address):
             return self
-        host = self.world.hosts.get(name) or self.world.host_by_address.get(name)
-        if host is None and ":" in name:
-            address = plain(name)
-            return (
-                self if is_loopback(address) or address == ANY6 else self.world.host_by_address.get(address)
-            )
-        return host
+        return self.world.hosts.get(name) or self.world.host_by_address.get(address)
 
     @property
     def skew_us(self) -> int:
@@ -294,7 +286,7 @@ class Host(NetHost):
             process.context().run(process.child.exit, code)
 
     def kill(self) -> None:
-        """SIGKILL and power loss in one; only `storage` and what is durable of `files` is left."""
+        """Kill the program and cut the power; only `storage` and the durable part of `files` remain."""
         self._end("killed")
 
     def signal(self, number: int, process: SimProcess | None = None) -> None:
@@ -375,11 +367,8 @@ class Host(NetHost):
             return True
         self.inbox.append((process, handle))
         if len(self.inbox) > INBOX_MAX:  # bytes of a connection must not be missing silently
-            self.world.loop.fail(
-                InternalError(
-                    f"more than {INBOX_MAX} callbacks wait for {self.name}, which is paused or slow"
-                )
-            )
+            message = f"more than {INBOX_MAX} callbacks wait for {self.name}, which is paused or slow"
+            self.world.loop.fail(InternalError(message))
         self.waited += not self.paused
         if not self.paused:
             self._drain_in(self._busy_until_us - now_us)

@@ -8,7 +8,6 @@ as its calls to the host's disk. Exception handlers, task factories and executor
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import functools
 import itertools
 import logging
@@ -16,6 +15,7 @@ import sys
 import weakref
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import Context
 from heapq import heappush
 from typing import Any
 
@@ -24,7 +24,15 @@ from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.delay_bounding import LATE_US, DelaySchedule
 from splitbrain.harness.sim.kernel.failures import Crashed
 from splitbrain.harness.sim.kernel.gc_control import collect_young
-from splitbrain.harness.sim.kernel.loop import NEVER_US, US_PER_S, SimDeadlock, SimTimer, describe_task, to_us
+from splitbrain.harness.sim.kernel.loop import (
+    NEVER_US,
+    US_PER_S,
+    Event,
+    SimDeadlock,
+    SimTimer,
+    describe_task,
+    to_us,
+)
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net.loop import NetLoop
 from splitbrain.harness.sim.net.sockets import SimSocket, descriptor_of
@@ -73,8 +81,7 @@ class WorldLoop(NetLoop):
     def __init__(self, world: HostWorld) -> None:
         super().__init__(world)
         self._tie = world.streams.stream("loop").getrandbits
-        self._numbers = itertools.count()
-        self.next_number = self._numbers.__next__
+        self.next_number = itertools.count().__next__
         self._task_numbers = itertools.count(1)
         self._host_of: weakref.WeakKeyDictionary[asyncio.Task[Any], str] = weakref.WeakKeyDictionary()
         self._host_of_failed: dict[int, str] = {}  # by `id`: the collector clears weak references first
@@ -91,16 +98,15 @@ class WorldLoop(NetLoop):
         schedule.host_of, schedule.on_delay = self._host_of_event, self._report_delay
         self.pop = schedule.pop
 
-    def _host_of_event(self, event: Any) -> str | None:
+    def _host_of_event(self, event: Event) -> str | None:
         callback, args = event[2:]
         if callback == self.dispatch:
             process = cpython.context_of(args[0]).get(current_process)
             return "" if args[0].cancelled() or process is None else process.host.name
         owner = getattr(callback, "__self__", None)
         if isinstance(owner, SimTimer):
-            return (
-                str(getattr(getattr(owner.callback, "__self__", None), "dst", "")) if owner.callback else ""
-            )
+            pipe = getattr(owner.callback, "__self__", None)
+            return str(getattr(pipe, "dst", ""))
         if callback == self._too_late:
             return ""
         return getattr(args[0], "dst", None) if args else None  # a datagram on its link
@@ -124,19 +130,15 @@ class WorldLoop(NetLoop):
 
     # -- callbacks of processes -------------------------------------------------------------------------------
 
-    def call_soon(  # type: ignore[override]
-        self, callback: Callable[..., Any], *args: Any, context: contextvars.Context | None = None
+    def call_soon(
+        self, callback: Callable[..., Any], *args: Any, context: Context | None = None
     ) -> asyncio.Handle:
         handle = asyncio.Handle(callback, args, self, context)
         self._ready.append((self.dispatch, (handle,)))
         return handle
 
     def _call_at_us(
-        self,
-        when_us: int,
-        callback: Callable[..., Any],
-        args: tuple[Any, ...],
-        context: contextvars.Context | None,
+        self, when_us: int, callback: Callable[..., Any], args: tuple[Any, ...], context: Context | None
     ) -> asyncio.TimerHandle:
         handle = asyncio.TimerHandle(when_us / US_PER_S, callback, args, self, context)
         if when_us >= NEVER_US:
@@ -150,12 +152,8 @@ class WorldLoop(NetLoop):
         clocks_agree = self._world.clocks_agree
         return (self.now_us if clocks_agree else self._world.current().host.clock.mono_us()) / US_PER_S
 
-    def call_later(  # type: ignore[override]
-        self,
-        delay: float,
-        callback: Callable[..., Any],
-        *args: Any,
-        context: contextvars.Context | None = None,
+    def call_later(
+        self, delay: float, callback: Callable[..., Any], *args: Any, context: Context | None = None
     ) -> Any:
         return self._call_at_us(to_us(self.time() + delay), callback, args, context)
 
@@ -255,11 +253,9 @@ class WorldLoop(NetLoop):
     def _describe(self, task: asyncio.Task[Any]) -> str:
         return f"on {self._host_of.get(task, '?')} {describe_task(task)}"
 
-    # -- executors, signals, pipes -------------------------------------------------------------------------------
+    # -- executors, signals, pipes ----------------------------------------------------------------------------
 
-    def run_in_executor(  # type: ignore[override]
-        self, executor: Any, func: Callable[..., Any], *args: Any
-    ) -> Any:
+    def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> Any:
         process = self._world.current()
         if not self._world.inline_executor:
             if executor is None and process.executor is None:
@@ -296,9 +292,7 @@ class WorldLoop(NetLoop):
     def set_default_executor(self, executor: Any) -> None:
         self._world.current().executor = executor
 
-    def add_signal_handler(  # type: ignore[override]
-        self, sig: int, callback: Callable[..., object], *args: Any
-    ) -> None:
+    def add_signal_handler(self, sig: int, callback: Callable[..., object], *args: Any) -> None:
         self._world.current().loop_handlers[sig] = asyncio.Handle(callback, args, self)
 
     def remove_signal_handler(self, sig: int) -> bool:
@@ -321,12 +315,12 @@ class WorldLoop(NetLoop):
     async def connect_read_pipe(self, protocol_factory: Any, pipe: Any) -> Any:
         endpoint = self._socket(pipe).endpoint
         endpoint.pipe = pipe
-        return await self._attach(endpoint, protocol_factory, None, None)
+        return await self._attach(endpoint, protocol_factory)
 
     async def connect_write_pipe(self, protocol_factory: Any, pipe: Any) -> Any:
         endpoint = self._socket(pipe).endpoint
         endpoint.only_writes, endpoint.pipe = True, pipe
-        return await self._attach(endpoint, protocol_factory, None, None)
+        return await self._attach(endpoint, protocol_factory)
 
     def _socket(self, file: Any) -> SimSocket:
         number = descriptor_of(file)
@@ -338,14 +332,10 @@ class WorldLoop(NetLoop):
             )
         return sock  # type: ignore[no-any-return]
 
-    def add_reader(  # type: ignore[override]
-        self, fd: Any, callback: Callable[..., Any], *args: Any
-    ) -> None:
+    def add_reader(self, fd: Any, callback: Callable[..., Any], *args: Any) -> None:
         self._socket(fd).watch("readable", asyncio.Handle(callback, args, self))
 
-    def add_writer(  # type: ignore[override]
-        self, fd: Any, callback: Callable[..., Any], *args: Any
-    ) -> None:
+    def add_writer(self, fd: Any, callback: Callable[..., Any], *args: Any) -> None:
         self._socket(fd).watch("writable", asyncio.Handle(callback, args, self))
 
     def remove_reader(self, fd: Any) -> bool:
