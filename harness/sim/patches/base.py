@@ -56,11 +56,15 @@ class Patch(NamedTuple):
     value: Any
 
 
+#: The owner, name and unpatched value of an attribute. A plain tuple, because each run saves hundreds.
+Original = tuple[Any, str, Any]
+
+
 class Active:
     """The world whose patches are installed, and the original values, with which they are undone."""
 
     world: PatchedWorld | None = None
-    originals: Sequence[list[Patch]] = ()
+    originals: Sequence[list[Original]] = ()
 
 
 def function_patch(

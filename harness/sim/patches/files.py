@@ -23,15 +23,8 @@ from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.failures import os_error
 from splitbrain.harness.sim.kernel.protocols import FIRST_FD
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
-from splitbrain.harness.sim.net.sockets import (
-    descriptor_of,
-)
-from splitbrain.harness.sim.patches.base import (
-    Patch,
-    PatchedWorld,
-    current_files,
-    function_patch,
-)
+from splitbrain.harness.sim.net.sockets import descriptor_of
+from splitbrain.harness.sim.patches.base import Patch, PatchedWorld, current_files, function_patch
 
 if sys.platform != "win32":
     import fcntl

@@ -32,18 +32,12 @@ from splitbrain.harness.platforms import require_unix
 from splitbrain.harness.sim.isolation.modules import Bookmark
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.unsupported import OWN_PACKAGE, NotSimulated
-from splitbrain.harness.sim.net.sockets import (
-    SimSocket,
-)
+from splitbrain.harness.sim.net.sockets import SimSocket
 from splitbrain.harness.sim.patches import files, process
 from splitbrain.harness.sim.patches import random as random_patches
 from splitbrain.harness.sim.patches import socket as socket_patches
 from splitbrain.harness.sim.patches import time as time_patches
-from splitbrain.harness.sim.patches.base import (
-    Active,
-    Patch,
-    PatchedWorld,
-)
+from splitbrain.harness.sim.patches.base import Active, Original, Patch, PatchedWorld
 from splitbrain.harness.sim.process import subprocesses, threads
 
 IMPORT_SYSTEM = ("importlib", "posix", "_io")  # Python loads modules with these, from the real disk
@@ -63,8 +57,8 @@ def installed(world: PatchedWorld, unchanged: Bookmark | None = None) -> Iterato
         world: receives the calls.
         unchanged: if the last call had the same bookmark, the modules before it are not searched again.
     """
-    originals: list[Patch] = []
-    aliases: list[Patch] = []
+    originals: list[Original] = []
+    aliases: list[Original] = []
     before = Active.world, Active.originals, NotSimulated.listener
     random_state = random.getstate()
     Active.world, Active.originals, NotSimulated.listener = world, (originals, aliases), world.on_unsupported
@@ -90,7 +84,7 @@ def installed(world: PatchedWorld, unchanged: Bookmark | None = None) -> Iterato
 def importing() -> Iterator[None]:
     """Patch functions while modules are imported, so that references to them are simulated in later runs."""
     check_platform()
-    originals: list[Patch] = []
+    originals: list[Original] = []
     try:
         _apply(_functions(), originals)
         yield
@@ -104,7 +98,7 @@ def check_platform() -> None:
     cpython.check_interpreter()
 
 
-def patched() -> Iterator[Patch]:
+def patched() -> Iterator[Original]:
     """Yield the attributes that are patched now, each with its original value."""
     return itertools.chain.from_iterable(Active.originals)
 
@@ -115,22 +109,22 @@ def _functions() -> tuple[Patch, ...]:
     return tuple(patch for module in modules for patch in module.functions())
 
 
-def _apply(patches: Iterable[Patch], originals: list[Patch]) -> None:
+def _apply(patches: Iterable[Patch], originals: list[Original]) -> None:
     for owner, name, value in patches:
-        originals.append(Patch(owner, name, getattr(owner, name)))
+        originals.append((owner, name, getattr(owner, name)))
         setattr(owner, name, value)
 
 
-def _undo(originals: list[Patch]) -> None:
+def _undo(originals: list[Original]) -> None:
     for owner, name, original in reversed(originals):
         setattr(owner, name, original)
 
 
-def _patch_aliases(functions: Iterable[Patch], unchanged: Bookmark | None, originals: list[Patch]) -> None:
+def _patch_aliases(functions: Iterable[Patch], unchanged: Bookmark | None, originals: list[Original]) -> None:
     patch_of = {id(patch.value.__wrapped__): patch for patch in functions} | _CLASSES
     for module, variables, name in _alias_index.update(patch_of, unchanged):
         if id(variables.get(name)) in patch_of:
-            originals.append(Patch(module, name, variables[name]))
+            originals.append((module, name, variables[name]))
             variables[name] = patch_of[id(variables[name])].value
 
 

@@ -10,11 +10,7 @@ import uuid
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from splitbrain.harness.sim.patches.base import (
-    Patch,
-    PatchedWorld,
-    function_patch,
-)
+from splitbrain.harness.sim.patches.base import Patch, PatchedWorld, function_patch
 
 RANDOM_NAMES = (
     "random", "uniform", "triangular", "randint", "choice", "randrange", "sample", "shuffle", "choices",

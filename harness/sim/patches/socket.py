@@ -13,18 +13,8 @@ from typing import Any, NamedTuple, NoReturn
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net import resolver
 from splitbrain.harness.sim.net.ports import LOOPBACK, LOOPBACK6, address6
-from splitbrain.harness.sim.net.sockets import (
-    SimPoll,
-    SimSocket,
-    grouped_errors,
-    select_sockets,
-)
-from splitbrain.harness.sim.patches.base import (
-    Patch,
-    PatchedWorld,
-    function_patch,
-    simulated_only,
-)
+from splitbrain.harness.sim.net.sockets import SimPoll, SimSocket, grouped_errors, select_sockets
+from splitbrain.harness.sim.patches.base import Patch, PatchedWorld, function_patch, simulated_only
 
 
 def functions() -> Iterator[Patch]:

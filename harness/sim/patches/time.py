@@ -13,12 +13,7 @@ from typing import Any
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.clock import EPOCH_S
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
-from splitbrain.harness.sim.patches.base import (
-    Patch,
-    PatchedWorld,
-    function_patch,
-    simulated_only,
-)
+from splitbrain.harness.sim.patches.base import Patch, PatchedWorld, function_patch, simulated_only
 
 _gmtime, _asctime, _strftime = time.gmtime, time.asctime, time.strftime
 
