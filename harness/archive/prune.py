@@ -91,7 +91,7 @@ def fit(directory: Path, size_max: int, chosen: Collection[str] = ()) -> int:
     with contextlib.suppress(SetupError):  # on a full disk there is room once something is removed
         _pack_all(directory)
     rows = listing.rows(directory)
-    failures = [row for row in reversed(rows) if row.state == "invalid"]
+    failures = [row for row in reversed(rows) if row.state == "invalid" or row.name in chosen]
     failures.sort(key=lambda row: row.name in chosen)
     last = {(row.system, row.workload, row.signature): row for row in failures}
     others = [row for row in rows if row.state != "running" and row not in last.values()]

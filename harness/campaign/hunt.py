@@ -64,12 +64,14 @@ class Find(msgspec.Struct, frozen=True):
         seconds: processor time up to then.
         by: the check that said so.
         workload: what clients did.
+        command: repeats the run.
     """
 
     seed: int
     seconds: float
     by: str
     workload: str
+    command: str = ""
 
 
 class Trophy(msgspec.Struct, frozen=True):
@@ -128,11 +130,14 @@ def hunt(prey: Prey) -> Trophy:
         if result.broken:
             workload = config_of(task).workload
             if first is None:
-                first, failing = Find(seed, round(passed_s, 2), result.broken[0], workload), task
+                first, failing = (
+                    Find(seed, round(passed_s, 2), result.broken[0], workload, result.command),
+                    task,
+                )
                 first_s = passed_s - before_s
             outside = [name for name in result.broken if name not in INSIDE]
             if outside:
-                by_history = Find(seed, round(passed_s, 2), outside[0], workload)
+                by_history = Find(seed, round(passed_s, 2), outside[0], workload, result.command)
                 break
         if passed_s >= budget_s or (prey.is_equivalent and first is not None):
             break

@@ -36,7 +36,6 @@ from typing import Any, Generic, NamedTuple, TypeVar, cast
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.interrupts import UNINTERRUPTED, answer, held, postponed
 
-UNDER_WAY_EACH = 2
 JOBS_MAX = 10_000
 POLL_S = 0.5
 PARENT_POLL_S = 1.0
@@ -57,10 +56,17 @@ _told: SimpleQueue[None] = SimpleQueue()  # and no event, whose lock a second si
 
 
 class Workers(NamedTuple):
-    """How many tasks run at a time, and the factory of the executor that runs them."""
+    """Where tasks run.
+
+    Attributes:
+        jobs: how many run at a time.
+        make: the factory of the executor.
+        queued: how many more tasks wait for each worker, so that it is never idle.
+    """
 
     jobs: int
     make: MakeExecutor
+    queued: int = 1
 
 
 def job_count(jobs: int | None, default: int | None = None) -> int:
@@ -72,9 +78,9 @@ def job_count(jobs: int | None, default: int | None = None) -> int:
     return jobs
 
 
-def local_workers(jobs: int) -> Workers:
+def local_workers(jobs: int, *, queued: int = 1) -> Workers:
     """Return so many worker processes on this machine."""
-    return Workers(jobs, local(jobs))
+    return Workers(jobs, local(jobs), queued)
 
 
 def local(jobs: int) -> MakeExecutor:
@@ -139,8 +145,8 @@ def _end_with(parent: int) -> None:
 
 
 def results(
-    tasks: Iterable[T], jobs: int, make: MakeExecutor, *, work: Callable[[T], R], failed: Callable[[T, str], R],
-    idle: Callable[[], None],
+    tasks: Iterable[T], jobs: int, make: MakeExecutor, queued: int = 1, *, work: Callable[[T], R],
+    failed: Callable[[T, str], R], idle: Callable[[], None],
 ) -> Generator[R, None, None]:  # fmt: skip
     """Results as they come.
 
@@ -150,11 +156,12 @@ def results(
         tasks: what to do; it is asked for the next task when a worker is free.
         jobs: how many workers there are.
         make: makes them.
+        queued: see `Workers`.
         work: does a task.
         failed: the result of a task that raised, or whose worker died.
         idle: called about twice a second while no result comes.
     """
-    pool = _Pool(iter(tasks), jobs, make, work, failed)
+    pool = _Pool(iter(tasks), jobs * (1 + queued), make, work, failed)
     try:
         while (done := pool.step()) is not None:
             yield from done
@@ -177,13 +184,13 @@ class _Pool(Generic[T, R]):
     def __init__(
         self,
         tasks: Iterator[T],
-        jobs: int,
+        in_flight_max: int,
         make: MakeExecutor,
         work: Callable[[T], R],
         failed: Callable[[T, str], R],
     ) -> None:
         self._tasks = tasks
-        self._under_way_max = jobs * UNDER_WAY_EACH
+        self._under_way_max = in_flight_max
         self._make = make
         self._work = work
         self._failed = failed

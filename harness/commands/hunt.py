@@ -68,6 +68,8 @@ def main(args: argparse.Namespace) -> int:
             for trophy in stream:
                 found[trophy.name] = trophy
                 say(told(trophy))
+                if trophy.first is not None:
+                    say(f"    again: {trophy.first.command}")
         except KeyboardInterrupt:
             is_interrupted = True
             say(f"interrupted; {len(found)} of {counted(len(prey), 'hunt')} had ended")

@@ -23,6 +23,7 @@ from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.clusters.maelstrom.cluster import LOGS
 from splitbrain.harness.clusters.maelstrom.journal import Journal
 from splitbrain.harness.clusters.maelstrom.network import DISTRIBUTIONS
+from splitbrain.harness.command_line import command_of
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress
 from splitbrain.harness.console import Console
@@ -149,7 +150,7 @@ def main(args: argparse.Namespace) -> int:
             execution = run_with_progress(plan, run_dir, console)
             if args.log_stderr:
                 _show_logs(execution.run_dir, console)
-            print_summary(_to_the_point(execution), console)
+            print_summary(_to_the_point(execution), console, command_of(plan.config, seed))
             console.print(_efficiency(execution.result), highlight=False, soft_wrap=True)
         return summarize(execution)
 

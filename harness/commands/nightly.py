@@ -27,8 +27,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The options."""
     add = parser.add_argument
     add(
-        "settings", type=Path, nargs="?", default=Path("splitbrain.toml"), metavar="FILE",
-        help="the suites and the budget (default splitbrain.toml); see docs/nightly.md",
+        "settings", type=Path, nargs="?", metavar="FILE",
+        help="the suites and the budget (default splitbrain.toml, or the only TOML file with suites)",
     )  # fmt: skip
     add(
         "--budget", metavar="TIME", help="how long it may take, as in 10m or 2h (default: what the file says)"
@@ -39,6 +39,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="N",
         help="draw the runs of an earlier night again (default: a fresh one, printed)",
     )
+    add("--suite", action="append", default=[], metavar="NAME", help="run only this suite, repeatable")
+    add("--shard", metavar="I/N", help="run the I-th of N parts of the night, for jobs of a CI matrix")
     add("--jobs", type=int, metavar="N", help="simulations side by side (default: one for each core)")
     add("--json", action="store_true", help="one JSON object as the last line of standard output")
 
@@ -48,7 +50,8 @@ def main(args: argparse.Namespace) -> int:
     if args.seed is not None and not 0 <= args.seed <= MAX_SEED:
         raise ConfigError(f"seed is {args.seed}; give a whole number from 0 to {MAX_SEED}")
     jobs = pool.job_count(args.jobs)
-    wanted = settings.read(args.settings, budget=args.budget)
+    file = args.settings or settings.default_file()
+    wanted = settings.read(file, budget=args.budget, only=args.suite, shard=args.shard)
     try:
         (wanted.artifacts / "runs").mkdir(parents=True, exist_ok=True)
     except OSError as error:
@@ -77,6 +80,10 @@ def _night(args: argparse.Namespace, wanted: Settings, jobs: int) -> int:
     seed = args.seed if args.seed is not None else fresh_seed()
     say(f"seed {seed}: {counted(len(wanted.suites), 'suite')}, {wanted.budget_s / 60:.3g} minutes")
     done = night.run(wanted, seed, jobs, say, save)
+    options = [word for name in args.suite for word in ("--suite", name)] + ["--shard", args.shard] * bool(
+        args.shard
+    )
+    done.arguments = (*[str(args.settings)] * bool(args.settings), *options)
     save(done)  # at once: whoever interrupts a job gives it seconds
     _fit(done, wanted)
     save(done)

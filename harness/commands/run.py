@@ -12,10 +12,11 @@ from typing import Any
 from rich.markup import escape
 
 from splitbrain.checkers.check import setting
-from splitbrain.checkers.text import one_line
+from splitbrain.checkers.text import one_line, shell_command
 from splitbrain.checkers.words import counted
 from splitbrain.harness import clusters, systems
 from splitbrain.harness import config as configs
+from splitbrain.harness.command_line import command_of
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
@@ -118,6 +119,18 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help=f"timeout of an operation, which is then `info` (default {d.op_timeout_ms})",
     )  # fmt: skip
     add(
+        "--attempt-timeout", type=int, metavar="MS", dest="attempt_timeout_ms",
+        help=f"time after which a client tries another node (default {d.attempt_timeout_ms})",
+    )  # fmt: skip
+    add(
+        "--recovery", type=float, metavar="S", dest="recovery_s",
+        help=f"pause between healing the cluster and the final reads (default {d.recovery_s:g})",
+    )  # fmt: skip
+    add(
+        "--shuffled-wakeups", action="store_true", default=None,
+        help="on sim: a node that was paused takes what waited for it in a random order",
+    )  # fmt: skip
+    add(
         "--session-ttl", type=int, metavar="MS", dest="session_ttl_ms",
         help="lifetime of a client session without a write (default: sessions never end)",
     )  # fmt: skip
@@ -174,7 +187,11 @@ def main(args: argparse.Namespace) -> int:
         console = Console(stderr=args.json)
         console.print(_headline(plan), highlight=False, soft_wrap=True)
         execution = run_with_progress(plan, run_dir, console)
-        print_summary(execution, console)
+        again = command_of(plan.config if args.fault_plan is None else config, plan.seed)
+        again += (
+            f" {shell_command('--fault-plan', str(args.fault_plan))}" if args.fault_plan is not None else ""
+        )
+        print_summary(execution, console, again)
         if args.json:
             summary = {name: execution.result[name] for name in report.SUMMARY_FIELDS}
             summary["explanation"] = [line for check in execution.checks for line in check.lines]
@@ -243,8 +260,8 @@ def run_with_progress(plan: Plan, run_dir: Path, console: Console) -> Execution:
         return subject_of(plan.config).execute(plan, run_dir, progress)
 
 
-def print_summary(execution: Execution, console: Console) -> None:
-    """The verdict and its evidence, where the run is stored, and the seed last."""
+def print_summary(execution: Execution, console: Console, again: str = "") -> None:
+    """Print the verdict and its evidence, the command that repeats a failure, the run directory, and the seed last."""
     result = execution.result
     verdict = report.exit_verdict(result)
     console.print()
@@ -263,5 +280,7 @@ def print_summary(execution: Execution, console: Console) -> None:
         console.print(
             f"failure: {one_line(result['signature'])}", highlight=False, markup=False, soft_wrap=True
         )
+    if verdict != "valid" and again:
+        console.print(f"again: {again}", highlight=False, markup=False, soft_wrap=True)
     console.print(f"stored in {one_line(result['run_dir'])}", highlight=False, markup=False, soft_wrap=True)
     console.print(f"[bold]seed {result['seed']}[/]", highlight=False)

@@ -55,6 +55,7 @@ class SweepDisplay:
         if result.valid == "invalid" and self._live is None:
             where = f"  {result.run_dir}" if result.run_dir else ""
             self._print(f"seed {result.seed}: invalid, {one_line(result.signature + where)}")
+            self._print(f"    again: {result.command}")
         self.refresh()
 
     def refresh(self) -> None:
@@ -75,6 +76,8 @@ class SweepDisplay:
             lines.append(f"{first.valid}: {group.count} x {one_line(first.signature)}  (seeds {seeds})")
             if first.valid == "unknown":
                 lines.append(f"    {one_line(first.reason)}")
+            if first.command:
+                lines.append(f"    again: {first.command}")
             if group.run_dir is not None:
                 lines += [
                     f"    {name}: {files.command(name, group.run_dir)}" for name in ("replay", "shrink")
@@ -104,6 +107,7 @@ class SweepDisplay:
                     "count": group.count,
                     "seeds": group.seeds[:SEEDS_SHOWN],
                     "run_dir": group.run_dir,
+                    "command": group.first.command,
                 }
                 for group in self._groups()
             ],

@@ -1,13 +1,13 @@
-"""Saved failures: a folder for each, to be put under version control.
+"""The regression corpus: a folder for each saved failure, to be put under version control.
 
-    failures/registers-linearizable-seed17/
-        failure.json     what failed, since when, found by which version, and whether it is fixed
-        plan.json        the smallest plan that was found; `splitbrain replay` and `shrink` take it
-        story.txt        the failure in order of time, where the simulator can tell it
+    failures/registers-linearizable-stale-read-raft-seed17/
+        failure.json     what failed, where and since when, the evidence so far, and whether it is fixed
+        plan.json        the best reproduction: shrunk, and replaced when it stops failing and another is found
+        original.json    the plan with which it was first found
+        story.txt        the timeline or the counterexample
 
-Rules of this module
-    1. Each file is written whole, its plan first, `failure.json` last. A folder with neither is none of ours.
-    2. What cannot be read is a finding of the night, told with the file and the remedy, and ends nothing.
+Each file is written atomically, `failure.json` last. Paths in them are relative. A folder that cannot be read is
+reported with the file and the remedy, and does not end the night.
 """
 
 from __future__ import annotations
@@ -19,28 +19,36 @@ from pathlib import Path
 from typing import Literal, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from splitbrain.harness import plan as plans
 from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.nightly.evidence import Evidence
 from splitbrain.harness.own_code import short
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.record.files import FAILURE, PLAN, STORY, write_whole
+from splitbrain.harness.plan import Plan, paths
+from splitbrain.harness.record.files import FAILURE, ORIGINAL, PLAN, STORY, write_whole
+from splitbrain.harness.subjects.base import Result
 
-VERSION = 2  # in version 1 a signature named neither the anomaly nor the system
+#: In version 1 a signature named neither the anomaly nor the system, and one passing run made a failure fixed.
+VERSION = 2
 NAME_CHARS = 40
 SAME_NAME_MAX = 1_000
 
 
 class Failure(msgspec.Struct, frozen=True, kw_only=True):
-    """What `failure.json` holds.
+    """The content of `failure.json`.
 
     Attributes:
-        suite: the suite that found it, whose settings of the system its runs take.
-        signature: failures of one kind share it.
-        state: `open`, or `fixed` from the first night on in which it did not fail.
+        suite: the suite that found it; its runs take that suite's current system.
+        signature: see `harness.verdict.signature`.
         since: the day on which it was found.
         found_by: the version of splitbrain that found it.
-        fixed: the day from which on it is fixed.
+        state: `open`, or `fixed` once the evidence is sufficient.
+        fixed: the day on which it became so.
+        commit: what was tested when it was found, if that is known.
+        evidence: its trials, over all nights.
+        next_trial: the number of the first trial that has not been run.
+        version: of the format; 1 until the signature has been migrated, which takes a run that fails.
     """
 
     suite: str
@@ -49,6 +57,9 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     found_by: str
     state: Literal["open", "fixed"] = "open"
     fixed: str | None = None
+    commit: str | None = None
+    evidence: Evidence = Evidence()
+    next_trial: int = 0
     version: int = 1
 
     @property
@@ -56,42 +67,68 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
         """The name of the check that failed."""
         return short(self.signature.partition(": ")[0])
 
+    def signature_in(self, result: Result) -> str | None:
+        """Return the signature under which a run shows this failure, or None. The system may have been renamed."""
+        for signature in result.signatures:
+            if self.version < VERSION:
+                is_same = signature.partition(": ")[0] == self.check
+            else:
+                is_same = signature.rpartition(" (")[0] == self.signature.rpartition(" (")[0]
+            if is_same:
+                return signature
+        return None
+
 
 class Saved(NamedTuple):
-    """A failure with its plan, in its folder."""
+    """A failure with its plans, in its folder; an earlier release saved no original."""
 
     directory: Path
     failure: Failure
     plan: Plan
+    original: Plan | None = None
 
     @property
     def name(self) -> str:
-        """What reports call it."""
+        """The name in reports."""
         return self.directory.name
 
     @property
     def story(self) -> str:
-        """The failure in order of time; "" where there is no such story."""
+        """The saved timeline; "" if there is none."""
         file = self.directory / STORY
         return file.read_text(encoding="utf-8", errors="replace") if file.is_file() else ""
 
 
+def read(directory: Path) -> Saved:
+    """Read one saved failure.
+
+    Raises:
+        ConfigError: a file is missing or damaged.
+    """
+    file = directory / FAILURE
+    try:
+        failure = msgspec.json.decode(file.read_bytes(), type=Failure)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise ConfigError(f"{file}: {error}; correct the file, or remove its folder") from None
+    except FileNotFoundError:
+        raise ConfigError(
+            f"{file} is missing beside {PLAN}; write it as in docs/nightly.md, or remove the folder"
+        ) from None
+    except OSError as error:
+        raise ConfigError(f"{file}: {error.strerror}; make it readable, or remove its folder") from None
+    if not 1 <= failure.version <= VERSION:
+        raise ConfigError(f"{file}: version {failure.version} is not known; use a later splitbrain")
+    if failure.state == "fixed" and not failure.evidence.clean:  # on the strength of one run
+        failure = replace(failure, state="open", fixed=None)
+    original = plans.read(directory / ORIGINAL) if (directory / ORIGINAL).exists() else None
+    return Saved(directory, failure, plans.read(directory / PLAN), original)
+
+
 def read_all(folder: Path) -> Iterator[Saved | str]:
-    """The saved failures by name; a sentence for each that cannot be read."""
-    found = {file.parent for name in (PLAN, FAILURE) for file in folder.glob(f"*/{name}")}
-    for file in (directory / FAILURE for directory in sorted(found)):
+    """Yield the saved failures by name, and an error message for each that cannot be read."""
+    for directory in sorted({file.parent for name in (PLAN, FAILURE) for file in folder.glob(f"*/{name}")}):
         try:
-            failure = msgspec.json.decode(file.read_bytes(), type=Failure)
-            if not 1 <= failure.version <= VERSION:
-                yield f"{file}: version {failure.version} is not known; use a later splitbrain"
-                continue
-            yield Saved(file.parent, failure, plans.read(file.with_name(PLAN)))
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            yield f"{file}: {error}; correct the file, or remove its folder"
-        except FileNotFoundError:
-            yield f"{file} is missing beside {PLAN}; write it as in docs/nightly.md, or remove the folder"
-        except OSError as error:
-            yield f"{file}: {error.strerror}; make it readable, or remove its folder"
+            yield read(directory)
         except ConfigError as error:
             yield str(error)
 
@@ -104,41 +141,53 @@ def save(folder: Path, failure: Failure, plan: Plan, story: str = "") -> Saved:
     """
     slug = re.sub(r"[^a-z0-9]+", "-", failure.signature.lower()).strip("-")[:NAME_CHARS].strip("-")
     name = f"{failure.suite}-{slug}-seed{plan.seed}"
-    try:
+    with _writing(folder):
         folder.mkdir(parents=True, exist_ok=True)
         for number in range(SAME_NAME_MAX):
             directory = folder / (name if not number else f"{name}-{number + 1}")
             with contextlib.suppress(FileExistsError):
                 directory.mkdir()
                 break
-        return update(Saved(directory, failure, plan), plan, story)
-    except OSError as error:
-        raise unwritable(folder, error) from None
+    return update(Saved(directory, failure, plan), plan, story)
 
 
 def update(saved: Saved, plan: Plan, story: str = "") -> Saved:
-    """Replace the plan and the story of a failure."""
-    try:
-        write_whole(saved.directory / PLAN, plans.encode(plan))
+    """Replace the best reproduction and its story. The first plan that is replaced stays as the original."""
+    directory = saved.directory
+    with _writing(directory):
+        if saved.original is None:
+            _write_plan(directory / ORIGINAL, saved.plan)
+        _write_plan(directory / PLAN, plan)
         if story:
-            write_whole(saved.directory / STORY, story.encode("utf-8", "replace"))
-    except OSError as error:
-        raise unwritable(saved.directory, error) from None
-    return mark(saved._replace(plan=plan), saved.failure)
+            text = (
+                story.replace(f"{directory.resolve().parents[1]}/", "")
+                if len(directory.resolve().parts) > 3
+                else story
+            )
+            write_whole(directory / STORY, text.encode("utf-8", "replace"))
+        else:
+            (directory / STORY).unlink(missing_ok=True)
+    return mark(saved._replace(plan=plan, original=saved.original or saved.plan), saved.failure)
 
 
 def mark(saved: Saved, failure: Failure) -> Saved:
     """Replace `failure.json`."""
-    try:
-        text = msgspec.json.format(msgspec.json.encode(failure), indent=2)
-        write_whole(saved.directory / FAILURE, text + b"\n")
-    except OSError as error:
-        raise unwritable(saved.directory, error) from None
+    with _writing(saved.directory):
+        write_whole(
+            saved.directory / FAILURE, msgspec.json.format(msgspec.json.encode(failure), indent=2) + b"\n"
+        )
     return saved._replace(failure=failure)
 
 
-def unwritable(folder: Path, error: OSError) -> SetupError:
-    """What to say where a failure cannot be kept."""
-    return SetupError(
-        f"failures {folder}: cannot be written ({error.strerror}); make room, or name another folder in the settings"
-    )
+def _write_plan(file: Path, plan: Plan) -> None:
+    write_whole(file, plans.encode(replace(plan, config=paths.portable(plan.config, file.parent))))
+
+
+@contextlib.contextmanager
+def _writing(folder: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise SetupError(
+            f"failures {folder}: cannot be written ({error.strerror}); make room, or set another folder"
+        ) from None

@@ -1,9 +1,7 @@
-"""What a night has come to, as values.
+"""The state of a nightly run.
 
-Rules of this module
-    1. The verdict of a whole is the worst of its parts, and unknown where a part has tested nothing.
-    2. A night that has not come to its end is never valid: its reports are written while it goes on, and one that was
-       killed leaves them.
+Its verdict is the worst of its parts. A failure that is not yet shown to be fixed makes it unknown. So does not having
+reached its end: reports are written while it runs, and a night that was killed leaves them behind.
 """
 
 from __future__ import annotations
@@ -14,25 +12,31 @@ from typing import Literal
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.nightly.corpus import Saved
+from splitbrain.harness.nightly.evidence import CONFIDENCE, Evidence
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.requirements import campaign_faults
 from splitbrain.harness.subjects.base import Result, reason_in
 
 PROBLEMS_MAX = 100
-GIVEN_UP_AFTER = 5  # runs in a row that ended with the same words before any operation
+GIVEN_UP_AFTER = 5  # runs in a row that ended with the same error before any operation
 
-State = Literal["new", "known", "back", "fixed", "passes", "unclear"]
+State = Literal["new", "known", "back", "not-reproduced", "unclear", "fixed", "passes"]
+FAILING: tuple[State, ...] = ("new", "known", "back")
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Finding:
-    """A failure, saved or new, and what tonight says of it.
+    """A failure, saved or new, and its state tonight.
 
     Attributes:
-        state: `new`; `known`: it fails still; `back`: it was fixed and fails again; `fixed` tonight; `passes` since it
-            was fixed; `unclear`: its run had no verdict.
-        count: how many runs of tonight showed it.
-        why: the first lines of what the checks said.
+        state: `new`; `known`: it still fails; `back`: it was fixed and fails again; `not-reproduced`, with too little
+            evidence so far; `unclear`: no run of it had a verdict; `fixed` tonight; `passes`: it stays fixed.
+        count: how many of tonight's runs showed it.
+        why: the first lines of tonight's checks.
+        story: tonight's timeline, if there is one.
+        command: repeats the seed that found it, without any stored file.
+        accepted: the user's reason why it does not fail the night.
+        is_crash: a node crashed, which leaves a run unknown rather than invalid.
     """
 
     suite: str
@@ -45,16 +49,45 @@ class Finding:
     run_dir: str | None = None
     saved: Saved | None = None
     seconds: float = 0.0
+    story: str = ""
+    command: str = ""
+    accepted: str | None = None
+    is_crash: bool = False
 
     @property
     def valid(self) -> Valid:
-        """What it makes of the night."""
-        return {"fixed": "valid", "passes": "valid", "unclear": "unknown"}.get(self.state, "invalid")  # type: ignore[return-value]
+        """Its part in the verdict of the night."""
+        if self.accepted is not None or self.state in ("fixed", "passes"):
+            return "valid"
+        return "invalid" if self.state in FAILING and not self.is_crash else "unknown"
 
     @property
-    def reason(self) -> str:
-        """Why there is no verdict, in one line."""
-        return reason_in(self.why) or "no check gave a reason"
+    def evidence(self) -> Evidence:
+        """Its trials, over all nights."""
+        return self.saved.failure.evidence if self.saved is not None else Evidence()
+
+    @property
+    def needed(self) -> int:
+        """How many clean trials make it fixed."""
+        return self.evidence.needed(
+            is_deterministic=self.saved is None or self.saved.plan.config.repeats_itself
+        )
+
+    @property
+    def status(self) -> str:
+        """Its state in words, with the evidence."""
+        evidence = self.evidence
+        rate = f"; reproduced in {evidence.reproduced} of {evidence.trials} trials" if evidence.trials else ""
+        words = {
+            "new": f"new{rate}",
+            "known": f"still fails{rate}",
+            "back": "was fixed, and fails again",
+            "not-reproduced": f"not reproduced (0 of {evidence.clean}); it takes {self.needed} clean trials to be sure",
+            "unclear": f"its runs had no verdict: {reason_in(self.why) or 'no check gave a reason'}",
+            "fixed": f"fixed (0 of {evidence.clean}, {CONFIDENCE:.0%} confidence)",
+            "passes": "stays fixed",
+        }[self.state]
+        return words if self.accepted is None else f"{words}; accepted: {self.accepted}"
 
 
 class SuiteCampaign:
@@ -114,6 +147,8 @@ class Night:
         notes: sentences that change no verdict.
         ended: whether it came to its end, interrupted or not.
         has_disagreement: the checkers disagreed on some run, which is an internal error.
+        commit: of the checkout that is tested.
+        arguments: those of the command that select the settings and the suites.
     """
 
     seed: int
@@ -125,13 +160,14 @@ class Night:
     seconds: float = 0.0
     interrupted: bool = False
     ended: bool = False
+    has_disagreement: bool = False
+    commit: str | None = None
+    arguments: tuple[str, ...] = ()
 
     @property
     def day(self) -> str:
         """On which it began."""
         return self.started.partition("T")[0]
-
-    has_disagreement: bool = False
 
     def trouble(self, sentence: str) -> None:
         """Note what could not be done, once."""

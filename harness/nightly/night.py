@@ -1,126 +1,70 @@
-"""One night: saved failures, then fresh seeds, then the smallest form of what is new. See the package.
+"""One nightly run, phase by phase; see the package.
 
-Rules of this module
-    1. Workers run, this process decides: it alone writes the corpus.
-    2. A finding that has the signature of a saved failure which fails tonight is taken for the same bug.
-    3. The night ends near its budget: no run starts after it, and making failures smaller has `SHRINK_SHARE` of it.
-    4. Reports are written while it goes on: one that is killed leaves what it found, never those of the night before.
+Workers run the tasks, and only this process writes the corpus. No run starts after the budget, except that each saved
+plan and each suite runs once, and the first new failures are shrunk.
 """
 
 from __future__ import annotations
 
 import contextlib
 import datetime as dt
-import functools
+import itertools
 import time
 import traceback
-from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
+from typing import TypeVar
 
-import msgspec
+from msgspec.structs import replace
 
 import splitbrain
 from splitbrain.checkers.words import counted
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.loop import run_tasks
-from splitbrain.harness.config import Config
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.nightly import corpus
-from splitbrain.harness.nightly.corpus import Failure, Saved
-from splitbrain.harness.nightly.findings import Finding, Night, State, SuiteCampaign
-from splitbrain.harness.nightly.settings import Settings, Suite
+from splitbrain.harness.nightly import corpus, schedule, trials
+from splitbrain.harness.nightly.corpus import Failure
+from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
+from splitbrain.harness.nightly.recheck import Recheck
+from splitbrain.harness.nightly.settings import Settings
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import store
-from splitbrain.harness.seeds import Streams
+from splitbrain.harness.plan.performed import performed
+from splitbrain.harness.record import files, store
+from splitbrain.harness.record.version import checkout_commit
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task
 
-SHRINK_SHARE = 0.2
+#: The shares of the budget by which the rechecks, the fresh seeds and the shrinking end. The rest measures rates.
+RECHECKS_END, FRESH_END, SHRINKING_END = 0.5, 0.8, 0.95
 SHRINK_S_MAX = 60.0
-SHRINK_S_MIN, SHRUNK_LATE_MAX = 10.0, 3  # also where the budget is spent: readers come for the story
-SHORT_S = 5.0
-LONG_EVERY = 8  # one run of so many has the whole length
-SEED_MAX = 1_000_000_000
-KEPT_EACH = 3  # run directories of one finding
-GROUPS_MAX = 100  # findings of one night; more of them say the same
+SHRINK_S_MIN, SHRUNK_LATE_MAX = 10.0, 3  # even after the budget: readers come for the timeline
+RUNS_KEPT = 3  # run directories of one finding
+NEW_MAX = 100  # findings of one night
 SAVE_EVERY_S = 10.0
-TELL_EVERY_S, TELL_SHARE = 10.0, 0.1  # how it goes on is told ten times a night, and no more often than that
+PROGRESS_EVERY_S, PROGRESS_SHARE = 10.0, 0.1
 
-Say = Callable[[str], None]
+Owner = TypeVar("Owner")
+Log = Callable[[str], None]
 Save = Callable[[Night], None]
 
 
-class _Desk:
-    """Where a night is carried on from: what is wanted, what it has come to, and whom it tells."""
-
-    def __init__(self, settings: Settings, night: Night, jobs: int, say: Say, save: Save) -> None:
-        self.settings = settings
-        self.night = night
-        self.jobs = jobs
-        self.say = say
-        self._save = save
-        self._began_s = time.monotonic()
-        self._saved_s = self._told_s = 0.0
-
-    def suite(self, finding: Finding) -> Suite:
-        """To which it belongs."""
-        return next(suite for suite in self.settings.suites if suite.name == finding.suite)
-
-    def passed_s(self) -> float:
-        """How long it goes on."""
-        return time.monotonic() - self._began_s
-
-    def save(self, *, at_once: bool = False) -> None:
-        """Rule 4."""
-        self.night.seconds = self.passed_s()
-        if at_once or self.night.seconds - self._saved_s >= SAVE_EVERY_S:
-            self._saved_s = self.night.seconds
-            self._save(self.night)
-        if self.night.seconds - self._told_s >= max(TELL_EVERY_S, self.settings.budget_s * TELL_SHARE):
-            self._told_s = self.night.seconds
-            runs = sum(campaign.tally.seeds for campaign in self.night.campaigns)
-            self.say(f"{self.night.seconds / 60:.1f} minutes: {counted(runs, 'run')} of fresh seeds")
-
-    def kept(self, keep: Callable[[], Saved]) -> Saved | None:
-        """What was put into the corpus; where it cannot be written the night goes on, and says so."""
-        try:
-            return keep()
-        except SetupError as error:
-            self.night.trouble(str(error))
-            return None
-
-    def results(self, tasks: Iterator[Task], jobs: int) -> Iterator[Result]:
-        """Run tasks on so many workers, and save the reports meanwhile."""
-        stream = run_tasks(tasks, pool.local_workers(jobs), idle=self.save)
-        with contextlib.closing(stream):
-            for result in stream:
-                if result.signature == DISAGREEMENT:
-                    self.night.has_disagreement = True
-                    self.night.trouble(result.evidence[0])
-                yield result
-                self.save()
-
-
-def run(settings: Settings, seed: int, jobs: int, say: Say, save: Save = lambda _night: None) -> Night:
-    """The whole night; what is interrupted by Ctrl-C has what it came to until then.
+def run(settings: Settings, seed: int, jobs: int, log: Log, save: Save = lambda _night: None) -> Night:
+    """Run a night; after Ctrl-C it holds what was found until then.
 
     Args:
         settings: what to do.
-        seed: fixes what is drawn.
-        jobs: simulations side by side.
-        say: takes lines for people.
+        seed: the root of the fresh seeds.
+        jobs: how many simulations run at a time.
+        log: takes lines of progress.
         save: writes the reports; called now and then.
     """
     started = dt.datetime.now(dt.UTC).isoformat(timespec="seconds")
-    night = Night(seed, started, [SuiteCampaign(suite) for suite in settings.suites])
-    desk = _Desk(settings, night, jobs, say, save)
-    desk.save(at_once=True)
-    ends_s = time.monotonic() + settings.budget_s
+    night = Night(
+        seed, started, list(map(SuiteCampaign, settings.suites)), commit=checkout_commit(settings.folder)
+    )
+    runner = _NightRunner(settings, night, jobs, log, save)
     try:
-        _saved(desk)
-        _fresh(desk, ends_s - settings.budget_s * SHRINK_SHARE)
-        _smaller(desk, ends_s)
+        runner.run()
     except KeyboardInterrupt:
         night.interrupted = True
     except Exception as error:  # noqa: BLE001 - our own bug: what was found until then is reported all the same
@@ -128,270 +72,336 @@ def run(settings: Settings, seed: int, jobs: int, say: Say, save: Save = lambda 
         night.trouble(
             f"the night ended early: {error!r} in {last.name}; this is a bug of splitbrain, please report it"
         )
-    night.ended = True
-    night.seconds = desk.passed_s()
+    runner.finish()
     return night
 
 
-# -- saved failures ----------------------------------------------------------------------------------------------
+class _NightRunner:
+    def __init__(self, settings: Settings, night: Night, jobs: int, log: Log, save: Save) -> None:
+        self._settings = settings
+        self._night = night
+        self._jobs = jobs
+        self._log = log
+        self._save = save
+        self._suites = {suite.name: suite for suite in settings.suites}
+        self._rechecks: list[Recheck] = []
+        self._unshrunk: list[Recheck] = []
+        self._started_s = time.monotonic()
+        self._saved_s = self._logged_s = 0.0
 
+    def run(self) -> None:
+        self._checkpoint(at_once=True)
+        own = self._load_corpus()
+        self._run_saved_plans(own)
+        self._run_trials(own, self._time_at(RECHECKS_END))
+        for recheck in own:
+            self._log(f"saved failure {recheck.saved.name}: {recheck.finding.status}")
+            if recheck.other is not None and recheck.finding.state not in FAILING:
+                self._add_failure(recheck.finding.suite, *recheck.other)
+        self._run_fresh_seeds(self._time_at(FRESH_END))
+        self._shrink(self._time_at(SHRINKING_END))
+        self._explain()
+        failing = [recheck for recheck in self._rechecks if recheck.finding.state in FAILING]
+        self._run_trials(failing, self._time_at(1.0))
+        self._conclude()
 
-def _saved(desk: _Desk) -> None:
-    night, settings = desk.night, desk.settings
-    suites = {suite.name: suite for suite in settings.suites}
-    by_name: dict[str, Saved] = {}
-    for read in corpus.read_all(settings.failures):
-        if isinstance(read, str):
-            night.trouble(read)
-        elif read.failure.suite not in suites:
-            night.trouble(
-                f"failure {read.name}: there is no suite {read.failure.suite!r}; add it, or remove the folder"
-            )
-        else:
-            by_name[read.name] = read
-    for simulated in (True, False):  # real clusters want the machine for themselves
-        mine = [saved for saved in by_name.values() if suites[saved.failure.suite].is_simulated is simulated]
-        tasks = (_task_of(saved, suites[saved.failure.suite]) for saved in mine)
-        for result in desk.results(tasks, desk.jobs if simulated else 1) if mine else ():
-            finding = _look_again(desk, by_name[result.suite], result)
-            night.findings.append(finding)
-            why = f": {finding.reason}" if finding.state == "unclear" else ""
-            desk.say(f"saved failure {finding.name}: {_WORDS[finding.state]}{why}")
+    def finish(self) -> None:
+        self._write_evidence()
+        self._night.ended = True
+        self._night.seconds = time.monotonic() - self._started_s
 
+    # -- saved failures -------------------------------------------------------------------------------------------
 
-_WORDS = {
-    "known": "fails still", "back": "was fixed, and fails again", "fixed": "no longer fails", "passes": "stays fixed",
-    "unclear": "its run had no verdict", "new": "is new",
-}  # fmt: skip
+    def _load_corpus(self) -> list[Recheck]:
+        """Read the failures of tonight's suites; return those that this shard rechecks."""
+        own = []
+        for saved in corpus.read_all(self._settings.failures):
+            if isinstance(saved, str):
+                self._night.trouble(saved)
+            elif (suite := self._suites.get(saved.failure.suite)) is not None:
+                failure = saved.failure
+                finding = Finding(
+                    suite.name, saved.name, failure.signature, "unclear", failure.since, saved=saved
+                )
+                recheck = self._track(finding)
+                if suite.rechecks(saved.name):
+                    own.append(recheck)
+                    self._night.findings.append(finding)
+            elif saved.failure.suite not in self._settings.other_suites:
+                self._night.trouble(
+                    f"failure {saved.name}: there is no suite {saved.failure.suite!r}; add it, or remove the folder"
+                )
+        return own
 
+    def _track(self, finding: Finding) -> Recheck:
+        suite, saved = self._suites[finding.suite], finding.saved
+        assert saved is not None, "only saved failures are rechecked"
+        original = saved.original and suite.applied_to(saved.original)
+        finding.saved = saved._replace(plan=suite.applied_to(saved.plan), original=original)
+        finding.accepted = self._settings.reason_to_accept(finding.name, finding.signature)
+        self._rechecks.append(Recheck(finding, schedule.task_of(suite, is_long=False)))
+        return self._rechecks[-1]
 
-def _task_of(saved: Saved, suite: Suite) -> Task:
-    plan = _today(saved, suite)
-    return Task(plan.config, plan.seed, keep=False, plan=plan, suite=saved.name)
+    def _run_saved_plans(self, rechecks: Sequence[Recheck]) -> None:
+        """Run the best reproduction of each failure, then the original of those that did not fail."""
+        for turn in (0, 1):
+            waiting = [recheck for recheck in rechecks if recheck.finding.state not in FAILING]
+            for group in _by_kind(waiting):
+                jobs = [
+                    (one, task) for one in group for task in trials.exact_tasks(one.saved)[turn : turn + 1]
+                ]
+                self._recheck(jobs, group, is_trial=False)
 
+    def _run_trials(self, rechecks: Sequence[Recheck], until_s: float) -> None:
+        """Give trials in turn to the failures that want them. The simulated ones leave time for those on real nodes."""
+        groups = _by_kind(rechecks)
+        for place, group in enumerate(groups):
+            now_s = time.monotonic()
+            ends_s = now_s + (until_s - now_s) / (len(groups) - place)
 
-def _today(saved: Saved, suite: Suite) -> Plan:
-    """Its operations and faults, against the system as the suite has it today."""
-    today = {
-        name: getattr(suite.config, name)
-        for name in ("system", "bug", "store", "hosts", "compose_file", "ssh_key", "ssh_known_hosts")
-    }
-    scenario = saved.plan.config.scenario
-    if scenario is not None and suite.config.scenario is not None:
-        today["scenario"] = msgspec.structs.replace(scenario, test=suite.config.scenario.test)
-    return msgspec.structs.replace(saved.plan, config=msgspec.structs.replace(saved.plan.config, **today))
+            def jobs(
+                group: Sequence[Recheck] = group, ends_s: float = ends_s
+            ) -> Iterator[tuple[Recheck, Task]]:
+                while waiting := [recheck for recheck in group if recheck.wants_trial]:
+                    if time.monotonic() >= ends_s:
+                        return
+                    recheck = min(waiting, key=lambda one: one.finding.seconds)
+                    yield recheck, recheck.next_trial()
 
+            # The last results of a batch may call for more trials.
+            while time.monotonic() < ends_s and any(recheck.wants_trial for recheck in group):
+                self._recheck(jobs(), group, is_trial=True)
+                if self._night.has_disagreement:
+                    return
 
-def passes(result: Result, check: str) -> bool:
-    """Whether a run shows that this check passes.
+    def _recheck(
+        self, jobs: Iterable[tuple[Recheck, Task]], group: Sequence[Recheck], *, is_trial: bool
+    ) -> None:
+        for recheck, task, result in self._run(jobs, is_simulated=group[0].saved.plan.config.repeats_itself):
+            was_failing = recheck.finding.state in FAILING
+            if not recheck.add(task, result, is_trial=is_trial):
+                if result.run_dir is not None and (recheck.other is None or recheck.other[1] is not result):
+                    store.discard(Path(result.run_dir))
+            elif was_failing:
+                self._keep_run(recheck.finding, result)
+            else:
+                self._on_reproduction(recheck, task, result)
 
-    A shrunk run is often too small for a verdict of all checks. It counts if the harness did all that the plan asks
-    for, and if the check had something to look at: an answer to a client, or the nodes themselves.
-    """
-    if result.valid != "unknown":
-        return result.valid == "valid"
-    has_evidence = check in ("invariants", "test", "property") or result.answered > 0
-    return (
-        not result.broken
-        and result.checks.get(check) == result.checks.get("harness") == "valid"
-        and has_evidence
-    )
+    def _on_reproduction(self, recheck: Recheck, task: Task, result: Result) -> None:
+        """A saved failure shows for the first time tonight. Keep the run, and its plan if that is a new one."""
+        finding = recheck.finding
+        finding.accepted = finding.accepted or self._settings.reason_to_accept(
+            finding.name, finding.signature
+        )
+        if finding not in self._night.findings:  # another shard rechecks it
+            self._night.findings.append(finding)
+        is_new_plan = task.plan != trials.task_of(recheck.saved.plan).plan
+        if is_new_plan or not (recheck.saved.story or task.config.repeats_itself):
+            with self._writing():
+                finding.saved = corpus.update(recheck.saved, *_reproduction(task, result))
+        if task.config.cluster == "sim" and (is_new_plan or not recheck.saved.story):
+            self._unshrunk.append(recheck)
+        self._keep_run(finding, result)
+        self._checkpoint(at_once=True)
 
+    def _conclude(self) -> None:
+        """A new failure may be an old one with another signature, so none beside it becomes fixed tonight."""
+        new = [finding for finding in self._night.findings if finding.state == "new"]
+        for recheck in self._rechecks:
+            finding = recheck.finding
+            if not any(one.suite == finding.suite or one.signature == finding.signature for one in new):
+                recheck.conclude(self._night.day)
 
-def _look_again(desk: _Desk, saved: Saved, result: Result) -> Finding:
-    failure = saved.failure
-    fails, was_open = result.valid == "invalid", failure.state == "open"
-    state: State = "unclear"
-    changed = failure
-    if fails:
-        state = "known" if was_open else "back"
-        changed = msgspec.structs.replace(failure, state="open", fixed=None)
-        if failure.version < corpus.VERSION:
-            changed = msgspec.structs.replace(changed, signature=result.signature, version=corpus.VERSION)
-    elif passes(result, failure.check):
-        state = "fixed" if was_open else "passes"
-        changed = msgspec.structs.replace(failure, state="fixed", fixed=failure.fixed or desk.night.day)
-    if changed != failure:
-        saved = desk.kept(lambda: corpus.mark(saved, changed)) or saved
-    why = () if state in ("fixed", "passes") else result.evidence
-    return Finding(
-        failure.suite, saved.name, changed.signature, state, failure.since, int(fails), why, saved=saved,
-        seconds=result.wall_seconds,
-    )  # fmt: skip
+    # -- fresh seeds ----------------------------------------------------------------------------------------------
 
-
-# -- fresh seeds -------------------------------------------------------------------------------------------------
-
-
-def _fresh(desk: _Desk, until_s: float) -> None:
-    """Runs of all suites until that time; of each new failure one run is kept."""
-    night = desk.night
-    campaigns = {campaign.suite.name: campaign for campaign in night.campaigns}
-    known = {(one.suite, one.signature): one for one in night.findings if one.state in ("known", "back")}
-    began_s = time.monotonic()
-    for simulated in (True, False):  # real clusters want the machine for themselves
-        mine = [campaign for campaign in night.campaigns if campaign.suite.is_simulated is simulated]
-        shares = sum(campaign.suite.share for campaign in night.campaigns)
-        part = sum(campaign.suite.share for campaign in mine) / shares
-        ends_s = until_s if not simulated else began_s + (until_s - began_s) * part
-        if not mine:
-            continue
-        given: dict[tuple[str, int], Task] = {}
-        tasks = _tasks(mine, night.seed, ends_s, desk.settings.runs_max, given)
-        for result in desk.results(tasks, desk.jobs if simulated else 1):
-            task = given.pop((result.suite, result.seed))
-            campaign = campaigns[result.suite]
-            campaign.add(result)
-            if result.valid != "invalid":
+    def _run_fresh_seeds(self, until_s: float) -> None:
+        campaigns = self._night.campaigns
+        shares_left = sum(campaign.suite.share for campaign in campaigns)
+        for is_simulated in (True, False):
+            group = {one.suite.name: one for one in campaigns if one.suite.is_simulated is is_simulated}
+            if not group:
                 continue
-            if campaign.first_failure_s is None:
-                campaign.first_failure_s = desk.passed_s()
-            finding = known.get((result.suite, result.signature))
-            is_new = finding is None and len(known) < GROUPS_MAX
-            if is_new:
-                finding = known[result.suite, result.signature] = _new(desk, result, task)
-                night.findings.append(finding)
-                desk.say(f"{finding.name}: new, {finding.signature}")
-            if finding is not None:
-                finding.count += 1
-                finding.run_dir = finding.run_dir or result.run_dir
-            if is_new:
-                desk.save(at_once=True)
-            if result.run_dir is not None and (finding is None or finding.count > KEPT_EACH):
-                store.discard(Path(result.run_dir))
+            shares, now_s = sum(one.suite.share for one in group.values()), time.monotonic()
+            ends_s = now_s + (until_s - now_s) * shares / shares_left
+            shares_left -= shares
+            tasks = schedule.fresh_tasks(
+                list(group.values()), self._night.seed, ends_s, self._settings.runs_max
+            )
+            jobs = ((group[task.suite], task) for task in tasks)
+            for campaign, task, result in self._run(jobs, is_simulated=is_simulated):
+                finding = self._add_failure(campaign.suite.name, task, result) if result.is_failure else None
+                if finding is not None and campaign.first_failure_s is None:
+                    campaign.first_failure_s = time.monotonic() - self._started_s
+                is_accepted = finding is not None and finding.accepted is not None
+                campaign.add(
+                    replace(result, valid="valid", signature="", checks={}) if is_accepted else result
+                )
 
+    def _add_failure(self, suite: str, task: Task, result: Result) -> Finding | None:
+        """Count a failing run toward the known failure with its signature, or save it as a new one at once."""
+        known = [recheck for recheck in self._rechecks if recheck.finding.suite == suite]
+        for recheck in sorted(known, key=lambda one: one.finding.state not in FAILING):
+            if recheck.failure.signature_in(result) == result.signature:
+                was_failing = recheck.finding.state in FAILING
+                recheck.seen(result, result.signature)
+                if was_failing:
+                    self._keep_run(recheck.finding, result)
+                else:
+                    self._on_reproduction(recheck, task, result)
+                return recheck.finding
+        new = [finding for finding in self._night.findings if finding.state == "new"]
+        finding = next((one for one in new if (one.suite, one.signature) == (suite, result.signature)), None)
+        if finding is not None:  # the corpus could not be written
+            finding.count += 1
+        elif len(new) < NEW_MAX:
+            finding = self._save_new(suite, task, result)
+        self._keep_run(finding, result)
+        return finding
 
-def _tasks(
-    campaigns: list[SuiteCampaign],
-    seed: int,
-    ends_s: float,
-    runs_max: int | None,
-    under_way: dict[tuple[str, int], Task],
-) -> Iterator[Task]:
-    """The next run goes to the suite that had least of its share; each gets one, however late it is."""
-    chances = {
-        campaign.suite.name: Streams(seed).stream(f"nightly/{campaign.suite.name}") for campaign in campaigns
-    }
-    given: Counter[str] = Counter()
-    while True:
-        is_late = time.monotonic() >= ends_s
-        waiting = [
-            campaign for campaign in campaigns if runs_max is None or given[campaign.suite.name] < runs_max
-        ]
-        waiting = [
-            campaign
-            for campaign in waiting
-            if not (is_late and given[campaign.suite.name]) and not campaign.is_given_up
-        ]
-        if not waiting:
+    def _save_new(self, suite: str, task: Task, result: Result) -> Finding:
+        night = self._night
+        finding = Finding(
+            suite, f"{suite} seed {result.seed}", result.signature, "new", night.day, 1, result.evidence,
+            result.run_dir, seconds=result.wall_seconds, command=result.command, is_crash=result.valid != "invalid",
+        )  # fmt: skip
+        failure = Failure(
+            suite=suite, signature=result.signature, since=night.day, found_by=splitbrain.__version__,
+            commit=night.commit, version=corpus.VERSION,
+        )  # fmt: skip
+        with self._writing():
+            finding.saved = corpus.save(self._settings.failures, failure, *_reproduction(task, result))
+            finding.name = finding.saved.name
+            recheck = self._track(finding)
+            self._unshrunk += [recheck] * (task.config.cluster == "sim")
+        night.findings.append(finding)
+        self._log(f"{finding.name}: new, {finding.signature}")
+        self._checkpoint(at_once=True)
+        return finding
+
+    def _keep_run(self, finding: Finding | None, result: Result) -> None:
+        if result.run_dir is None:
             return
-        suite = min(waiting, key=lambda one: _had(one, given[one.suite.name])).suite
-        given[suite.name] += 1
-        config, stated = lasting(suite, is_long=not given[suite.name] % LONG_EVERY)
-        drawn = int(chances[suite.name].random() * SEED_MAX)
-        while (suite.name, drawn) in under_way:
-            drawn += 1
-        # A simulated failure is stored later (`_store`): to be told of it at once is to keep it at once.
-        task = Task(config, drawn, keep=not suite.is_simulated, suite=suite.name, stated=stated)
-        under_way[suite.name, drawn] = task
-        yield task
+        if finding is None or finding.count > RUNS_KEPT:
+            store.discard(Path(result.run_dir))
+        else:
+            finding.run_dir = finding.run_dir or result.run_dir
 
+    # -- shrinking and explaining ---------------------------------------------------------------------------------
 
-def lasting(suite: Suite, *, is_long: bool) -> tuple[Config, tuple[str, ...] | None]:
-    """The settings of one run, and which of them its seed must not draw: those of a long one last as the suite says.
-
-    In the simulator the seed draws how long a short one lasts, since some workloads need more time than others.
-    """
-    if suite.config.scenario is not None:
-        return suite.config, None
-    if suite.is_simulated:
-        others = tuple(name for name in suite.stated if name != "time_limit_s")
-        return suite.config, (*others, "time_limit_s") if is_long else others
-    limit_s = suite.config.time_limit_s
-    return msgspec.structs.replace(
-        suite.config, time_limit_s=limit_s if is_long else min(limit_s, SHORT_S)
-    ), None
-
-
-def _had(campaign: SuiteCampaign, given: int) -> tuple[bool, float, int]:
-    """How much a suite had of its share; what is under way has not been counted yet."""
-    return given > 0, campaign.tally.wall_seconds / campaign.suite.share, given
-
-
-def _new(desk: _Desk, result: Result, task: Task) -> Finding:
-    """In the corpus at once, as it was found: rule 2 of the package."""
-    day = desk.night.day
-    finding = Finding(
-        result.suite, f"{result.suite} seed {result.seed}", result.signature, "new", day, 0, result.evidence,
-        result.run_dir, seconds=result.wall_seconds,
-    )  # fmt: skip
-    failure = Failure(
-        suite=result.suite,
-        signature=result.signature,
-        since=day,
-        found_by=splitbrain.__version__,
-        version=corpus.VERSION,
-    )
-    finding.saved = desk.kept(
-        lambda: corpus.save(desk.settings.failures, failure, subject_of(task.config).draw(task))
-    )
-    finding.name = finding.saved.name if finding.saved is not None else finding.name
-    return finding
-
-
-# -- the smallest form of what is new ----------------------------------------------------------------------------
-
-
-def _smaller(desk: _Desk, ends_s: float) -> None:
-    """Also what an earlier night had no time for."""
-    new = [
-        one
-        for one in desk.night.findings
-        if one.valid == "invalid"
-        and one.saved is not None
-        and one.saved.plan.config.cluster == "sim"
-        and (one.state == "new" or not one.saved.story)
-    ]
-    _store(desk, new)
-    for place, finding in enumerate(new):
-        saved = finding.saved
-        assert saved is not None, "looked at above"
-        plan = _today(saved, desk.suite(finding))
-        left_s = (ends_s - time.monotonic()) / (len(new) - place)
-        if place < SHRUNK_LATE_MAX:
-            left_s = max(left_s, SHRINK_S_MIN)
-        if left_s <= 0:
-            continue
-        smallest = subject_of(plan.config).shrink(plan, min(left_s, SHRINK_S_MAX))
-        if smallest is not None:
-            update = functools.partial(corpus.update, saved, smallest.plan, smallest.story)
-            finding.saved = desk.kept(update) or saved
-            desk.say(f"{finding.name}: {_size(saved.plan)} became {_size(smallest.plan)}")
-            desk.save(at_once=True)
-            if smallest.is_interrupted:
+    def _shrink(self, until_s: float) -> None:
+        for place, recheck in enumerate(self._unshrunk):
+            left_s = (until_s - time.monotonic()) / (len(self._unshrunk) - place)
+            left_s = max(left_s, SHRINK_S_MIN) if place < SHRUNK_LATE_MAX else left_s
+            saved, finding = recheck.saved, recheck.finding
+            reduction = (
+                subject_of(saved.plan.config).shrink(saved.plan, min(left_s, SHRINK_S_MAX))
+                if left_s > 0
+                else None
+            )
+            if reduction is None:
+                continue
+            finding.story = reduction.story
+            with self._writing():
+                finding.saved = corpus.update(saved, reduction.plan, reduction.story)
+            self._log(f"{finding.name}: {_size(saved.plan)} became {_size(reduction.plan)}")
+            self._checkpoint(at_once=True)
+            if reduction.is_interrupted:
                 raise KeyboardInterrupt
-            if smallest.plan != plan:
-                _store(desk, [finding])
+
+    def _explain(self) -> None:
+        """Give each deterministic failure a run directory and a timeline, from today's code."""
+        failing = [
+            one
+            for one in self._rechecks
+            if one.finding.state in FAILING and one.saved.plan.config.repeats_itself
+        ]
+        jobs = ((recheck, trials.task_of(recheck.saved.plan)) for recheck in failing)
+        for recheck, task, result in self._run(jobs, is_simulated=True, keep=True) if failing else ():
+            finding = recheck.finding
+            finding.run_dir = result.run_dir or finding.run_dir
+            if not result.is_failure:
+                why = f": {result.reason}" if result.reason else ""
+                self._night.trouble(
+                    f"failure {finding.name}: it did not repeat itself when it was run again{why}"
+                )
+            elif result.run_dir is None:
+                self._night.trouble(f"failure {finding.name}: {result.evidence[-1]}")
+            elif not finding.story:
+                finding.story = subject_of(task.config).timeline(recheck.saved.plan)
+
+    # -- running and saving ---------------------------------------------------------------------------------------
+
+    def _run(
+        self, jobs: Iterable[tuple[Owner, Task]], *, is_simulated: bool, keep: bool = False
+    ) -> Iterator[tuple[Owner, Task, Result]]:
+        """Run tasks on workers; yield each result with its owner and task.
+
+        Real clusters get the machine for themselves, and their failing runs are always stored: they cannot be repeated.
+        """
+        in_flight: dict[str, tuple[Owner, Task]] = {}
+
+        def tasks() -> Iterator[Task]:
+            for label, (owner, task) in zip(map(str, itertools.count()), jobs, strict=False):
+                in_flight[label] = owner, task
+                yield replace(task, suite=label, keep=keep or not is_simulated)
+
+        if self._night.has_disagreement:
+            return
+        workers = pool.local_workers(self._jobs) if is_simulated else pool.local_workers(1, queued=0)
+        with contextlib.closing(run_tasks(tasks(), workers, idle=self._checkpoint)) as results:
+            for result in results:
+                if result.signature == DISAGREEMENT:
+                    self._night.has_disagreement = True
+                    self._night.trouble(result.evidence[0])
+                yield *in_flight.pop(result.suite), result
+                self._checkpoint()
+
+    def _time_at(self, share: float) -> float:
+        return self._started_s + share * self._settings.budget_s
+
+    def _checkpoint(self, *, at_once: bool = False) -> None:
+        """Write the evidence and the reports now and then, so that a night that is killed leaves what it found."""
+        night = self._night
+        night.seconds = time.monotonic() - self._started_s
+        if at_once or night.seconds - self._saved_s >= SAVE_EVERY_S:
+            self._saved_s = night.seconds
+            self._write_evidence()
+            self._save(night)
+        if night.seconds - self._logged_s >= max(PROGRESS_EVERY_S, self._settings.budget_s * PROGRESS_SHARE):
+            self._logged_s = night.seconds
+            runs = sum(campaign.tally.seeds for campaign in night.campaigns)
+            self._log(f"{night.seconds / 60:.1f} minutes: {counted(runs, 'run')} of fresh seeds")
+
+    def _write_evidence(self) -> None:
+        for recheck in self._rechecks:
+            if recheck.failure != recheck.written:
+                with self._writing():
+                    recheck.written = corpus.mark(recheck.saved, recheck.failure).failure
+
+    @contextlib.contextmanager
+    def _writing(self) -> Iterator[None]:
+        """If the corpus cannot be written, the night goes on and reports it."""
+        try:
+            yield
+        except SetupError as error:
+            self._night.trouble(str(error))
 
 
-def _store(desk: _Desk, findings: Sequence[Finding]) -> None:
-    """A run directory with its page for each of these simulated failures, as its plan is now."""
-    by_name = {finding.name: finding for finding in findings}
-    tasks = (
-        msgspec.structs.replace(_task_of(one.saved, desk.suite(one)), keep=True)
-        for one in findings
-        if one.saved is not None
+def _by_kind(rechecks: Sequence[Recheck]) -> list[list[Recheck]]:
+    """Return the simulated failures and then those on real nodes, without an empty group."""
+    groups = (
+        [one for one in rechecks if one.saved.plan.config.repeats_itself is kind] for kind in (True, False)
     )
-    for result in desk.results(tasks, min(desk.jobs, len(findings))) if findings else ():
-        finding = by_name[result.suite]
-        finding.run_dir = result.run_dir or finding.run_dir
-        if result.valid != "invalid":
-            why = f": {result.evidence[0]}" if result.evidence else ""
-            desk.night.trouble(f"failure {finding.name}: it did not repeat itself when it was run again{why}")
-        elif result.run_dir is None:
-            desk.night.trouble(f"failure {finding.name}: {result.evidence[-1]}")
+    return [group for group in groups if group]
+
+
+def _reproduction(task: Task, result: Result) -> tuple[Plan, str]:
+    """Return the plan to save for a failing run. A run on real nodes is not shrunk; its story is the counterexample."""
+    plan = subject_of(task.config).draw(task)
+    if result.run_dir is not None:
+        plan = performed(plan, Path(result.run_dir) / files.RESULTS)
+    return plan, "" if plan.config.cluster == "sim" else "".join(f"{line}\n" for line in result.evidence)
 
 
 def _size(plan: Plan) -> str:
-    ops, faults = len(plan.ops) + len(plan.final), len(plan.faults)
-    return f"{ops} operation{'s' * (ops != 1)} and {faults} fault{'s' * (faults != 1)}"
+    return f"{counted(len(plan.ops) + len(plan.final), 'operation')} and {counted(len(plan.faults), 'fault')}"

@@ -29,8 +29,8 @@ import msgspec
 from splitbrain.checkers.text import one_line, printable, shell_command
 from splitbrain.checkers.words import counted
 from splitbrain.harness.errors import JSON_VALID, SetupError, Valid
-from splitbrain.harness.nightly.findings import Finding, Night, SuiteCampaign
-from splitbrain.harness.record.files import PAGE, PLAN, STORY, write_whole
+from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
+from splitbrain.harness.record.files import PAGE, STORY, write_whole
 
 SUMMARY, JUNIT, VALUES, NIGHTS = "summary.md", "junit.xml", "nightly.json", "nights"
 NIGHTS_MAX = 1_000
@@ -42,6 +42,7 @@ PAGE_BYTES = 700_000  # of stories
 _HEADLINES: dict[Valid, str] = {"valid": "Valid", "invalid": "Failures", "unknown": "No verdict"}
 _STATES = {
     "new": "New failures", "back": "Fixed before, failing again", "known": "Known failures that still fail",
+    "not-reproduced": "Not reproduced, but not yet shown to be fixed",
     "unclear": "Saved failures without a verdict", "fixed": "Fixed since the last night", "passes": "Stay fixed",
 }  # fmt: skip
 _REASONS = ("no order is possible for:", "because")
@@ -100,7 +101,7 @@ def markdown(night: Night) -> str:
             continue
         lines += [f"## {title}", ""]
         for finding in found[:LISTED_MAX]:
-            told = [f"- {_code(finding.name)}, found on {_plain(finding.since)}"]
+            told = [f"- {_code(finding.name)}, found on {_plain(finding.since)}: {_plain(finding.status)}"]
             if finding.valid != "valid" and room > 0:
                 told = _told(finding)
             room -= sum(len(line.encode("utf-8", "replace")) for line in told)
@@ -116,14 +117,24 @@ def markdown(night: Night) -> str:
     ]
     lines += [_row(campaign) for campaign in night.campaigns]
     lines += ["", *(line for campaign in night.campaigns for line in _unclear(campaign))]
-    lines.append(f"`splitbrain nightly --seed {night.seed}` draws the same seeds again.")
+    again = shell_command("splitbrain", "nightly", *night.arguments, "--seed", str(night.seed))
+    commit = f" The tested commit is {_code(night.commit)}." if night.commit else ""
+    lines.append(f"{_code(again)} draws the same seeds again.{commit}")
     return "\n".join(lines) + "\n"
 
 
 def _headline(night: Night) -> str:
     states = [finding.state for finding in night.findings]
-    words = {"new": "new", "back": "failing again", "known": "known", "fixed": "fixed"}
+    words = {
+        "new": "new",
+        "back": "failing again",
+        "known": "known",
+        "not-reproduced": "not reproduced",
+        "fixed": "fixed",
+    }
     counts = [f"{states.count(state)} {word}" for state, word in words.items() if state in states]
+    if accepted := sum(one.accepted is not None and one.state in FAILING for one in night.findings):
+        counts.append(f"{accepted} of them accepted")
     runs = sum(campaign.tally.seeds for campaign in night.campaigns)
     found = f"Failures: {', '.join(counts)}." if counts else "No failure."
     return f"{found} {counted(runs, 'run')} in {night.seconds / 60:.1f} minutes."
@@ -131,30 +142,29 @@ def _headline(night: Night) -> str:
 
 def _told(finding: Finding) -> list[str]:
     """A finding with its story, and what to do next."""
-    found = f"{counted(finding.count, 'run')} of suite {_code(finding.suite)}, since {_plain(finding.since)}."
-    if finding.state == "unclear":
-        found = f"Found on {_plain(finding.since)} in suite {_code(finding.suite)}. Tonight its run had no verdict:"
-    lines = [f"### {_code(finding.name)}", "", found, ""]
-    lines += _fenced(_story(finding))
+    lines = [f"### {_code(finding.name)}", "", f"{_code(finding.signature)}: {_plain(finding.status)}.", ""]
+    lines += [
+        f"{counted(finding.count, 'run')} of suite {_code(finding.suite)} tonight; found on {_plain(finding.since)}."
+    ]
+    lines += ["", *_fenced(story)] if (story := _story(finding)) else []
     lines += [part for command, does in _next(finding) for part in ("", f"{_code(command)} {does}")]
     return [*lines, ""]
 
 
 def _story(finding: Finding) -> list[str]:
-    """Or else what the checks said; the story is of a run that failed, and none of one without a verdict."""
-    if finding.state == "unclear":
-        return list(finding.why[:WHY_LINES]) or [finding.reason]
-    story = finding.saved.story.splitlines() if finding.saved is not None else []
-    return in_short(story) if story else list(finding.why[:WHY_LINES])
+    """Return tonight's timeline, or else what tonight's checks reported."""
+    return in_short(finding.story.splitlines()) if finding.story else list(finding.why[:WHY_LINES])
 
 
 def _next(finding: Finding) -> Iterator[tuple[str, str]]:
     """What to type or open, and what it does."""
     if finding.saved is not None:
         yield (
-            shell_command("splitbrain", "replay", _from_here(finding.saved.directory / PLAN)),
+            shell_command("splitbrain", "replay", _from_here(finding.saved.directory)),
             "runs it again.",
         )
+    if finding.command:
+        yield finding.command, "repeats the seed that found it, without the saved files."
     if finding.run_dir is not None:
         yield _from_here(Path(finding.run_dir) / PAGE), "shows it in a browser."
 
@@ -245,8 +255,15 @@ def junit(night: Night) -> bytes:
             case = _case(suite, campaign.suite.name, finding.name, finding.seconds)
             if finding.valid != "valid":
                 kind = "failure" if finding.valid == "invalid" else "error"
-                told = [*_story(finding), "", *(f"{command}  {does}" for command, does in _next(finding))]
-                _say(case, kind, finding.reason if finding.state == "unclear" else finding.signature, told)
+                told = [
+                    finding.status,
+                    *_story(finding),
+                    "",
+                    *(f"{command}  {does}" for command, does in _next(finding)),
+                ]
+                _say(case, kind, finding.signature if finding.state in FAILING else finding.status, told)
+            elif finding.accepted is not None and finding.state not in ("fixed", "passes"):
+                _say(case, "skipped", finding.status, ())
         _count(suite)
     problems = list(night.problems)
     if night.interrupted or not night.ended:
@@ -295,18 +312,23 @@ def to_json(night: Night) -> dict[str, Any]:
         "ended": night.ended,
         "seconds": round(night.seconds, 3),
         "interrupted": night.interrupted,
+        "commit": night.commit,
         "problems": night.problems,
         "findings": [
             {
                 "name": finding.name,
                 "suite": finding.suite,
                 "state": finding.state,
+                "status": finding.status,
+                "accepted": finding.accepted,
+                "evidence": msgspec.to_builtins(finding.evidence) | {"needed": finding.needed},
+                "command": finding.command,
                 "signature": finding.signature,
                 "since": finding.since,
                 "runs": finding.count,
                 "why": [_cut(line) for line in finding.why[:WHY_LINES]],
-                "directory": str(finding.saved.directory) if finding.saved is not None else None,
-                "run_dir": finding.run_dir,
+                "directory": _from_here(finding.saved.directory) if finding.saved is not None else None,
+                "run_dir": finding.run_dir and _from_here(Path(finding.run_dir)),
             }
             for finding in night.findings
         ],

@@ -6,6 +6,9 @@ failures = "failures"        # where failures are kept; put it under version con
 artifacts = "nightly"        # where reports and failing runs go
 artifacts_size = "100MB"     # how large that folder may become; of each failure a run stays all the same
 
+[accept]                     # failures that do not fail the night, by signature or folder name
+"linearizable: stale read (raft)" = "known, see issue 12"
+
 [suites.registers]           # any setting of `splitbrain run --config`, and:
 share = 2                    # of the time, beside the other suites
 workload = "register"
@@ -19,22 +22,28 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Mapping
+import zlib
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from splitbrain.harness import config as configs
 from splitbrain.harness.archive.prune import bytes_of
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.own_code import short
+from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.search import stated_in
 from splitbrain.harness.subjects import settings as subject_settings
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.toml_files import line_of
 
+DEFAULT_FILE = Path("splitbrain.toml")
+FILES_MAX = 100  # searched for the suites of other jobs
 BUDGET = "10m"
 ARTIFACTS_SIZE = "100MB"  # what a GitLab of one's own takes where nobody has changed it
 TIME_LIMIT_S = 20.0  # of one run, where a suite does not say otherwise
@@ -49,24 +58,53 @@ class Suite(msgspec.Struct, frozen=True):
         share: of the time, beside the other suites.
         config: the settings of its runs.
         stated: which of them the file sets; each seed draws the others, see `harness.plan.search`.
+        part, parts: of the shards that run this suite, this is number `part`, from 0.
     """
 
     name: str
     share: float
     config: Config
     stated: tuple[str, ...] = ()
+    part: int = 0
+    parts: int = 1
 
     @property
     def is_simulated(self) -> bool:
-        """Whether a seed fixes everything."""
+        """Whether its runs are deterministic."""
         return self.config.repeats_itself
+
+    @property
+    def stream_name(self) -> str:
+        """The name of the random stream of its fresh seeds; shards that share a suite get different seeds."""
+        return f"nightly/{self.name}" + (f"/{self.part}" if self.part else "")
+
+    def rechecks(self, failure: str) -> bool:
+        """Whether this shard rechecks the saved failure of that name."""
+        return zlib.crc32(failure.encode(errors="replace")) % self.parts == self.part
+
+    def applied_to(self, plan: Plan) -> Plan:
+        """Return a saved plan for the system, the user's code and the machines that the suite names today."""
+        today, saved = self.config, plan.config
+        names = ["system", "bug", "store", "hosts", "compose_file", "ssh_key", "ssh_known_hosts", "checkers"]
+        names += ["workload"] * (short(today.workload) == short(saved.workload))
+        config = replace(saved, **{name: getattr(today, name) for name in names})
+        config = replace(config, system_options=saved.system_options | today.system_options)
+        if saved.scenario is not None and today.scenario is not None:
+            config = replace(
+                config, scenario=replace(saved.scenario, test=today.scenario.test, arg=today.scenario.arg)
+            )
+        return replace(plan, config=config)
 
 
 class Settings(msgspec.Struct, frozen=True):
-    """What a night is to do; see the module.
+    """The settings of a night; see the module.
 
     Attributes:
+        suites: those that this job runs.
         runs_max: of each suite; None for as many as there is time for.
+        folder: of the settings file.
+        other_suites: the names of suites that other jobs run; their failures are left alone.
+        accepted: the reason for each accepted failure, by its signature or name.
     """
 
     suites: tuple[Suite, ...]
@@ -75,6 +113,13 @@ class Settings(msgspec.Struct, frozen=True):
     artifacts: Path
     artifacts_size: int
     runs_max: int | None = None
+    folder: Path = Path()
+    other_suites: frozenset[str] = frozenset()
+    accepted: dict[str, str] = {}
+
+    def reason_to_accept(self, name: str, signature: str) -> str | None:
+        """Return why a failure does not fail the night; None if it does."""
+        return self.accepted.get(name, self.accepted.get(signature))
 
 
 class _File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -84,10 +129,43 @@ class _File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     failures: str = "failures"
     artifacts: str = "nightly"
     artifacts_size: str | int = ARTIFACTS_SIZE
+    accept: dict[str, str] = {}
 
 
-def read(file: Path, *, budget: str | None = None) -> Settings:
-    """The settings in that file; paths are relative to its folder.
+def default_file() -> Path:
+    """Return `splitbrain.toml`, or else the only TOML file with suites in the current folder, as `init` writes it.
+
+    Raises:
+        ConfigError: there are several such files.
+    """
+    files = [] if DEFAULT_FILE.exists() else list(_suites_by_file(Path()))
+    if len(files) > 1:
+        raise ConfigError(
+            f"there is no {DEFAULT_FILE}, and {', '.join(map(str, files))} have suites; name one of them"
+        )
+    return files[0] if files else DEFAULT_FILE
+
+
+def _suites_by_file(folder: Path) -> dict[Path, list[str]]:
+    found = {}
+    for file in sorted(folder.glob("*.toml"))[:FILES_MAX]:
+        with contextlib.suppress(ConfigError):  # not ours to judge
+            suites = configs.read_toml(file).get("suites")
+            if isinstance(suites, dict) and suites:
+                found[file] = list(suites)
+    return found
+
+
+def read(
+    file: Path, *, budget: str | None = None, only: Sequence[str] = (), shard: str | None = None
+) -> Settings:
+    """Read the settings of a night; paths are relative to the file's folder.
+
+    Args:
+        file: the TOML file.
+        budget: overrides the file's.
+        only: the names of the suites to run; by default all.
+        shard: `I/N`, to run the I-th of N parts.
 
     Raises:
         ConfigError: it cannot be read, or asks for something that there is not; nothing has started then.
@@ -96,7 +174,8 @@ def read(file: Path, *, budget: str | None = None) -> Settings:
         told = msgspec.convert(configs.read_toml(file), _File, strict=False)
     except msgspec.ValidationError as error:
         raise ConfigError(
-            f"{file}: {error}; a night has budget, runs, failures, artifacts, artifacts_size and [suites.NAME]"
+            f"{file}: {error}; a night has budget, runs, failures, artifacts, artifacts_size, [accept] and "
+            "[suites.NAME]"
             f"{line_of(file, configs.setting_in(str(error)))}"
         ) from None
     if not told.suites:
@@ -114,14 +193,45 @@ def read(file: Path, *, budget: str | None = None) -> Settings:
             f"{file}: artifacts is {told.artifacts!r}, where other things are; give a folder of its own, since "
             "old runs are removed there"
         )
+    if unknown := next((name for name in only if name not in told.suites), None):
+        raise ConfigError(f"{file}: there is no suite {unknown!r}; it has {', '.join(told.suites)}")
+    if unexplained := next((name for name, reason in told.accept.items() if not reason.strip()), None):
+        raise ConfigError(
+            f"{file}: accept has no reason for {unexplained!r}; say why this failure is acceptable"
+        )
+    parts = _parts_of([name for name in told.suites if not only or name in only], shard)
     return Settings(
-        suites=tuple(_suite(file, name, given, artifacts) for name, given in told.suites.items()),
+        suites=tuple(
+            replace(_suite(file, name, told.suites[name], artifacts), part=part, parts=count)
+            for name, (part, count) in parts.items()
+        ),
         budget_s=configs.seconds(budget if budget is not None else str(told.budget), "budget"),
         failures=failures,
         artifacts=artifacts,
         artifacts_size=bytes_of(str(told.artifacts_size), f"{file}: artifacts_size"),
         runs_max=told.runs,
+        folder=where,
+        other_suites=frozenset(told.suites).union(*_suites_by_file(where).values()),
+        accepted=told.accept,
     )
+
+
+def _parts_of(suites: Sequence[str], shard: str | None) -> dict[str, tuple[int, int]]:
+    """Return the suites of a shard, each with `Suite.part` and `Suite.parts`.
+
+    Suites are dealt out to the shards. If there are more shards than suites, several share one.
+
+    >>> _parts_of("abc", "2/2"), _parts_of("ab", "3/3")
+    ({'b': (0, 1)}, {'a': (1, 2)})
+    """
+    match = re.fullmatch(r"(\d{1,6})/(\d{1,6})", shard or "1/1")
+    if match is None or not 1 <= int(match[1]) <= int(match[2]):
+        raise ConfigError(f"shard is {shard!r}; give I/N with I from 1 to N, as in 2/4")
+    index, count = int(match[1]) - 1, int(match[2])
+    if count <= len(suites):
+        return dict.fromkeys(suites[index::count], (0, 1))
+    part, place = divmod(index, len(suites))
+    return {suites[place]: (part, len(range(place, count, len(suites))))}
 
 
 def _suite(file: Path, name: str, given: Mapping[str, Any], artifacts: Path) -> Suite:

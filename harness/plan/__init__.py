@@ -21,7 +21,7 @@ from splitbrain.harness import systems, workloads
 from splitbrain.harness.config import Config, located, validate
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.own_code import MAELSTROM
-from splitbrain.harness.plan import documents, liveness, maelstrom
+from splitbrain.harness.plan import documents, liveness, maelstrom, paths
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
 from splitbrain.harness.seeds import Streams, fresh_seed
 from splitbrain.harness.sim.kernel.network import NetworkParams
@@ -45,6 +45,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         ops: in order of time.
         final: reads after everything was healed, in order, retried until they succeed.
         liveness: what is to be shown of liveness before that; None where nothing is.
+        is_replay: the plan repeats a run on real nodes, so all its faults must be injected, in their order.
     """
 
     version: int
@@ -57,6 +58,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     ops: tuple[PlannedOp, ...]
     final: tuple[PlannedOp, ...]
     liveness: LivenessPlan | None = None
+    is_replay: bool = False
 
 
 def draw(config: Config, seed: int | None = None) -> Plan:
@@ -166,6 +168,10 @@ def read(path: str | Path) -> Plan:
         raise ConfigError(
             f"plan {path}: version {plan.version}; this splitbrain reads version {PLAN_VERSION}"
         )
+    is_saved_failure = path.with_name("failure.json").exists()
+    plan = msgspec.structs.replace(
+        plan, config=paths.located(plan.config, path, is_saved_failure=is_saved_failure)
+    )
     validate(plan.config)
     if plan.config.is_scenario:
         _check_faults(plan, path)

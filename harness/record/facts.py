@@ -27,6 +27,8 @@ class FaultRecord:
         caused: what the cluster did meanwhile and shortly after, by kind.
         set_off: for a reactive fault, how often.
         is_late: its time was over before its turn came.
+        requested_ms: when its injection and its heal were requested.
+        leader: the node that was last seen to lead at its injection.
     """
 
     event: FaultEvent
@@ -37,6 +39,8 @@ class FaultRecord:
     caused: dict[str, int] = field(default_factory=dict)
     set_off: int = 0
     is_late: bool = False
+    requested_ms: tuple[int, int] | None = None
+    leader: str | None = None
 
     @property
     def kind(self) -> str:

@@ -28,6 +28,7 @@ EVENTS = "nodes/events.jsonl"  # what the nodes said that they did
 STORY = "story.txt"
 FAULTS = "faults.json"  # of a scenario: its faults alone, for --fault-plan
 FAILURE = "failure.json"  # of a saved failure, which has a plan and is no run
+ORIGINAL = "original.json"  # of a saved failure: the plan with which it was first found
 PACKED = ".gz"  # what the names of compressed files end with, as `checkers.formats.unpack` has it
 
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import functools
 import hashlib
+import os
+import subprocess
 from pathlib import Path
 
 import msgspec
@@ -20,6 +22,7 @@ from splitbrain.harness.record import files
 
 _PACKAGES = ("checkers", "harness", "nemesis", "raft")
 _SHOWN_DIGITS = 7
+GIT_TIMEOUT_S = 10
 
 
 class Version(msgspec.Struct, frozen=True):
@@ -65,3 +68,15 @@ def of_run(run_dir: Path) -> Version | None:
         return msgspec.json.decode(unpack.read_text(file, str(file)).data, type=Version)
     except (OSError, HistoryError, msgspec.DecodeError):
         return None
+
+
+def checkout_commit(folder: Path) -> str | None:
+    """Return the commit of the git checkout that holds the folder, with `-dirty` if tracked files differ; else None."""
+    command = ["git", "describe", "--always", "--dirty", "--abbrev=40", "--exclude=*"]
+    try:
+        done = subprocess.run(  # noqa: S603
+            command, cwd=folder, capture_output=True, text=True, check=True, timeout=GIT_TIMEOUT_S
+        )
+    except (OSError, subprocess.SubprocessError):  # no git, no checkout, or one that belongs to another user
+        return os.environ.get("GITHUB_SHA") or os.environ.get("CI_COMMIT_SHA")
+    return done.stdout.strip()

@@ -8,6 +8,8 @@ Rules of this module
     4. In the simulator faults come at the very times of the plan. Real clusters take a while to be asked: there
        `harness.run.pace` sees to it that all come, and that the system has time to recover. A fault whose time was over
        before its turn came is left out: none may come after the end of the load.
+    5. A replay on real nodes injects all faults in their recorded order, at the nodes with the recorded roles. One that
+       it has to leave out is a problem.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.run.pace import Pace
+from splitbrain.harness.run.roles import Roles
 from splitbrain.nemesis.live.nemesis import Nemesis, NemesisError
 from splitbrain.nemesis.live.proof import NOTHING, Begun, Evidence, Prover, merge
 from splitbrain.nemesis.live.reactive import Reactor
@@ -56,6 +59,8 @@ class Injector:
         self._cluster = cluster
         self._recorder = recorder
         self.events: list[ClusterEvent] = []
+        self._leader: str | None = None
+        self._roles = Roles(cluster.nodes)
         self._begun: dict[str, Begun] = {}
         self._prover = Prover(cluster, self.nemesis, self._now_ms)
         self._reactor = Reactor(self._set_off, self._heal_set_off, cluster.leader, self._now_ms)
@@ -71,10 +76,7 @@ class Injector:
             pace = Pace(self.start, self.stop, self._now_ms, self._silent_ms, self._look)
             await pace.perform(tuple(self.faults), until_ms)
             return
-        steps = [(record.event.start_ms, 1, record) for record in self.faults]
-        steps += [(record.event.stop_ms, 0, record) for record in self.faults]
-        # At equal times heal before injecting, so that a planned hand-over does not overlap.
-        for at_ms, starts, record in sorted(steps, key=lambda step: (step[0], step[1])):
+        for at_ms, starts, record in self._steps():
             await sleep_until(at_ms * 1000)
             if starts:
                 record.is_late = self._is_late(record.event)
@@ -85,12 +87,41 @@ class Injector:
             else:
                 await self.stop(record)
 
+    async def replay(self, sleep_until: SleepUntil, load_end_ms: float) -> None:
+        """Inject and heal in the recorded order. Behind schedule, at least half of each recorded pause is kept."""
+        planned_ms, began_ms = 0, 0.0
+        for at_ms, starts, record in self._steps():
+            await sleep_until(int(1000 * max(at_ms, began_ms + (at_ms - planned_ms) / 2)))
+            planned_ms, began_ms = at_ms, self._now_ms()
+            if starts:
+                record.is_late = began_ms > max(load_end_ms, at_ms + LATE_MS_MAX)
+            if record.is_late:
+                continue
+            if starts:
+                record.event = self._roles.aim(record.event, self._leader)
+                await self.start(record)
+            else:
+                await self._look(record)
+                await self.stop(record)
+        if late := sum(record.is_late for record in self.faults):
+            self.problems.append(
+                f"the replay could not inject {late} of its faults before the load ended; run it on a less busy machine"
+            )
+
+    def _steps(self) -> list[tuple[int, int, FaultRecord]]:
+        """Return (time, 1 to inject or 0 to heal, fault) in order; at equal times a heal comes first."""
+        steps = [(record.event.start_ms, 1, record) for record in self.faults]
+        steps += [(record.event.stop_ms, 0, record) for record in self.faults]
+        return sorted(steps, key=lambda step: step[:2])
+
     def _is_late(self, event: FaultEvent) -> bool:
         lasts_ms = event.stop_ms - event.start_ms
         return lasts_ms > 0 and self._now_ms() >= max(event.stop_ms, event.start_ms + LATE_MS_MAX)
 
     async def start(self, record: FaultRecord) -> None:
         """Inject a fault, or arm it."""
+        now_ms = round(self._now_ms())
+        record.leader, record.requested_ms = self._leader, (now_ms, max(now_ms, record.event.stop_ms))
         if record.event.when is not None:
             record.description = f"{record.kind} on {record.event.when.on}"
             await self._reactor.arm(record.event)
@@ -99,6 +130,8 @@ class Injector:
 
     async def stop(self, record: FaultRecord) -> None:
         """Heal a fault, or disarm it."""
+        if record.requested_ms is not None:
+            record.requested_ms = record.requested_ms[0], round(self._now_ms())
         if record.event.when is not None:
             record.set_off = await self._reactor.disarm(record.event)
         else:
@@ -181,6 +214,8 @@ class Injector:
     def _on_event(self, happened: ClusterEvent) -> None:
         if len(self.events) < EVENTS_MAX:
             self.events.append(happened)
+        if happened.kind == "leader":
+            self._leader = happened.node
         self._reactor.on_event(happened)
 
     def _between(self, start_ns: int, stop_ns: int) -> dict[str, int]:

@@ -240,7 +240,10 @@ class _Runner:
 
     async def _inject_faults(self) -> None:
         limit_ms = self.limit_ns / 1e6
-        await self.injector.perform(self.sleep_until, limit_ms - quiet_at_end_ms(limit_ms))
+        if self.plan.is_replay:
+            await self.injector.replay(self.sleep_until, limit_ms)
+        else:
+            await self.injector.perform(self.sleep_until, limit_ms - quiet_at_end_ms(limit_ms))
         if self.liveness is not None:
             await self.sleep_until(self.limit_ns // 1000)
             homes = [

@@ -42,6 +42,7 @@ class Finding(msgspec.Struct, frozen=True):
     state: str
     signature: str
     since: str
+    status: str = ""
     runs: int = 0
     why: tuple[str, ...] = ()
 

@@ -24,6 +24,8 @@ EVIDENCE_LINES = {"invalid": 23, "unknown": 3}  # of each check
 DISAGREEMENT = "internal error: the checkers disagree"
 #: In `Result.broken`: a node ended by itself.
 CRASH = "a node died"
+#: How the signature of such a run begins.
+CRASH_SIGNATURE = "harness: crash: "
 
 
 class Task(msgspec.Struct, frozen=True):
@@ -68,6 +70,8 @@ class Result(msgspec.Struct, frozen=True):
         checks: the verdict of each check; empty if all are valid.
         answered: how many operations succeeded.
         properties: for each `splitbrain.sometimes` that the program reached, whether it ever held.
+        other_signatures: those of further checks that failed in the same run.
+        command: for a seed that is not valid, the command line that repeats it.
     """
 
     seed: int
@@ -88,6 +92,13 @@ class Result(msgspec.Struct, frozen=True):
     checks: dict[str, Valid] = {}
     answered: int = 0
     properties: dict[str, bool] = {}
+    other_signatures: tuple[str, ...] = ()
+    command: str = ""
+
+    @property
+    def signatures(self) -> tuple[str, ...]:
+        """The signatures of all bugs that the run shows."""
+        return (self.signature, *self.other_signatures) if self.is_failure else ()
 
     @property
     def is_failure(self) -> bool:
@@ -128,6 +139,9 @@ class Subject(Protocol):
     def execute(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
         """Run and check a plan, and fill its run directory, page included."""
 
+    def timeline(self, plan: Plan) -> str:
+        """Run a deterministic plan that fails, and describe what happens."""
+
     def shrink(self, plan: Plan, seconds: float) -> Reduction | None:
         """Find a smaller plan with the same signature; None if the plan does not fail, or is not deterministic."""
 
@@ -145,6 +159,11 @@ def result_of(seed: int, checks: Sequence[Check], system: str) -> Result:
         signature=signature(checks, system),
         evidence=tuple(line for check in failing for line in check.lines[: EVIDENCE_LINES[check.valid]]),
         broken=(*(short(check.name) for check in checks if check.valid == "invalid"), *[CRASH] * has_crash),
+        other_signatures=tuple(
+            signature([check], system)
+            for check in failing[1:]
+            if check.valid == "invalid" or "anomaly" in check.details
+        ),
         checks={short(check.name): check.valid for check in checks},
     )
 

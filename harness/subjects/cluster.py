@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.base import Cluster, Insight
+from splitbrain.harness.command_line import command_of
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import JSON_VALID, DisagreementError, InternalError, SetupError, Valid
 from splitbrain.harness.interrupts import UNINTERRUPTED
@@ -54,9 +55,11 @@ class ClusterSubject:
     def run(self, task: Task) -> Result:
         """Run and check one seed; if `Task.keep` is set, store a failure."""
         plan = self.draw(task)
-        if plan.config.repeats_itself:
-            return _run_simulated(plan, task)
-        return self._run_stored(plan, keep=task.keep)
+        is_in_memory = plan.config.repeats_itself and plan.config.scenario is None
+        result = _run_simulated(plan, task) if is_in_memory else self._run_stored(plan, keep=task.keep)
+        if result.valid == "valid" or task.plan is not None:
+            return result
+        return replace(result, command=command_of(plan.config, plan.seed))
 
     def execute(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
         """Run and check a plan, and fill its run directory."""
@@ -64,10 +67,20 @@ class ClusterSubject:
         present(execution)
         return execution
 
+    def timeline(self, plan: Plan) -> str:
+        """Run a deterministic plan that fails, and describe what happens."""
+        return story.tell(plan)
+
     def shrink(self, plan: Plan, seconds: float) -> Reduction | None:
-        """Shrink a plan in the simulator."""
+        """Shrink a plan in the simulator. If the smaller plan shows another anomaly, the plan stays as it is."""
         shrunk = shrink(plan, Budget(seconds=seconds)) if plan.config.cluster == "sim" else None
-        return Reduction(shrunk.plan, story.tell(shrunk.plan), shrunk.interrupted) if shrunk else None
+        if shrunk is None:
+            return None
+        smallest = shrunk.plan
+        if plan.config.repeats_itself:
+            before, after = (_result_of(one, run_in_memory(one).checks()) for one in (plan, smallest))
+            smallest = smallest if before.signature in after.signatures else plan
+        return Reduction(smallest, story.tell(smallest), shrunk.interrupted)
 
     def _record(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
         return execute(plan, run_dir, progress, live=self._generator)

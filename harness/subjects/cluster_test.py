@@ -24,7 +24,7 @@ from splitbrain.harness.run.runner import Progress
 from splitbrain.harness.scenario.checks import check_test
 from splitbrain.harness.scenario.given import eventually
 from splitbrain.harness.seeds import Streams
-from splitbrain.harness.subjects.base import Reduction, Result, Task
+from splitbrain.harness.subjects.base import Reduction, Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
 from splitbrain.harness.subjects.settings import load_test
 from splitbrain.harness.systems.contract import Refused
@@ -122,10 +122,6 @@ class ClusterTestSubject(ClusterSubject):
         if task.plan is not None:
             return task.plan
         return replace(plans.draw(checked(for_campaign(task.config)), task.seed), ops=(), final=())
-
-    def run(self, task: Task) -> Result:
-        """Run and check one seed; if `Task.keep` is set, store a failure."""
-        return self._run_stored(self.draw(task), keep=task.keep)
 
     def shrink(self, plan: Plan, seconds: float) -> Reduction | None:  # noqa: ARG002 - of the protocol
         """Return None: the test decides what happens, not the plan."""

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Self
 
 from msgspec.structs import replace
 
+from splitbrain.harness.command_line import command_of
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.interrupts import UNINTERRUPTED
@@ -77,6 +78,7 @@ class ScenarioSubject:
             sim_seconds=ran.sim_seconds,
             effects=effects_of(fault_kinds(config), ran.checks),
             properties=dict(ran.reached),
+            command=command_of(config, ran.seed) if ran.valid != "valid" and task.plan is None else "",
         )
         if not (result.is_failure and task.keep):
             return result
@@ -91,6 +93,10 @@ class ScenarioSubject:
 
         ran = self.simulate(plan.config, plan.seed, _events_of(plan))
         return write(plan.config, self.explain(plan.config, ran), run_dir)
+
+    def timeline(self, plan: Plan) -> str:
+        """Run a plan, and describe what happens."""
+        return self.explain(plan.config, self.simulate(plan.config, plan.seed, _events_of(plan))).text()
 
     def shrink(self, plan: Plan, seconds: float) -> Reduction | None:
         """Find the fewest and shortest faults with which the seed fails in the same way."""

@@ -150,6 +150,8 @@ def to_json(fault: FaultRecord, overlaps: Overlaps) -> dict[str, Any]:
         "evidence": list(fault.evidence.lines),
         "caused": fault.caused,
         "is_late": fault.is_late,
+        "requested_ms": fault.requested_ms,
+        "leader": fault.leader,
     }
     if fault.event.when is not None:
         shown["set_off"] = fault.set_off

@@ -66,6 +66,7 @@ class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         fault: what goes wrong.
         when: for a reactive fault: what sets it off. The times above then say while it is armed.
         kind: what `--fault` calls it, or whoever wrote it; see `kind_of`.
+        leader: in a replay, the node that led when this fault was recorded; its role goes to the current leader.
     """
 
     id: str
@@ -74,6 +75,7 @@ class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     fault: Fault
     when: Trigger | None = None
     kind: str = ""
+    leader: str | None = None
 
     def __post_init__(self) -> None:
         if not 0 <= self.start_ms < self.stop_ms:

@@ -12,7 +12,7 @@ from splitbrain.checkers import own_code
 from splitbrain.harness import plan as plans
 from splitbrain.harness.cli import main
 from splitbrain.harness.config import Config
-from splitbrain.harness.nightly import corpus, reports, settings
+from splitbrain.harness.nightly import corpus, evidence, recheck, reports, settings, trials
 from splitbrain.harness.nightly import night as nights
 from splitbrain.harness.nightly.findings import GIVEN_UP_AFTER, Finding, Night, SuiteCampaign
 from splitbrain.harness.nightly.settings import Suite
@@ -42,6 +42,9 @@ fault_interval_s = 1
 def night(tmp_path, capsys, monkeypatch):
     """Runs a night, and gives its exit code, its summary and its page."""
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
+    # Fewer trials than a real night makes; tests/e2e/test_saved_failures.py has the real numbers.
+    monkeypatch.setattr(evidence.Evidence, "needed", lambda self, is_deterministic: 3)
+    monkeypatch.setitem(recheck.MEASURE_S, True, 0.1)
 
     def run(seed, more="", runs=4, *options):
         (tmp_path / "splitbrain.toml").write_text(SETTINGS.format(runs=runs, more=more))
@@ -116,7 +119,7 @@ def test_only_the_check_that_failed_makes_a_failure_fixed():
 
     def is_fixed(name, answers=1, **other):
         result = result_of(1, [Check(*one) for one in (good | other).items()], "raft")
-        return nights.passes(msgspec.structs.replace(result, answered=answers), name)
+        return trials.is_clean(msgspec.structs.replace(result, answered=answers), name)
 
     assert is_fixed("linearizable")
     assert not is_fixed("linearizable", answers=0)
@@ -127,8 +130,9 @@ def test_only_the_check_that_failed_makes_a_failure_fixed():
     assert not is_fixed("gone")
 
 
-def test_a_saved_failure_without_a_verdict_says_why_and_tells_no_old_story(night, tmp_path):
+def test_a_saved_failure_without_a_verdict_says_why_and_tells_no_old_story(night, tmp_path, monkeypatch):
     """Its story is of a run that failed."""
+    monkeypatch.setattr(nights, "RECHECKS_END", 0.0)  # no time for trials, whose fresh seeds have clients
     saved = without_clients(tmp_path / "failures")
     failure = msgspec.structs.replace(saved.failure, signature="linearizable: by etcd-register")
     corpus.mark(saved, failure)

@@ -16,6 +16,7 @@ import pytest
 import splitbrain
 from splitbrain.harness.cli import main
 from splitbrain.harness.errors import EXIT_CODES
+from splitbrain.harness.nightly import recheck
 
 NODES = Path(__file__).parents[2] / "examples/maelstrom"
 VERDICT_OF_EXIT_CODE = {code: verdict for verdict, code in EXIT_CODES.items()}
@@ -225,6 +226,8 @@ def project(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
     monkeypatch.setattr("splitbrain.harness.nightly.night.SHRINK_S_MAX", 0.1)
+    monkeypatch.setitem(recheck.MEASURE_S, True, 0.0)
+    monkeypatch.setitem(recheck.MEASURE_S, False, 0.0)
     Path("checks.py").write_text(CHECKERS)
     Path("test_cases.py").write_text(TESTS)
 

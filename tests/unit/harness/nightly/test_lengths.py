@@ -1,13 +1,14 @@
 """How long the runs of a night last."""
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.nightly.night import lasting
+from splitbrain.harness.nightly.schedule import task_of
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.plan.search import SHORT_S, varied
 
 
 def lengths(suite, *, is_long):
-    config, stated = lasting(suite, is_long=is_long)
+    task = task_of(suite, is_long=is_long)
+    config, stated = task.config, task.stated
     runs = [config if stated is None else varied(config, seed, stated) for seed in range(300)]
     return {(run.time_limit_s, run.workload == "lease") for run in runs}
 

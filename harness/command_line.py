@@ -1,0 +1,67 @@
+"""The command that repeats a seed without any stored file."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator
+from typing import Any
+
+from splitbrain.checkers.text import shell_command
+from splitbrain.harness.config import Config
+
+#: Settings whose flag is not their name without its unit.
+_FLAGS = {
+    "workload_options": "option", "system_options": "system-option", "checkers": "checker", "faults": "fault",
+    "hosts": "node", "compose_file": "file",
+}  # fmt: skip
+_UNITS = ("_hz", "_ms", "_mb", "_s")
+
+
+def command_of(config: Config, seed: int) -> str:
+    """Return the command line that draws and runs this seed of a configuration.
+
+    >>> command_of(Config(nodes=3, faults=("kill",), require_effect=False, workload_options={"cas": False}), 8)
+    'splitbrain run --seed 8 --option cas=false --nodes 3 --fault kill --no-require-effect'
+    """
+    scenario = config.scenario
+    if scenario is None:
+        words, names = ["run"], [name for name in Config.__struct_fields__ if name not in ("seed", "store")]
+        settings = {
+            name: getattr(config, name) for name in names if getattr(config, name) != getattr(Config(), name)
+        }
+        if settings.get("require_effect") is False and "faults" not in settings:
+            del settings["require_effect"]
+    else:
+        words = ["sim", "run", _from_here(scenario.test)]
+        settings = {
+            "faults": config.faults,
+            "require_effect": config.require_effect if config.faults else None,
+        }
+        settings |= {name: getattr(scenario, name) for name in ("time_limit_s", "arg", "fault_plan")}
+        settings |= (
+            {"late": ",".join(map(str, scenario.late))} if scenario.late else {"search": scenario.search}
+        )
+    flags = (word for name, value in settings.items() for word in _words(name, value))
+    return shell_command("splitbrain", *words, "--seed", str(seed), *flags)
+
+
+def _words(name: str, value: Any) -> Iterator[str]:
+    unit = next((unit for unit in _UNITS if name.endswith(unit)), "")
+    flag = _FLAGS.get(name, name.removesuffix(unit).replace("_", "-"))
+    if isinstance(value, bool):
+        yield f"--{flag}" if value else f"--no-{flag}"
+        return
+    if isinstance(value, dict):
+        value = tuple(f"{key}={json.dumps(item)}" for key, item in value.items())
+    if name == "faults":
+        value = value or ("none",)
+    for item in value if isinstance(value, tuple) else [value] * (value is not None):
+        text = _from_here(item) if isinstance(item, str) else repr(item).removesuffix(".0")
+        yield from [f"--{flag}={text}"] if text.startswith("-") else [f"--{flag}", text]
+
+
+def _from_here(text: str) -> str:
+    """Make a path below the current folder relative, so that the command works in another checkout."""
+    here = os.getcwd().rstrip("/") + "/"  # noqa: PTH109 - as text
+    return text.replace(f":{here}", ":./").removeprefix(here) if here != "/" else text

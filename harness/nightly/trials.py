@@ -1,0 +1,89 @@
+"""The runs that recheck a saved failure.
+
+A deterministic plan that passes proves little: after a small change of the code the same bug needs other timings. So
+the evidence comes from trials, which are independent of each other and of such changes: the saved plans with another
+seed and nearby timings, and fresh seeds of the same configuration. On real nodes every run differs anyway, so the saved
+plans themselves are trials.
+
+Trial number i of a failure is always the same, and each number is used once, so no night counts a run twice.
+"""
+
+from __future__ import annotations
+
+from random import Random
+
+from msgspec.structs import replace
+
+from splitbrain.harness.nightly.corpus import Saved
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.seeds import Streams
+from splitbrain.harness.subjects.base import Result, Task
+from splitbrain.nemesis.plan.schedule import FaultEvent
+
+SEED_MAX = 1_000_000_000
+STRETCH_MAX = 0.1  # of all times of a plan, either way
+SHIFT_SHARE = 0.1  # of a fault's length, by which its start and its end move
+#: Checks that need no answer to a client to have something to look at.
+_INSIDE = ("invariants", "test", "property", "harness")
+
+
+def exact_tasks(saved: Saved) -> list[Task]:
+    """Return the saved plans as they are: the best reproduction, then the original if that is another."""
+    plans = [saved.plan] + [saved.original] * (saved.original not in (None, saved.plan))
+    return [task_of(plan) for plan in plans if plan is not None]
+
+
+def trial_task(saved: Saved, number: int, fresh: Task | None = None) -> Task:
+    """Return a trial. `fresh` is the template of fresh seeds for a failure without an original plan."""
+    rng = Streams(number).stream(f"trial/{saved.name}")
+    seed = int(rng.random() * SEED_MAX)
+    plan, original = saved.plan, saved.original or saved.plan
+    turn = number % 4
+    if turn == 3:
+        template = fresh if fresh is not None and saved.original is None else Task(original.config, seed)
+        return replace(template, seed=seed, config=replace(template.config, require_effect=False))
+    source = original if turn == 1 else plan
+    return task_of(nearby(source, seed, rng) if plan.config.repeats_itself or turn == 2 else source)
+
+
+def task_of(plan: Plan) -> Task:
+    """Return the task that runs a saved plan."""
+    config = replace(plan.config, require_effect=False)
+    return Task(config, plan.seed, plan=replace(plan, config=config, is_replay=config.cluster != "sim"))
+
+
+def nearby(plan: Plan, seed: int, rng: Random) -> Plan:
+    """Return the plan with another seed, all times stretched alike, and each fault shifted a little."""
+    # The liveness phase has times of its own, which begin at the time limit.
+    stretch = 1.0 if plan.liveness is not None else 1 + rng.uniform(-STRETCH_MAX, STRETCH_MAX)
+
+    def shifted(event: FaultEvent) -> FaultEvent:
+        reach_ms = SHIFT_SHARE * (event.stop_ms - event.start_ms)
+        start_ms = max(0, round(event.start_ms * stretch + rng.uniform(-reach_ms, reach_ms)))
+        stop_ms = round(event.stop_ms * stretch + rng.uniform(-reach_ms, 0 if plan.liveness else reach_ms))
+        return replace(event, start_ms=start_ms, stop_ms=max(start_ms + 1, stop_ms))
+
+    limit_s = max(plan.config.time_limit_s * stretch, 0.001)
+    return replace(
+        plan,
+        seed=seed,
+        config=replace(plan.config, seed=seed, time_limit_s=limit_s),
+        faults=tuple(sorted(map(shifted, plan.faults), key=lambda event: event.start_ms)),
+        ops=tuple(replace(op, at_us=int(op.at_us * stretch)) for op in plan.ops),
+    )
+
+
+def is_clean(result: Result, check: str) -> bool:
+    """Whether a run is evidence that this check passes.
+
+    A shrunk run is often too small for a verdict of all checks. It counts if nothing failed, the harness did all that
+    the plan asks for, and the check had something to look at.
+    """
+    if result.valid != "unknown":
+        return result.valid == "valid"
+    has_input = check in _INSIDE or result.answered > 0
+    return (
+        not result.broken
+        and result.checks.get(check) == result.checks.get("harness") == "valid"
+        and has_input
+    )

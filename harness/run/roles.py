@@ -1,0 +1,38 @@
+"""Faults of a replay hit the nodes that have the same roles as in the recorded run.
+
+recorded:  n2 led;  kill n2,  partition n2 n3 | n1
+replayed:  n1 leads; kill n1,  partition n1 n3 | n2
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from splitbrain.nemesis.plan.faults import Partition
+from splitbrain.nemesis.plan.schedule import FaultEvent
+
+
+class Roles:
+    """A permutation from recorded nodes to current ones. It changes only when the leaders no longer correspond."""
+
+    def __init__(self, nodes: Sequence[str]) -> None:
+        self._current = {node: node for node in nodes}
+
+    def aim(self, event: FaultEvent, leader: str | None) -> FaultEvent:
+        """Return the event for the cluster that this node leads now."""
+        current = self._current
+        if event.leader in current and leader in current:
+            counterpart = next(recorded for recorded, node in current.items() if node == leader)
+            current[counterpart], current[event.leader] = current[event.leader], leader
+        fault: Any = replace(event.fault, nodes=self._map(event.fault.nodes))
+        if isinstance(fault, Partition) and fault.grudge is not None:
+            fault = replace(
+                fault, grudge={current.get(node, node): self._map(cut) for node, cut in fault.grudge.items()}
+            )
+        return replace(event, fault=fault)
+
+    def _map(self, nodes: Sequence[str]) -> tuple[str, ...]:
+        return tuple(self._current.get(node, node) for node in nodes)

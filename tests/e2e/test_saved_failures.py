@@ -1,0 +1,152 @@
+"""Saved failures over several nights, with the real numbers of trials: "fixed" needs evidence."""
+
+import json
+import os
+import random
+import shlex
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.cli import main
+from splitbrain.harness.nightly import night as nights
+from splitbrain.harness.nightly.evidence import Evidence
+from splitbrain.harness.run.roles import Roles
+from splitbrain.nemesis.plan.faults import Kill
+from splitbrain.nemesis.plan.schedule import FaultEvent
+
+#: Fails in one seed of five; another stream is a harmless change, after which other seeds fail.
+SCENARIO = """
+import os
+
+
+async def rare(sim):
+    draw = sim.stream(os.environ["STREAM"]).random()
+    assert os.environ["BUG"] != "first" or draw > 0.2
+    assert not (os.environ["BUG"] == "second" and draw < 0.9)
+
+
+async def healthy(sim):
+    pass
+"""
+SUITES = 'runs = {runs}\n[suites.rare]\nscenario = "cases.py:rare"\n[suites.healthy]\nscenario = "cases.py:healthy"\n'
+
+
+@pytest.fixture
+def night(tmp_path, monkeypatch, capsys):
+    """Runs a night in a project, and returns its exit code and its findings."""
+    (tmp_path / "project").mkdir()
+    monkeypatch.chdir(tmp_path / "project")
+    monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
+    Path("cases.py").write_text(SCENARIO)
+
+    def run(*options, bug="first", stream="a", runs=1, more=""):
+        monkeypatch.setenv("BUG", bug)
+        monkeypatch.setenv("STREAM", stream)
+        Path("splitbrain.toml").write_text(SUITES.format(runs=runs) + more)
+        code = main(["nightly", "--seed", "1", "--jobs", "1", "--json", *options])
+        return code, json.loads(capsys.readouterr().out.splitlines()[-1])["findings"]
+
+    return run
+
+
+def states(outcome):
+    code, findings = outcome
+    return code, [finding["state"] for finding in findings]
+
+
+def test_a_failure_survives_harmless_changes_and_is_fixed_only_with_evidence(night, monkeypatch):
+    code, (found,) = night(runs=30)
+    assert (code, found["state"], found["evidence"]["reproduced"] >= 10) == (1, "new", True)
+    original = Path(found["directory"], "original.json").read_bytes()
+    for stream in "bcd":
+        assert states(night(stream=stream)) == (1, ["known"])
+    assert Path(found["directory"], "original.json").read_bytes() == original
+
+    with monkeypatch.context() as patch:
+        patch.setattr(nights, "RECHECKS_END", 0.0)  # only the saved plans run, and pass
+        assert states(night(bug="none")) == (2, ["not-reproduced"])
+    code, (fixed,) = night(bug="none")
+    assert (code, fixed["state"], fixed["evidence"]["clean"] >= 100) == (0, "fixed", True)
+    assert states(night(bug="none")) == (0, ["passes"])
+    assert states(night(runs=30)) == (1, ["back"])
+
+
+def test_a_failure_is_not_fixed_while_another_one_is_new_beside_it(night):
+    night(runs=30)
+    assert states(night(bug="second")) == (1, ["not-reproduced", "new"])
+
+
+def test_one_passing_run_of_an_earlier_release_is_no_evidence(night, monkeypatch):
+    _, (found,) = night(runs=30)
+    old = {"suite": "rare", "signature": found["signature"], "since": "2026-01-02", "found_by": "0.2.0"}
+    Path(found["directory"], "failure.json").write_text(json.dumps(old | {"state": "fixed", "version": 1}))
+    monkeypatch.setattr(nights, "RECHECKS_END", 0.0)
+    assert states(night(bug="none")) == (2, ["not-reproduced"])
+
+
+def test_other_jobs_leave_a_failure_alone_and_it_can_be_accepted(night):
+    _, (found,) = night("--shard", "1/2", runs=30)
+    assert night("--shard", "2/2") == night("--suite", "healthy") == (0, [])
+    code, (accepted,) = night(runs=30, more=f'[accept]\n{json.dumps(found["signature"])} = "issue 12"\n')
+    assert (code, accepted["state"], accepted["accepted"]) == (0, "known", "issue 12")
+
+
+def test_a_saved_failure_replays_in_another_checkout_with_the_code_there(night, tmp_path):
+    _, (found,) = night(runs=30)
+    assert not [file for file in Path("failures").glob("*/*") if str(tmp_path) in file.read_text()]
+    clone = shutil.copytree(".", tmp_path / "clone", ignore=shutil.ignore_patterns("nightly", "__pycache__"))
+
+    def replay(*options):
+        argv = [sys.executable, "-m", "splitbrain", "replay", found["directory"], *options]
+        env = os.environ | {"STREAM": "changed"}
+        done = subprocess.run(argv, cwd=clone, env=env, capture_output=True, text=True, check=False, timeout=120)
+        return done.returncode, done.stdout.splitlines()[-1]
+
+    code, last_line = replay()
+    assert (code, last_line.rpartition(" ")[0]) == (1, "replay: reproduced 1 of")
+    (clone / "cases.py").write_text("async def rare(sim):\n    pass\n")
+    assert replay("--tries", "5") == (0, "replay: not reproduced (0 of 5)")
+
+
+def test_the_command_beside_a_seed_of_a_sweep_repeats_its_history(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    assert main(["sweep", "--bug", "guards-unchecked", "--seeds", "8:9", "--jobs", "1", "--json"]) == 1
+    (group,) = json.loads(capsys.readouterr().out.splitlines()[-1])["groups"]
+    assert main([*shlex.split(group["command"])[1:], "--json"]) == 1
+    again = json.loads(capsys.readouterr().out.splitlines()[-1])
+    assert Path(again["run_dir"], "history.jsonl").read_bytes() == Path(group["run_dir"], "history.jsonl").read_bytes()
+
+
+@pytest.mark.parametrize("rate", [0.05, 0.1, 0.5])
+def test_a_live_bug_is_called_fixed_in_at_most_one_case_of_twenty(rate):
+    rng = random.Random(1)
+
+    def is_ever_fixed():
+        evidence = Evidence()
+        for _ in range(20):
+            needed = evidence.needed(is_deterministic=False)
+            while rng.random() >= rate:
+                evidence = evidence.after_clean()
+                if evidence.clean >= needed:
+                    return True
+            evidence = evidence.after_sighting(is_trial=True)
+        return False
+
+    # The first streak, before any rate is measured, has its own 5 % at the lowest rate.
+    assert sum(is_ever_fixed() for _ in range(400)) <= 400 * (0.1 if rate == 0.05 else 0.05)
+
+
+def test_a_replayed_fault_hits_the_node_with_the_recorded_role():
+    roles = Roles(("n1", "n2", "n3"))
+
+    def killed(node, recorded_leader, leader):
+        event = FaultEvent(id="k", start_ms=0, stop_ms=1, fault=Kill(aim="named", nodes=(node,)), leader=recorded_leader)
+        return roles.aim(event, leader).fault.nodes
+
+    assert killed("n2", "n2", "n1") == ("n1",)
+    assert killed("n1", "n2", "n1") == ("n2",)
+    assert killed("n2", "n3", "n3") == ("n1",), "the node that was killed first keeps its identity"
