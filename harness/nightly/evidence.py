@@ -8,16 +8,12 @@ trials are all clean is
 
     n (n-1) ... (n-k+1) / ((n+N) (n+N-1) ... (n+N-k+1))
 
-whatever the rate is. A live bug gets a new chance to be called fixed after each reproduction, so the 5 % risk is
-divided among them: 5 % / (k (k+1)) after the k-th, which sums to 5 %.
+whatever the rate is. If the rate was hardly measured, that calls for thousands of trials. So N is capped at what finds
+a bug of a stated lowest rate, or at six times the measured trials if that is more.
 
-    reproduced    clean trials needed
-    5 of 5        7
-    5 of 50       125
-    10 of 100     111
-
-A rate that was hardly measured would need thousands of trials. So N is capped at what finds a bug of a stated lowest
-rate with 95 % confidence, or at six times the measured trials if that is more.
+A live bug gets a new chance to be called fixed after each reproduction, so the 5 % risk is divided. Half is for the
+trials before the first reproduction. After the k-th, the formula and the cap get 1.25 % / (k (k+1)) each, which sums to
+the other half.
 """
 
 from __future__ import annotations
@@ -64,14 +60,13 @@ class Evidence(msgspec.Struct, frozen=True):
         """Return how many clean trials make the failure fixed.
 
         >>> [Evidence(k, n).needed(is_deterministic=False) for k, n in ((5, 5), (5, 50), (10, 100), (0, 0))]
-        [7, 125, 111, 59]
+        [10, 180, 142, 72]
         """
-        at_lowest_rate = math.ceil(math.log(1 - CONFIDENCE) / math.log(1 - RATE_MIN[is_deterministic]))
-        low = SIMULATED_TRIALS_MIN if is_deterministic else 1
+        k = self.reproduced
+        risk = (1 - CONFIDENCE) / (4 * k * (k + 1) if k else 2)
+        at_lowest_rate = math.ceil(math.log(risk) / math.log(1 - RATE_MIN[is_deterministic]))
         cap = max(at_lowest_rate, CAP_FACTOR * self.trials)
-        if not self.reproduced:
-            return cap
-        risk = (1 - CONFIDENCE) / (self.reproduced * (self.reproduced + 1))
+        low = SIMULATED_TRIALS_MIN if is_deterministic else 1
         return bisect.bisect_left(range(cap), True, low, key=lambda clean: self._chance_of(clean) <= risk)
 
     def _chance_of(self, clean: int) -> float:

@@ -223,7 +223,11 @@ class Search:
     def _found(self, execution: Execution, lines: Sequence[Op]) -> Iterator[Violation]:
         if execution.result["valid"] is False:
             found = violations_of(lines, execution.plan.config, configurations=CONFIGURATIONS_MAX)
-            yield from (one for one in found if one.what == self._best.violation.what)
+            yield from (
+                one
+                for one in found
+                if (one.what, one.anomaly) == (self._best.violation.what, self._best.violation.anomaly)
+            )
 
 
 def _size(plan: Plan) -> int:

@@ -19,7 +19,6 @@ from typing import Any
 
 from splitbrain.checkers import History, Model, Op
 from splitbrain.checkers.catalogue import run_checker
-from splitbrain.checkers.linear.first import first_violations
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.base import Cluster, Insight
 from splitbrain.harness.clusters.sim import SimCluster
@@ -32,6 +31,9 @@ from splitbrain.harness.run import runner
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.sim.messages.host import Observer, SimHost
 from splitbrain.harness.systems.tuning import system_of
+from splitbrain.harness.verdict.anomalies import find_anomalies
+from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.signature import anomaly_of
 
 __all__ = ["Attempt", "MemoryRecorder", "Violation", "attempt", "find_violations", "violations_of"]
 
@@ -50,12 +52,14 @@ class Violation:
         index: `Op.index` of the completion with which it is impossible; of an invariant, of the first line after.
         time_ns: when that was.
         what: the name of what it violates: of the model, of a checker, of an invariant, or `LIVENESS` or `DIED`.
+        anomaly: its name in the failure signature, if the model or the checker names anomalies.
     """
 
     key: Any
     index: int
     time_ns: int
     what: str = ""
+    anomaly: str = field(default="", compare=False)
 
     @property
     def inside(self) -> bool:
@@ -170,19 +174,33 @@ def violations_of(
     components = resolve(config)
     found: list[Violation] = []
     if components.model is not None:
-        found += find_violations(ops, components.model, configurations=configurations)
+        load_end_ns = int(config.time_limit_s * 1e9)
+        found += find_violations(
+            ops, components.model, configurations=configurations, load_end_ns=load_end_ns
+        )
     for call in components.checkers:
         verdict = run_checker(call, History.of(ops))
-        found += [Violation(ops[index].key, index, ops[index].time_ns, call.name) for index in verdict.at]
+        is_named = verdict.valid == "invalid" and bool(verdict.anomalies)
+        anomaly = anomaly_of(Check(call.name, verdict.valid, details=verdict.to_json())) if is_named else ""
+        found += [
+            Violation(ops[index].key, index, ops[index].time_ns, call.name, anomaly) for index in verdict.at
+        ]
         if verdict.valid == "invalid" and not verdict.at and ops:  # a checker need not say where it is
             found.append(Violation(None, ops[-1].index, ops[-1].time_ns, call.name))
     return tuple(sorted(found, key=lambda violation: violation.index))
 
 
 def find_violations(
-    ops: Sequence[Op], model: Model, *, configurations: int = CONFIGURATIONS_MAX
+    ops: Sequence[Op],
+    model: Model,
+    *,
+    configurations: int = CONFIGURATIONS_MAX,
+    load_end_ns: int | None = None,
 ) -> tuple[Violation, ...]:
-    """Where the history goes wrong first, for each object that does, in order of time; what is undecided does not."""
-    first = first_violations(History.of(ops), model, configurations=configurations)
-    found = [Violation(key, index, ops[index].time_ns, model.name) for key, index in first.items()]
-    return tuple(sorted(found, key=lambda violation: violation.index))
+    """Return the first violation of each key that shows the anomaly of the run's signature, in order of time."""
+    anomalies = find_anomalies(ops, model, configurations=configurations, load_end_ns=load_end_ns)
+    return tuple(
+        Violation(one.key, one.index, ops[one.index].time_ns, model.name, one.name)
+        for one in anomalies
+        if one.name == anomalies[0].name
+    )

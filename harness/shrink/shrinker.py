@@ -147,6 +147,7 @@ def shrink(
     *,
     origin: Plan | None = None,
     wanted: str = "",
+    anomaly: str | None = None,
 ) -> Shrunk | None:
     """Search; None where the plan itself shows no such violation when it is run.
 
@@ -155,11 +156,12 @@ def shrink(
         budget: how long.
         report: is told of each success: the pass, the plan, how many attempts it took.
         origin: the whole plan, where the end of `plan` was cut off already: its final operations are of use.
+        anomaly: `Violation.anomaly` of the failure to keep; by default that of the plan as it is.
         wanted: `Violation.what` of the failure to keep, where that is known: with its end cut off, a plan may show
             another one before it. Otherwise the first one of the plan's run.
     """
     search = _Search(plan, origin if origin is not None else plan, budget, report)
-    search.wanted = wanted
+    search.wanted, search.anomaly = wanted, anomaly
     complete = interrupted = False
     try:
         if not search.start():
@@ -183,6 +185,7 @@ class _Search:
         self._origin = origin
         self._went_wrong: tuple[Violation, ...] = ()
         self.wanted = ""
+        self.anomaly: str | None = None
         self._cores = Cores()
         self.attempts = 0
         self._budget = budget
@@ -207,7 +210,9 @@ class _Search:
         first = attempt(self.best)
         if not self.wanted and first.violations:
             self.wanted = first.violations[0].what
-        self._went_wrong = tuple(one for one in first.violations if one.what == self.wanted)
+        if self.anomaly is None:
+            self.anomaly = next((one.anomaly for one in first.violations if one.what == self.wanted), "")
+        self._went_wrong = tuple(filter(self._is_wanted, first.violations))
         if not self._went_wrong:
             return False
         self._accept(self.best, first)
@@ -243,7 +248,10 @@ class _Search:
         return False
 
     def _first_wanted(self, result: Attempt) -> Violation | None:
-        return next((violation for violation in result.violations if violation.what == self.wanted), None)
+        return next(filter(self._is_wanted, result.violations), None)
+
+    def _is_wanted(self, violation: Violation) -> bool:
+        return (violation.what, violation.anomaly) == (self.wanted, self.anomaly)
 
     def _accept(self, candidate: Plan, result: Attempt) -> bool:
         self.attempts += 1

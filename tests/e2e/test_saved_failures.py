@@ -103,7 +103,9 @@ def test_a_saved_failure_replays_in_another_checkout_with_the_code_there(night, 
     def replay(*options):
         argv = [sys.executable, "-m", "splitbrain", "replay", found["directory"], *options]
         env = os.environ | {"STREAM": "changed"}
-        done = subprocess.run(argv, cwd=clone, env=env, capture_output=True, text=True, check=False, timeout=120)
+        done = subprocess.run(
+            argv, cwd=clone, env=env, capture_output=True, text=True, check=False, timeout=120
+        )
         return done.returncode, done.stdout.splitlines()[-1]
 
     code, last_line = replay()
@@ -118,7 +120,10 @@ def test_the_command_beside_a_seed_of_a_sweep_repeats_its_history(tmp_path, monk
     (group,) = json.loads(capsys.readouterr().out.splitlines()[-1])["groups"]
     assert main([*shlex.split(group["command"])[1:], "--json"]) == 1
     again = json.loads(capsys.readouterr().out.splitlines()[-1])
-    assert Path(again["run_dir"], "history.jsonl").read_bytes() == Path(group["run_dir"], "history.jsonl").read_bytes()
+    assert (
+        Path(again["run_dir"], "history.jsonl").read_bytes()
+        == Path(group["run_dir"], "history.jsonl").read_bytes()
+    )
 
 
 @pytest.mark.parametrize("rate", [0.05, 0.1, 0.5])
@@ -136,15 +141,16 @@ def test_a_live_bug_is_called_fixed_in_at_most_one_case_of_twenty(rate):
             evidence = evidence.after_sighting(is_trial=True)
         return False
 
-    # The first streak, before any rate is measured, has its own 5 % at the lowest rate.
-    assert sum(is_ever_fixed() for _ in range(400)) <= 400 * (0.1 if rate == 0.05 else 0.05)
+    assert sum(is_ever_fixed() for _ in range(400)) <= 400 * 0.05
 
 
 def test_a_replayed_fault_hits_the_node_with_the_recorded_role():
     roles = Roles(("n1", "n2", "n3"))
 
     def killed(node, recorded_leader, leader):
-        event = FaultEvent(id="k", start_ms=0, stop_ms=1, fault=Kill(aim="named", nodes=(node,)), leader=recorded_leader)
+        event = FaultEvent(
+            id="k", start_ms=0, stop_ms=1, fault=Kill(aim="named", nodes=(node,)), leader=recorded_leader
+        )
         return roles.aim(event, leader).fault.nodes
 
     assert killed("n2", "n2", "n1") == ("n1",)
