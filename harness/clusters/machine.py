@@ -75,7 +75,9 @@ def _user_namespaces() -> Fact:
     if done.returncode == 0:
         return Fact("yes")
     return Fact(
-        f"no ({done.stderr.strip()[:100]})", "sysctl kernel.unprivileged_userns_clone=1, or run as root"
+        f"no ({done.stderr.strip()[:100]})",
+        "run as root, or sysctl kernel.apparmor_restrict_unprivileged_userns=0 (Ubuntu 24.04) or "
+        "kernel.unprivileged_userns_clone=1 (Debian)",
     )
 
 

@@ -18,7 +18,7 @@ from splitbrain.harness.subjects.base import Result, Task
 #: The rate is measured until the failure has shown so often: in the simulator, and on real nodes.
 MEASURED_TIMES = {True: 10, False: 5}
 #: And for at most so many seconds a night.
-MEASURE_S = {True: 10.0, False: 300.0}
+MEASURE_S = {True: 10.0, False: 60.0}
 #: A recheck is given up for the night after so many trials in a row that neither show the failure nor are clean.
 USELESS_MAX = {True: 40, False: 5}
 
@@ -96,7 +96,10 @@ class Recheck:
         if result.is_failure:
             self.other = self.other or (task, result)
         if finding.state == "unclear":
-            finding.why = finding.why or result.evidence
+            other = (
+                (f"they failed in another way: {result.signature}",) if result.is_failure else result.evidence
+            )
+            finding.why = finding.why or other
         return False
 
     def _clean(self, *, counts: bool) -> None:

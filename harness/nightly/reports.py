@@ -142,9 +142,13 @@ def _headline(night: Night) -> str:
 
 def _told(finding: Finding) -> list[str]:
     """A finding with its story, and what to do next."""
-    lines = [f"### {_code(finding.name)}", "", f"{_code(finding.signature)}: {_plain(finding.status)}.", ""]
-    lines += [
-        f"{counted(finding.count, 'run')} of suite {_code(finding.suite)} tonight; found on {_plain(finding.since)}."
+    found = f"{counted(finding.count, 'run')} of suite {_code(finding.suite)}, since {_plain(finding.since)}."
+    lines = [
+        f"### {_code(finding.name)}",
+        "",
+        found,
+        "",
+        f"{_code(finding.signature)}: {_plain(finding.status)}.",
     ]
     lines += ["", *_fenced(story)] if (story := _story(finding)) else []
     lines += [part for command, does in _next(finding) for part in ("", f"{_code(command)} {does}")]

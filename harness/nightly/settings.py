@@ -43,7 +43,7 @@ from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.toml_files import line_of
 
 DEFAULT_FILE = Path("splitbrain.toml")
-FILES_MAX = 100  # searched for the suites of other jobs
+_FILES_MAX = 100  # searched for the suites of other jobs
 BUDGET = "10m"
 ARTIFACTS_SIZE = "100MB"  # what a GitLab of one's own takes where nobody has changed it
 TIME_LIMIT_S = 20.0  # of one run, where a suite does not say otherwise
@@ -148,7 +148,7 @@ def default_file() -> Path:
 
 def _suites_by_file(folder: Path) -> dict[Path, list[str]]:
     found = {}
-    for file in sorted(folder.glob("*.toml"))[:FILES_MAX]:
+    for file in sorted(folder.glob("*.toml"))[:_FILES_MAX]:
         with contextlib.suppress(ConfigError):  # not ours to judge
             suites = configs.read_toml(file).get("suites")
             if isinstance(suites, dict) and suites:

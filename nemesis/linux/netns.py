@@ -170,7 +170,8 @@ class Netns:
             shutil.rmtree(self._directory, ignore_errors=True)
             raise NetnsError(
                 f"no network namespaces here: {error.strip() or 'the holder ended'}; run as root or allow "
-                "user namespaces (sysctl kernel.unprivileged_userns_clone=1, user.max_user_namespaces=1000)"
+                "user namespaces (sysctl kernel.apparmor_restrict_unprivileged_userns=0 on Ubuntu 24.04, else "
+                "kernel.unprivileged_userns_clone=1 and user.max_user_namespaces=1000)"
             )
         return holder
 

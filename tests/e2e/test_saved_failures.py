@@ -133,15 +133,15 @@ def test_a_live_bug_is_called_fixed_in_at_most_one_case_of_twenty(rate):
     def is_ever_fixed():
         evidence = Evidence()
         for _ in range(20):
-            needed = evidence.needed(is_deterministic=False)
+            needed, clean = evidence.needed(is_deterministic=False), 0
             while rng.random() >= rate:
-                evidence = evidence.after_clean()
-                if evidence.clean >= needed:
-                    return True
-            evidence = evidence.after_sighting(is_trial=True)
+                clean += 1
+            if clean >= needed:
+                return True
+            evidence = Evidence(evidence.reproduced, evidence.trials, clean).after_sighting(is_trial=True)
         return False
 
-    assert sum(is_ever_fixed() for _ in range(400)) <= 400 * 0.05
+    assert sum(is_ever_fixed() for _ in range(1000)) <= 1000 * 0.05
 
 
 def test_a_replayed_fault_hits_the_node_with_the_recorded_role():
@@ -156,3 +156,51 @@ def test_a_replayed_fault_hits_the_node_with_the_recorded_role():
     assert killed("n2", "n2", "n1") == ("n1",)
     assert killed("n1", "n2", "n1") == ("n2",)
     assert killed("n2", "n3", "n3") == ("n1",), "the node that was killed first keeps its identity"
+
+
+@pytest.mark.system
+def test_a_replay_on_real_nodes_injects_every_fault_in_order_or_is_unknown(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    faults = ["--fault", "kill", "--fault", "pause", "--fault-interval", "1", "--no-require-effect"]
+    main(
+        [
+            "run",
+            "--cluster",
+            "local",
+            "--nodes",
+            "3",
+            "--time-limit",
+            "4",
+            "--recovery",
+            "0.5",
+            "--seed",
+            "1",
+            *faults,
+        ]
+    )
+    recorded = Path("store/latest").resolve()
+
+    def injected(run_dir):
+        events = json.loads(Path(run_dir, "results.json").read_text())["fault_events"]
+        return sorted(
+            (event for event in events if event["requested_ms"]), key=lambda event: event["requested_ms"][0]
+        )
+
+    assert any(event["leader"] for event in injected(recorded))
+    code = main(["replay", str(recorded)])
+    harness = json.loads(Path("store/latest/results.json").read_text())["checks"]["harness"]
+    before, after = ([event["id"] for event in injected(run)] for run in (recorded, "store/latest"))
+    assert len(before) > 1
+    assert after == before[: len(after)]
+    assert after == before or (code, "could not inject" in harness["lines"][0]) == (2, True)
+
+    plan = json.loads(Path("store/latest/plan.json").read_text())
+    kill = {"start_ms": 1, "stop_ms": 2, "fault": {"fault": "kill", "aim": "named", "nodes": ["n1"]}}
+    plan |= {
+        "faults": [kill | {"id": f"k{n}", "start_ms": n, "stop_ms": n + 1} for n in range(100)],
+        "ops": [],
+    }
+    plan["config"]["time_limit_s"] = 0.1
+    Path("crowded.json").write_text(json.dumps(plan))
+    assert main(["replay", "crowded.json"]) == 2
+    assert "could not inject" in Path("store/latest/report.txt").read_text()
