@@ -8,6 +8,7 @@ import os
 import sys
 from pathlib import Path
 
+from splitbrain.checkers.text import one_line
 from splitbrain.checkers.words import counted
 from splitbrain.harness.archive import prune
 from splitbrain.harness.archive.listing import shown_size
@@ -94,7 +95,7 @@ def _night(args: argparse.Namespace, wanted: Settings, jobs: int) -> int:
                 file.write(text)
         except OSError as error:
             say(f"{JOB_PAGE} {job_page}: cannot be written ({error.strerror})")
-    say(f"\n{text}\nreports in {wanted.artifacts}, saved failures in {wanted.failures}")
+    say(f"\n{text}\n" + one_line(f"reports in {wanted.artifacts}, saved failures in {wanted.failures}"))
     if args.json:
         sys.stdout.write(json.dumps(reports.to_json(done)) + "\n")
     return EXIT_INTERNAL if done.has_disagreement else EXIT_CODES[done.valid]

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from rich.markup import escape
 
 from splitbrain.checkers import read_history
+from splitbrain.checkers.text import one_line
 from splitbrain.checkers.words import counted
 from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
@@ -66,7 +67,7 @@ def main(args: argparse.Namespace) -> int:
     directory = Path(args.store) if args.store else run_dir.resolve().parent
     store.require(directory)
     console = Console(stderr=args.json)
-    console.print(f"[bold]seed {plan.seed}[/]: shrinking {escape(str(run_dir))}", highlight=False)
+    console.print(f"[bold]seed {plan.seed}[/]: shrinking {escape(one_line(str(run_dir)))}", highlight=False)
     if plan.config.is_scenario:
         return _of_scenario(plan, args, directory, console)
     if not repeats:
@@ -101,7 +102,7 @@ def _of_scenario(plan: Plan, args: argparse.Namespace, directory: Path, console:
     with new_run(directory, reduction.plan) as new_dir:
         execution = subject.execute(reduction.plan, new_dir, QuietProgress())
     became = f"{counted(len(plan.faults), 'fault')} became {len(reduction.plan.faults)}"
-    for line in (f"\n{reduction.story}", became, f"stored in {new_dir}", f"seed {plan.seed}"):
+    for line in (f"\n{reduction.story}", became, f"stored in {one_line(str(new_dir))}", f"seed {plan.seed}"):
         console.print(line, highlight=False, markup=False, soft_wrap=True)
     if args.json:
         summary = {name: execution.result[name] for name in report_of.SUMMARY_FIELDS}
@@ -176,7 +177,9 @@ def _tell_real(
         f"{counted(search.runs, 'run')}: {how}. The last plan failed in try {best.tried} of {args.tries}",
         highlight=False, soft_wrap=True,
     )  # fmt: skip
-    console.print(f"stored in {execution.run_dir}", highlight=False, markup=False, soft_wrap=True)
+    console.print(
+        f"stored in {one_line(str(execution.run_dir))}", highlight=False, markup=False, soft_wrap=True
+    )
     console.print(f"[bold]seed {plan.seed}[/]", highlight=False)
     if args.json:
         summary = {name: execution.result[name] for name in report_of.SUMMARY_FIELDS}
@@ -254,7 +257,9 @@ def _say_how_it_went(plan: Plan, shrunk: Shrunk, execution: Execution, console: 
         highlight=False,
         soft_wrap=True,
     )
-    console.print(f"stored in {execution.run_dir}", highlight=False, markup=False, soft_wrap=True)
+    console.print(
+        f"stored in {one_line(str(execution.run_dir))}", highlight=False, markup=False, soft_wrap=True
+    )
     replay = files.command("replay", execution.run_dir)
     console.print(f"replay: {replay}", highlight=False, markup=False, soft_wrap=True)
     console.print(f"[bold]seed {plan.seed}[/]", highlight=False)

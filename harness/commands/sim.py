@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, TextIO
 
-from splitbrain.checkers.text import shell_command
+from splitbrain.checkers.text import one_line, shell_command
 from splitbrain.checkers.words import counted
 from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.campaign.tally import Group
@@ -345,11 +345,11 @@ class _Command:
         if report.signature:
             self._print(f"again: {self._command_for(report)}")
         if (run_dir := report.run_dir) is not None:
-            self._print(f"stored in {run_dir}")
+            self._print(one_line(f"stored in {run_dir}"))
             if report.has_history:
-                self._print(f"history in {run_dir / files.HISTORY}")
+                self._print(one_line(f"history in {run_dir / files.HISTORY}"))
             if (run_dir / files.FAULTS).exists():
-                self._print(f"faults, for --fault-plan, in {run_dir / files.FAULTS}")
+                self._print(one_line(f"faults, for --fault-plan, in {run_dir / files.FAULTS}"))
         self._print(f"seed {report.seed}")
 
     def _command_for(self, report: _Report) -> str:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.checkers.text import shell_command
+from splitbrain.checkers.text import one_line, shell_command
 from splitbrain.harness import systems
 from splitbrain.harness.campaign import dask, pool, results_file
 from splitbrain.harness.campaign.loop import Campaign
@@ -99,7 +99,7 @@ def main(args: argparse.Namespace) -> int:
             if args.resume is not None and args.until is not None:  # which the file does not have
                 again += ["--until", args.until]
             lines.insert(0, f"interrupted; go on with: {shell_command(*again)}")
-        for line in (*lines, f"results in {file.path}"):
+        for line in (*lines, one_line(f"results in {file.path}")):
             console.print(line, highlight=False, markup=False, soft_wrap=True)
         if args.json:
             sys.stdout.write(json.dumps(display.to_json() | {"results_file": str(file.path)}) + "\n")

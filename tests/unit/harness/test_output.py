@@ -66,6 +66,7 @@ def test_a_run_and_its_store_write_no_line_of_a_checker_or_a_path(tmp_path, caps
         (["store", "show", "--store", store], 0),
         (["replay", f"{store}/latest", "--store", store], 1),
         (["report", f"{store}/latest"], 0),
+        (["sweep", "--seeds", "1", "--jobs", "1", "--as-stated", "--time-limit", "0.2", "--store", store], 1),
     ):
         assert cli.main(argv) == code
         output = "".join(capsys.readouterr())
