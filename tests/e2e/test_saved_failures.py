@@ -1,5 +1,6 @@
 """Saved failures over several nights, with the real numbers of trials: "fixed" needs evidence."""
 
+import asyncio
 import json
 import os
 import random
@@ -15,6 +16,7 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.nightly import night as nights
 from splitbrain.harness.nightly.evidence import Evidence
 from splitbrain.harness.run.roles import Roles
+from splitbrain.nemesis.live.nemesis import Nemesis
 from splitbrain.nemesis.plan.faults import Kill
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
@@ -197,10 +199,17 @@ def test_a_replay_on_real_nodes_injects_every_fault_in_order_or_is_unknown(tmp_p
     plan = json.loads(Path("store/latest/plan.json").read_text())
     kill = {"start_ms": 1, "stop_ms": 2, "fault": {"fault": "kill", "aim": "named", "nodes": ["n1"]}}
     plan |= {
-        "faults": [kill | {"id": f"k{n}", "start_ms": n, "stop_ms": n + 1} for n in range(100)],
+        "faults": [kill | {"id": f"k{n}", "start_ms": n, "stop_ms": n + 1} for n in range(3)],
         "ops": [],
     }
     plan["config"]["time_limit_s"] = 0.1
     Path("crowded.json").write_text(json.dumps(plan))
+    inject = Nemesis.inject
+
+    async def inject_slowly(*arguments, **options):
+        await asyncio.sleep(0.5)  # as on a busy machine: the load is over before the second fault
+        return await inject(*arguments, **options)
+
+    monkeypatch.setattr(Nemesis, "inject", inject_slowly)
     assert main(["replay", "crowded.json"]) == 2
     assert "could not inject" in Path("store/latest/report.txt").read_text()
