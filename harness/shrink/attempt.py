@@ -73,7 +73,7 @@ class Attempt:
 
     Attributes:
         ops: the lines of its history.
-        violations: the earliest of each key, in order of time, then what only the harness sees: broken invariants, a
+        violations: those of the model and the checkers, then what only the harness sees: broken invariants, a
             lack of progress; empty where nothing is invalid.
         record: what the runner has to say; None where the run ended with an exception.
         error: that exception, in words.
@@ -170,7 +170,7 @@ def _name_of(said: str) -> str:
 def violations_of(
     ops: Sequence[Op], config: Config, *, configurations: int = CONFIGURATIONS_MAX
 ) -> tuple[Violation, ...]:
-    """Where the history goes wrong by its workload's model and checkers, in order of time."""
+    """Return the violations of the model, then those of each checker: the first is that of the run's signature."""
     components = resolve(config)
     found: list[Violation] = []
     if components.model is not None:
@@ -187,7 +187,7 @@ def violations_of(
         ]
         if verdict.valid == "invalid" and not verdict.at and ops:  # a checker need not say where it is
             found.append(Violation(None, ops[-1].index, ops[-1].time_ns, call.name))
-    return tuple(sorted(found, key=lambda violation: violation.index))
+    return tuple(found)
 
 
 def find_violations(

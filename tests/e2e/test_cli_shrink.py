@@ -6,9 +6,11 @@ import sys
 
 import pytest
 
+from splitbrain.harness import cli
 from splitbrain.harness.config import Config
-from splitbrain.harness.subjects import run_task
+from splitbrain.harness.subjects import run_task, single_run
 from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.verdict.results import read_run
 from tests.tiers import found_within
 
 
@@ -90,3 +92,16 @@ def test_what_a_user_can_get_wrong_is_said_in_one_sentence(tmp_path, args, says)
     assert result.returncode == 254
     assert says in result.stderr
     assert "Traceback" not in result.stderr
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(4))
+def test_the_shrunk_run_has_the_signature_of_the_original(seed, tmp_path):
+    """These runs have stale reads, lost writes and wrong revisions at once."""
+    original = single_run.run(
+        Config(bug="ack-before-majority", time_limit_s=15, seed=seed), store_in=tmp_path
+    )
+    assert cli.main(["shrink", str(original.directory), "--budget-s", "10"]) == 1
+    shrunk = read_run(tmp_path / "latest")
+    assert shrunk.signature == original.signature
+    assert shrunk.ops < original.ops / 10

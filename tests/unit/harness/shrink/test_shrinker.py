@@ -213,7 +213,7 @@ def test_a_run_of_thousands_of_operations_becomes_small_through_a_moment_of_it(m
     seen = []
     shrunk = shrink(
         plan,
-        Budget(seconds=240.0, attempts=60),
+        Budget(seconds=240.0, attempts=120),
         lambda name, smaller, _: seen.append((name, len(smaller.ops))),
     )
     assert "moment" in {name for name, _ in seen}
