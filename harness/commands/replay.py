@@ -187,8 +187,8 @@ class _Replay:
             later = trials.exact_tasks(self.saved)[1:]
             task = later[0] if later and self.tries == 2 else trials.trial_task(self.saved, self.tries)
             result = run_task(replace(task, keep=False))
-            if self.reproduced or not self._is_reproduction(result):
-                return result
+            if self.shown is not None and self._rank(result) <= max(self.shown[0], 1):
+                return result  # no failure, or one like it is stored already
             plan = subject_of(task.config).draw(task)
         with new_run(self.directory, plan) as run_dir:
             execution = run_with_progress(plan, run_dir, self.console)
@@ -197,10 +197,13 @@ class _Replay:
         self._choose_shown(execution, result)
         return result
 
+    def _rank(self, result: Result) -> int:
+        if self._is_reproduction(result):
+            return 3
+        return 2 if result.is_failure else int(result.valid == "unknown")
+
     def _choose_shown(self, execution: Execution, result: Result) -> None:
-        rank = (
-            3 if self._is_reproduction(result) else 2 if result.is_failure else int(result.valid == "unknown")
-        )
+        rank = self._rank(result)
         if self.shown is None:
             self.shown = rank, execution
             return

@@ -114,6 +114,9 @@ def test_a_saved_failure_replays_in_another_checkout_with_the_code_there(night, 
     assert (code, last_line.rpartition(" ")[0]) == (1, "replay: reproduced 1 of")
     (clone / "cases.py").write_text("async def rare(sim):\n    pass\n")
     assert replay("--tries", "5") == (0, "replay: not reproduced (0 of 5)")
+    seed = json.loads(Path(found["directory"], "plan.json").read_text())["seed"]
+    (clone / "cases.py").write_text(f"async def rare(sim):\n    assert sim.world.streams.seed == {seed}\n")
+    assert replay("--tries", "5")[0] == 1, "the saved plan passes, and other tries fail in another way"
 
 
 def test_the_command_beside_a_seed_of_a_sweep_repeats_its_history(tmp_path, monkeypatch, capsys):
