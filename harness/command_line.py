@@ -27,8 +27,9 @@ def command_of(config: Config, seed: int) -> str:
     scenario = config.scenario
     if scenario is None:
         words, names = ["run"], [name for name in Config.__struct_fields__ if name not in ("seed", "store")]
+        defaults = Config()
         settings = {
-            name: getattr(config, name) for name in names if getattr(config, name) != getattr(Config(), name)
+            name: getattr(config, name) for name in names if getattr(config, name) != getattr(defaults, name)
         }
         if settings.get("require_effect") is False and "faults" not in settings:
             del settings["require_effect"]

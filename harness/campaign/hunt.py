@@ -30,8 +30,9 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.campaign.loop import run_tasks
 from splitbrain.harness.config import Config
 from splitbrain.harness.shrink.shrinker import Budget, shrink
-from splitbrain.harness.subjects.base import CRASH, Task
+from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import config_of
+from splitbrain.harness.verdict.signature import CRASH
 
 #: Checks that look into nodes, or at time; all others need nothing but what clients saw.
 INSIDE = frozenset({"invariants", "liveness", CRASH})

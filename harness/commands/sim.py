@@ -188,7 +188,7 @@ def _seeds(args: argparse.Namespace, by_default: int) -> range:
 
 
 class _Report(NamedTuple):
-    """What is printed about one run, or about a campaign in which no seed failed."""
+    """The printed report of one run, or of a campaign in which no seed failed."""
 
     seed: int
     valid: Valid

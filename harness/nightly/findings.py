@@ -133,7 +133,7 @@ class SuiteCampaign:
 
     @property
     def without_evidence(self) -> str:
-        """What the suite did not test; "" if it tested everything."""
+        """The gaps in the suite's coverage; "" if it tested everything."""
         return "; ".join(self.tally.gaps())
 
 

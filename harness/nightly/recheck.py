@@ -50,7 +50,7 @@ class Recheck:
 
     @property
     def failure(self) -> Failure:
-        """What `failure.json` is to hold."""
+        """The current content of `failure.json`, written or not."""
         return self.saved.failure
 
     def _change(self, **fields: object) -> None:

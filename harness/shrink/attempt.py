@@ -33,13 +33,13 @@ from splitbrain.harness.sim.messages.host import Observer, SimHost
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict.anomalies import find_anomalies
 from splitbrain.harness.verdict.checks import Check
-from splitbrain.harness.verdict.signature import anomaly_of
+from splitbrain.harness.verdict.signature import CRASH, anomaly_of
 
 __all__ = ["Attempt", "MemoryRecorder", "Violation", "attempt", "find_violations", "violations_of"]
 
 CONFIGURATIONS_MAX = 3_000  # per key; a history that needs more is not worth a shrinker's time
 LIVENESS = "liveness"
-DIED = "a node died"  # by itself, of an exception that nobody caught
+DIED = CRASH
 INVARIANT = "invariant "  # in front of its name
 
 

@@ -12,7 +12,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.own_code import short
 from splitbrain.harness.verdict.checks import Check, merged
-from splitbrain.harness.verdict.signature import Signature, by_relevance, normalize, signature
+from splitbrain.harness.verdict.signature import CRASH, Signature, by_relevance, normalize, signature
 
 if TYPE_CHECKING:
     from splitbrain.harness.plan import Plan
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
 EVIDENCE_LINES = {"invalid": 23, "unknown": 3}  # of each check
 #: The signature of a seed on which the graph checker contradicted a fast checker.
 DISAGREEMENT = "internal error: the checkers disagree"
-#: In `Result.broken`: a node ended by itself.
-CRASH = "a node died"
 #: How the signature of such a run begins.
 CRASH_SIGNATURE = "harness: crash: "
 

@@ -36,7 +36,7 @@ Test = Callable[["Running"], Coroutine[Any, Any, Any]]
 
 
 class Running:
-    """What the test is given in the place of a `Sim`.
+    """The argument `sim` of a test on a cluster.
 
     Attributes:
         world: the cluster: `kill`, `start`, `pause` and `resume` a node by its name.
@@ -52,11 +52,11 @@ class Running:
     async def ask(self, f: str, key: Any = None, value: Any = None) -> Any:
         """Perform an operation of the workload, as ``ask("write", "x", 1)``, and return what was answered.
 
-        Any number may be under way at once. A `cas` whose condition does not hold returns False.
+        Any number may be in flight at once. A `cas` whose condition does not hold returns False.
 
         Raises:
             Refused: it certainly did not happen.
-            TimeoutError: nobody knows whether it happened.
+            TimeoutError: it may or may not have happened.
         """
         outcome, told = await self._ask(f, key, value)
         if outcome == "ok":

@@ -47,7 +47,7 @@ class SimulationFailed(AssertionError):
 
 @dataclass(slots=True)
 class Session:
-    """What pytest asks of the current test, and what it gets back.
+    """Pytest's options for the current test, and the test's failure for the report.
 
     Attributes:
         seed: run this one only, and show what its programs print.

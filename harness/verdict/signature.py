@@ -22,6 +22,8 @@ from splitbrain.harness.own_code import short
 from splitbrain.harness.verdict.checks import Check
 
 ANOMALY_CHARS = 160
+#: Beside the names of failed checks: a node ended by itself.
+CRASH = "a node died"
 #: Of a linearizability violation that could not be classified within the bound of the search.
 UNCLASSIFIED = "not linearizable"
 
