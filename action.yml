@@ -25,8 +25,19 @@ inputs:
   python-version:
     description: The version of Python.
     default: "3.12"
+  failures:
+    description: The folder of saved failures, as the settings name it.
+    default: failures
   commit:
-    description: Whether new failures are committed and pushed; needs `permissions` with `contents` on `write`.
+    description: >-
+      How saved failures are kept. `true` pushes them, or opens a pull request if the branch is protected; `pull-request`
+      always opens one; `false` keeps nothing. Needs `permissions` with `contents` and `pull-requests` on `write`.
+    default: "true"
+  token:
+    description: The token with which the pull request is opened.
+    default: ${{ github.token }}
+  user-namespaces:
+    description: Whether AppArmor's restriction of user namespaces is lifted, which the cluster `local` needs on Ubuntu 24.04.
     default: "true"
 runs:
   using: composite
@@ -41,24 +52,32 @@ runs:
         read -d "" -ra packages <<< "$INSTALL" || true
         pip install "$GITHUB_ACTION_PATH${EXTRAS:+[$EXTRAS]}"
         [ "${#packages[@]}" = 0 ] || pip install "${packages[@]}"
+    - if: inputs.user-namespaces == 'true'
+      shell: bash
+      run: |
+        setting=kernel.apparmor_restrict_unprivileged_userns
+        [ "$(sysctl -n $setting 2> /dev/null)" != 1 ] || sudo -n sysctl -w $setting=0 ||
+          echo "::warning::$setting stays 1, so the cluster local needs root"
+    - id: restore
+      if: inputs.commit != 'false'
+      shell: bash
+      working-directory: "${{ inputs.directory }}"
+      env: { FAILURES: "${{ inputs.failures }}" }
+      run: splitbrain failures restore "$FAILURES"
     - shell: bash
       working-directory: "${{ inputs.directory }}"
       env: { BUDGET: "${{ inputs.budget }}", CONFIG: "${{ inputs.config }}", SUITE: "${{ inputs.suite }}", SHARD: "${{ inputs.shard }}" }
       run: splitbrain nightly ${CONFIG:+"$CONFIG"} ${BUDGET:+--budget "$BUDGET"} ${SUITE:+--suite "$SUITE"} ${SHARD:+--shard "$SHARD"}
     - if: always()
       uses: actions/upload-artifact@v7
-      with: { name: "nightly${{ strategy.job-total > 1 && format('-{0}', strategy.job-index) || '' }}", path: "${{ inputs.directory }}/nightly\n${{ inputs.directory }}/failures" }
+      with: { name: "nightly${{ strategy.job-total > 1 && format('-{0}', strategy.job-index) || '' }}", path: "${{ inputs.directory }}/nightly\n${{ inputs.directory }}/${{ inputs.failures }}" }
     - if: always()
       uses: actions/cache/save@v5
       with: { path: "${{ inputs.directory }}/nightly/nights", key: "splitbrain-nights-${{ strategy.job-index }}-${{ github.run_id }}" }
-    - if: always() && inputs.commit == 'true'
+    - if: always() && steps.restore.outcome == 'success'
       shell: bash
       working-directory: "${{ inputs.directory }}"
+      env: { FAILURES: "${{ inputs.failures }}", COMMIT: "${{ inputs.commit }}", GH_TOKEN: "${{ inputs.token }}" }
       run: |
-        [ -d failures ] && git add --all failures
-        git diff --cached --quiet && exit
-        git config user.name splitbrain
-        git config user.email splitbrain@users.noreply.github.com
-        git commit -m "Failures of last night"
-        git pull --rebase --autostash
-        git push
+        [ "$COMMIT" != pull-request ] || option=--pull-request
+        splitbrain failures publish "$FAILURES" $option

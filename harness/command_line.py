@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Iterator
 from typing import Any
 
 from splitbrain.checkers.text import shell_command
 from splitbrain.harness.config import Config
+from splitbrain.harness.paths import from_here, map_paths
 
 #: Settings whose flag is not their name without its unit.
 _FLAGS = {
     "workload_options": "option", "system_options": "system-option", "checkers": "checker", "faults": "fault",
     "hosts": "node", "compose_file": "file",
 }  # fmt: skip
+#: Settings that are paths, beside those of `map_paths`.
+_PATHS = ("fault_plan", "ssh_key", "ssh_known_hosts")
 _UNITS = ("_hz", "_ms", "_mb", "_s")
 
 
@@ -24,6 +26,7 @@ def command_of(config: Config, seed: int) -> str:
     >>> command_of(Config(nodes=3, faults=("kill",), require_effect=False, workload_options={"cas": False}), 8)
     'splitbrain run --seed 8 --option cas=false --nodes 3 --fault kill --no-require-effect'
     """
+    config = map_paths(config, from_here)  # so that the command works in another checkout
     scenario = config.scenario
     if scenario is None:
         words, names = ["run"], [name for name in Config.__struct_fields__ if name not in ("seed", "store")]
@@ -34,7 +37,7 @@ def command_of(config: Config, seed: int) -> str:
         if settings.get("require_effect") is False and "faults" not in settings:
             del settings["require_effect"]
     else:
-        words = ["sim", "run", _from_here(scenario.test)]
+        words = ["sim", "run", scenario.test]
         settings = {
             "faults": config.faults,
             "require_effect": config.require_effect if config.faults else None,
@@ -53,16 +56,12 @@ def _words(name: str, value: Any) -> Iterator[str]:
     if isinstance(value, bool):
         yield f"--{flag}" if value else f"--no-{flag}"
         return
+    if name in _PATHS and value is not None:
+        value = str(from_here(value))
     if isinstance(value, dict):
         value = tuple(f"{key}={json.dumps(item)}" for key, item in value.items())
     if name == "faults":
         value = value or ("none",)
     for item in value if isinstance(value, tuple) else [value] * (value is not None):
-        text = _from_here(item) if isinstance(item, str) else repr(item).removesuffix(".0")
+        text = item if isinstance(item, str) else repr(item).removesuffix(".0")
         yield from [f"--{flag}={text}"] if text.startswith("-") else [f"--{flag}", text]
-
-
-def _from_here(text: str) -> str:
-    """Make a path below the current folder relative, so that the command works in another checkout."""
-    here = os.getcwd().rstrip("/") + "/"  # noqa: PTH109 - as text
-    return text.replace(f":{here}", ":./").removeprefix(here) if here != "/" else text

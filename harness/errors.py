@@ -51,6 +51,10 @@ class CutShort(SplitbrainError):
     exit_code = EXIT_UNKNOWN
 
 
+class NodeCrash(CutShort):
+    """A node ended by itself, and the run cannot go on without it."""
+
+
 class InternalError(SplitbrainError):
     """We must act: something that cannot happen has happened."""
 

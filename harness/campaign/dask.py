@@ -3,22 +3,40 @@
 Rules of this module
     1. Dask is an extra: it is imported when it is asked for.
     2. A task that was lost with its worker is run elsewhere by Dask's scheduler; one that has lost several workers
-       fails with `KilledWorker`, which is the result of its seed. If the scheduler itself is gone, the sweep ends and
-       can be resumed.
+       fails with `KilledWorker`, which is the result of its seed. If the scheduler or all workers are gone, the sweep
+       ends and can be resumed.
     3. The workers need the same splitbrain; that is tried before the sweep begins.
+    4. Failing runs come back into the caller's store; see `harness.campaign.remote` for the workers' side.
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+import functools
+import io
+import json
+import tarfile
+import time
+import uuid
+from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Executor
 from importlib import metadata
+from pathlib import Path
 from typing import Any
 
-from splitbrain._origin import install_command
-from splitbrain.harness.errors import ConfigError
+from msgspec.structs import replace
 
+from splitbrain._origin import install_command
+from splitbrain.harness import page, paths
+from splitbrain.harness.campaign import pool, remote
+from splitbrain.harness.campaign.loop import Work
+from splitbrain.harness.campaign.remote import Parcel
+from splitbrain.harness.errors import ConfigError, CutShort, SetupError
+from splitbrain.harness.interrupts import postponed
+from splitbrain.harness.record import files, store
+from splitbrain.harness.subjects.base import Result, Task
+
+NO_WORKER_S_MAX = 30.0  # time for a worker to be restarted
 CONNECT_TIMEOUT_S = 5.0
 HELLO_TIMEOUT_S = 60.0
 
@@ -28,9 +46,111 @@ def version() -> str:
     return metadata.version("splitbrain")
 
 
+class DaskWorkers:
+    """The workers of a Dask cluster, for one sweep; satisfies `harness.campaign.loop.Workers`."""
+
+    def __init__(self, client: Any, address: str, threads: int) -> None:
+        self._client = client
+        self._address = address
+        self._threads = threads
+        self._sweep = uuid.uuid4().hex
+        self._has_executor = False
+        self._seen_s = time.monotonic()
+
+    def results(
+        self,
+        tasks: Iterable[Task],
+        *,
+        work: Work,
+        failed: Callable[[Task, str], Result],
+        idle: Callable[[], None],
+    ) -> Generator[Result, None, None]:
+        """Yield one result for each task, in any order.
+
+        Raises:
+            CutShort: the scheduler or all workers are gone.
+        """
+
+        def on_idle() -> None:
+            idle()
+            self._require_worker()
+
+        parcels = pool.results(
+            tasks, self._threads, self._executor, work=functools.partial(remote.run, self._sweep, work),
+            failed=lambda task, why: Parcel(task, failed(task, why)), idle=on_idle,
+        )  # fmt: skip
+        try:
+            with contextlib.closing(parcels):
+                for parcel in parcels:
+                    self._seen_s = time.monotonic()
+                    yield unpack(parcel)
+        finally:
+            with contextlib.suppress(Exception):  # the cluster may be gone, and the children with it
+                self._client.run(
+                    remote.end, self._sweep, on_error="ignore", callback_timeout=CONNECT_TIMEOUT_S
+                )
+
+    def _executor(self) -> Executor:
+        if self._has_executor:  # the pool asks for another one after its tasks were cancelled
+            raise CutShort(f"dask {self._address}: the scheduler is gone; start it again")
+        self._has_executor = True
+        executor: Executor = self._client.get_executor(pure=False)
+        return executor
+
+    def _require_worker(self) -> None:
+        with contextlib.suppress(OSError, TimeoutError):
+            if self._client.scheduler is not None and self._client.nthreads(
+                callback_timeout=CONNECT_TIMEOUT_S
+            ):
+                self._seen_s = time.monotonic()
+        if time.monotonic() - self._seen_s > NO_WORKER_S_MAX:
+            raise CutShort(
+                f"dask {self._address}: no worker is left, for {NO_WORKER_S_MAX:g} s now; start some with "
+                f"`dask worker {self._address}`"
+            )
+
+
+def unpack(parcel: Parcel) -> Result:
+    """Put a returned run into the caller's store, as if it had been made there."""
+    result, config = parcel.result, parcel.task.config
+    if parcel.plan is None or result.run_dir is None:
+        return result
+    try:
+        with postponed():
+            plan = replace(parcel.plan, config=paths.with_files_of(parcel.plan.config, config))
+            run_dir = store.create(Path(config.store), plan)
+            _extract(parcel.archive, run_dir)
+            _rename(run_dir, result.run_dir)
+            page.save(run_dir)
+    except (SetupError, ConfigError, OSError) as error:
+        return replace(result, run_dir=None, evidence=(*result.evidence, f"the run is not stored: {error}"))
+    evidence = tuple(line.replace(result.run_dir, str(run_dir)) for line in result.evidence)
+    return replace(result, run_dir=str(run_dir), evidence=evidence)
+
+
+def _extract(archive: bytes, run_dir: Path) -> None:
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        for member in tar:
+            file = run_dir / member.name
+            if member.isfile() and file.resolve().is_relative_to(run_dir.resolve()):
+                content = tar.extractfile(member)
+                assert content is not None, "it is a file"
+                file.parent.mkdir(parents=True, exist_ok=True)
+                file.write_bytes(content.read())
+
+
+def _rename(run_dir: Path, old: str) -> None:
+    """Replace the worker's temporary directory in the results and the report."""
+    results = json.loads((run_dir / files.RESULTS).read_bytes()) | {"run_dir": str(run_dir)}
+    report = (run_dir / files.REPORT).read_text(encoding="utf-8").removesuffix("\n")
+    store.seal(
+        run_dir, results, report.replace(files.command("replay", old), files.command("replay", run_dir))
+    )
+
+
 @contextlib.contextmanager
-def dask(address: str) -> Iterator[tuple[Executor, int]]:
-    """An executor on the cluster with that scheduler, and how many tasks it can run at a time.
+def connect(address: str) -> Iterator[DaskWorkers]:
+    """Yield the workers of the cluster with that scheduler.
 
     Raises:
         ConfigError: the package is missing, nothing answers at that address, or the workers lack splitbrain.
@@ -50,7 +170,7 @@ def dask(address: str) -> Iterator[tuple[Executor, int]]:
         if not threads:
             raise ConfigError(f"dask {address}: it has no workers; start some with `dask worker {address}`")
         _greet(client, address)
-        yield client.get_executor(pure=False), threads
+        yield DaskWorkers(client, address, threads)
     finally:
         with contextlib.suppress(OSError, TimeoutError):  # a scheduler that is gone cannot be told good-bye
             client.close(timeout=CONNECT_TIMEOUT_S)

@@ -6,7 +6,7 @@ import contextlib
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -15,12 +15,23 @@ from splitbrain.harness.requirements import campaign_faults, for_single_run
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task, failed
 
-if TYPE_CHECKING:
-    from splitbrain.harness.campaign.pool import Workers
-
 STORED_MAX = 100  # run directories of one campaign; later failures are listed with their seeds
 
 Work = Callable[[Task], Result]
+
+
+class Workers(Protocol):
+    """Local processes (`pool.Workers`) or a Dask cluster."""
+
+    def results(
+        self,
+        tasks: Iterable[Task],
+        *,
+        work: Work,
+        failed: Callable[[Task, str], Result],
+        idle: Callable[[], None],
+    ) -> Generator[Result, None, None]:
+        """Yield one result for each task, in any order."""
 
 
 @dataclass(slots=True)
@@ -92,9 +103,7 @@ def run_tasks(
     if workers is None:
         results = (work(task) for task in tasks)
     else:
-        from splitbrain.harness.campaign import pool  # noqa: PLC0415 - slow to load
-
-        results = pool.results(tasks, *workers, work=work, failed=failed, idle=idle)
+        results = workers.results(tasks, work=work, failed=failed, idle=idle)
     with contextlib.closing(results):
         for result in results:
             yield result

@@ -41,6 +41,7 @@ POLL_S = 0.5
 PARENT_POLL_S = 1.0
 HEAL_TIMEOUT_S = 30.0
 END_TIMEOUT_S = HEAL_TIMEOUT_S + 5.0
+DIED_TWICE = "the worker process died twice (out of memory, or killed)"
 
 # Windows has neither.
 TOLD: int = getattr(signal, "SIGUSR1", signal.SIGTERM)
@@ -68,6 +69,17 @@ class Workers(NamedTuple):
     make: MakeExecutor
     queued: int = 1
 
+    def results(
+        self,
+        tasks: Iterable[T],
+        *,
+        work: Callable[[T], R],
+        failed: Callable[[T, str], R],
+        idle: Callable[[], None],
+    ) -> Generator[R, None, None]:
+        """Run tasks on these workers; see the function `results`."""
+        return results(tasks, *self, work=work, failed=failed, idle=idle)
+
 
 def job_count(jobs: int | None, default: int | None = None) -> int:
     """Validate `--jobs`; without it and without a default, one for each core."""
@@ -88,7 +100,7 @@ def local(jobs: int) -> MakeExecutor:
     parent = os.getpid()
     # A worker watches its parent process, which must not be the fork server that Python 3.14 uses by default.
     context = get_context("fork" if get_start_method() == "forkserver" else None)
-    return lambda: _Processes(jobs, context, initializer=_begin, initargs=(parent,))
+    return lambda: _Processes(jobs, context, initializer=begin_worker, initargs=(parent,))
 
 
 class _Processes(ProcessPoolExecutor):
@@ -109,7 +121,8 @@ class _Processes(ProcessPoolExecutor):
             worker.kill()
 
 
-def _begin(parent: int) -> None:
+def begin_worker(parent: int) -> None:
+    """Make this process leave Ctrl-C to its parent, and end cleanly when it is told to or the parent is gone."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     for number in {signal.SIGTERM, TOLD, HANGUP}:
         if number != HANGUP or signal.getsignal(number) is not signal.SIG_IGN:  # as `nohup` has it
@@ -245,7 +258,7 @@ class _Pool(Generic[T, R]):
         lost += [future.result() for future in finished]
         rest = [task for future, task in self._under_way.items() if future not in finished]
         if self._alone is not None and rest == [self._alone]:
-            lost.append(self._failed(self._alone, "the worker process died twice (out of memory, or killed)"))
+            lost.append(self._failed(self._alone, DIED_TWICE))
         else:
             self._suspects.extend(rest)
         self._alone = None

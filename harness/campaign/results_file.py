@@ -18,6 +18,7 @@ from typing import Self
 
 import msgspec
 
+from splitbrain.harness import paths
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.own_code import short
@@ -87,7 +88,8 @@ def create(directory: Path, header: Header) -> ResultsFile:
             suffix = f"-{attempt + 1}" if attempt else ""
             path = directory / f"{now:%Y%m%dT%H%M%S}-sweep-{short(header.config.system)}{suffix}.jsonl"
             if not path.exists():
-                path.write_bytes(msgspec.json.encode(header) + b"\n")
+                stored = msgspec.structs.replace(header, config=paths.portable(header.config, directory))
+                path.write_bytes(msgspec.json.encode(stored) + b"\n")
                 return ResultsFile(path, header)
     except OSError as error:
         raise unwritable(directory, error) from None
@@ -107,6 +109,7 @@ def resume(path: Path) -> ResultsFile:
         whole = data[: data.rfind(b"\n") + 1]
         lines = whole.splitlines()
         header = msgspec.json.decode(lines[0] if lines else b"", type=Header)
+        header = msgspec.structs.replace(header, config=paths.located(header.config, path))
         done = _migrated([msgspec.json.decode(line, type=Result) for line in lines[1:]], header.config.system)
         if len(whole) < len(data):
             os.truncate(path, len(whole))

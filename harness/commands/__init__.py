@@ -16,6 +16,7 @@ COMMANDS: Mapping[str, str] = {
     "run": "run a workload against a cluster under faults, and check the history",
     "sweep": "run many seeds on all cores; keep failures and group them",
     "nightly": "run saved failures, then fresh seeds of your suites within a time budget; write reports for CI",
+    "failures": "keep saved failures between CI jobs with git, also on a protected branch",
     "store": "list, show, tidy up, export and verify stored runs",
     "serve": "show runs, failures and nights in a browser",
     "check": "check recorded histories, also of Jepsen, Elle, Knossos, Maelstrom and Porcupine",

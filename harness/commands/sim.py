@@ -11,10 +11,13 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, TextIO
 
+from msgspec.structs import replace
+
 from splitbrain.checkers.text import one_line, shell_command
 from splitbrain.checkers.words import counted
 from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.campaign.tally import Group
+from splitbrain.harness.command_line import command_of
 from splitbrain.harness.config import SCENARIO_S_MAX, Config
 from splitbrain.harness.errors import JSON_VALID, ConfigError, SetupError, Valid
 from splitbrain.harness.record import files
@@ -354,18 +357,10 @@ class _Command:
 
     def _command_for(self, report: _Report) -> str:
         """Return the command that repeats a run."""
-        args = self._args
-        words = ["splitbrain", "sim", "run", args.scenario, "--seed", str(report.seed)]
-        words += [word for kind in args.fault or () for word in ("--fault", kind)]
-        options = {
-            "--fault-plan": args.fault_plan,
-            "--time-limit": None if args.time_limit is None else f"{args.time_limit:g}",
-            "--late": ",".join(map(str, report.late)) or None,
-            "--search": None if report.late else args.search,
-        }
-        words += [word for flag, value in options.items() if value is not None for word in (flag, str(value))]
-        words += [word for name in args.watch for word in ("--watch", name)]
-        return shell_command(*words) + (f" --arg={shell_command(args.arg)}" if args.arg is not None else "")
+        assert self._config.scenario is not None, "the command names one"
+        scenario = replace(self._config.scenario, late=report.late or self._config.scenario.late)
+        watches = "".join(f" --watch {shell_command(name)}" for name in self._args.watch)
+        return command_of(replace(for_campaign(self._config), scenario=scenario), report.seed) + watches
 
     def _print(self, *lines: str) -> None:
         self._out.writelines(f"{line}\n" for line in lines)

@@ -6,21 +6,20 @@ import argparse
 import contextlib
 import json
 import sys
-from concurrent.futures import Executor
 from pathlib import Path
 
 import msgspec
 
 from splitbrain.checkers.text import one_line, shell_command
 from splitbrain.harness import systems
-from splitbrain.harness.campaign import dask, pool, results_file
-from splitbrain.harness.campaign.loop import Campaign
+from splitbrain.harness.campaign import pool, results_file
+from splitbrain.harness.campaign.loop import Campaign, Workers
 from splitbrain.harness.campaign.results_file import Header, ResultsFile
 from splitbrain.harness.commands import run
 from splitbrain.harness.commands.sweep_display import SweepDisplay
 from splitbrain.harness.config import seconds
 from splitbrain.harness.console import Console
-from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.errors import ConfigError, CutShort
 from splitbrain.harness.seeds import seed_range
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Task
@@ -88,14 +87,23 @@ def main(args: argparse.Namespace) -> int:
         if until_s is None:
             until_s = _kept_until_s(file.header, console)
         # Clusters of real nodes want the machine for themselves, or time-outs tell more of it than of the system.
-        workers = _workers(
-            stack, args, pool.job_count(args.jobs, None if file.header.config.cluster == "sim" else 1)
-        )
+        jobs = pool.job_count(args.jobs, None if file.header.config.cluster == "sim" else 1)
+        workers: Workers = pool.local_workers(jobs)
+        if args.dask:
+            from splitbrain.harness.campaign import dask  # noqa: PLC0415 - slow to load
+
+            workers = stack.enter_context(dask.connect(args.dask))
         display = _sweep(file, workers, until_s, run.stated_by(args), console)
         tally = display.tally
         lines = display.closing_lines()
         if tally.is_interrupted:
-            again = ["splitbrain", "sweep", "--resume", str(file.path)]
+            again = [
+                "splitbrain",
+                "sweep",
+                "--resume",
+                str(file.path),
+                *["--dask", args.dask] * bool(args.dask),
+            ]
             if args.resume is not None and args.until is not None:  # which the file does not have
                 again += ["--until", args.until]
             lines.insert(0, f"interrupted; go on with: {shell_command(*again)}")
@@ -170,24 +178,8 @@ def _stated(args: argparse.Namespace) -> tuple[str, ...] | None:
     return run.stated_by(args)
 
 
-def _workers(stack: contextlib.ExitStack, args: argparse.Namespace, jobs: int) -> pool.Workers:
-    if not args.dask:
-        return pool.local_workers(jobs)
-    executor, threads = stack.enter_context(dask.dask(args.dask))
-    executors = iter([executor])
-
-    def make() -> Executor:
-        for executor in executors:
-            return executor
-        raise SetupError(
-            "the Dask scheduler is gone; `splitbrain sweep --resume FILE` goes on where it ended"
-        )
-
-    return pool.Workers(threads, make)
-
-
 def _sweep(
-    file: ResultsFile, workers: pool.Workers, until_s: float | None, stated: tuple[str, ...], console: Console
+    file: ResultsFile, workers: Workers, until_s: float | None, stated: tuple[str, ...], console: Console
 ) -> SweepDisplay:
     header = file.header
     task = Task(header.config, header.first, swarm=header.swarm, stated=header.stated)
@@ -204,4 +196,7 @@ def _sweep(
                 display.announce(result)
         except KeyboardInterrupt:
             campaign.tally.is_interrupted = True
+        except CutShort as error:
+            campaign.tally.is_interrupted = True
+            console.print(one_line(str(error)), highlight=False, markup=False, soft_wrap=True)
     return display

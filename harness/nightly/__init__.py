@@ -6,5 +6,6 @@
     4. Trials measure how often each failure reproduces, which decides how much evidence "fixed" will need.
 
 `night` runs these phases, `settings` reads `splitbrain.toml`, `findings` holds the state and `reports` writes it.
-Reports are written however the night ends, and nothing here removes a saved failure.
+Reports are written however the night ends, and nothing here removes a saved failure. `replay` tries one failure until
+it shows, and `publishing` keeps the corpus between CI jobs.
 """

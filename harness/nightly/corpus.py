@@ -25,7 +25,8 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.nightly.evidence import Evidence
 from splitbrain.harness.own_code import short
-from splitbrain.harness.plan import Plan, paths
+from splitbrain.harness.paths import DEFAULT_STORE
+from splitbrain.harness.plan import Plan
 from splitbrain.harness.record.files import FAILURE, ORIGINAL, PLAN, STORY, write_whole
 from splitbrain.harness.subjects.base import Result
 
@@ -46,6 +47,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
         state: `open`, or `fixed` once the evidence is sufficient.
         fixed: the day on which it became so.
         commit: what was tested when it was found, if that is known.
+        server_version: of the system at that time, if it reports one.
         evidence: its trials, over all nights.
         next_trial: the number of the first trial that has not been run.
         version: of the format; 1 until the signature has been migrated, which takes a run that fails.
@@ -58,6 +60,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     state: Literal["open", "fixed"] = "open"
     fixed: str | None = None
     commit: str | None = None
+    server_version: str | None = None
     evidence: Evidence = Evidence()
     next_trial: int = 0
     version: int = 1
@@ -66,6 +69,18 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     def check(self) -> str:
         """The name of the check that failed."""
         return short(self.signature.partition(": ")[0])
+
+    def versions(self, server_version: str | None) -> str:
+        """Describe what was tested when the failure was found, beside today's server; "" if nothing is known.
+
+        >>> Failure(suite="", signature="", since="", found_by="", server_version="1.2").versions("1.3")
+        'found with server 1.2; rechecked with server 1.3'
+        """
+        parts = (
+            ("found at commit", self.commit), ("found with server", self.server_version),
+            ("rechecked with server", server_version),
+        )  # fmt: skip
+        return "; ".join(f"{label} {value}" for label, value in parts if value)
 
     def signature_in(self, result: Result) -> str | None:
         """Return the signature under which a run shows this failure, or None. The system may have been renamed."""
@@ -180,7 +195,9 @@ def mark(saved: Saved, failure: Failure) -> Saved:
 
 
 def _write_plan(file: Path, plan: Plan) -> None:
-    write_whole(file, plans.encode(replace(plan, config=paths.portable(plan.config, file.parent))))
+    # These belong to one machine and its user; a night takes them from its suite.
+    config = replace(plan.config, store=DEFAULT_STORE, ssh_key=None, ssh_known_hosts=None)
+    write_whole(file, plans.encode_for(replace(plan, config=config), file.parent))
 
 
 @contextlib.contextmanager

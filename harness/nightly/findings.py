@@ -37,6 +37,7 @@ class Finding:
         command: repeats the seed that found it, without any stored file.
         accepted: the user's reason why it does not fail the night.
         is_crash: a node crashed, which leaves a run unknown rather than invalid.
+        server_version: as tonight's last recheck reported it.
     """
 
     suite: str
@@ -53,6 +54,7 @@ class Finding:
     command: str = ""
     accepted: str | None = None
     is_crash: bool = False
+    server_version: str | None = None
 
     @property
     def valid(self) -> Valid:
@@ -72,6 +74,12 @@ class Finding:
         return self.evidence.needed(
             is_deterministic=self.saved is None or self.saved.plan.config.repeats_itself
         )
+
+    @property
+    def versions(self) -> str:
+        """The commit and the server with which it was found, and tonight's server."""
+        rechecked = self.server_version if self.state != "new" else None
+        return self.saved.failure.versions(rechecked) if self.saved is not None else ""
 
     @property
     def status(self) -> str:

@@ -266,7 +266,7 @@ class _NightRunner:
         )  # fmt: skip
         failure = Failure(
             suite=suite, signature=result.signature, since=night.day, found_by=splitbrain.__version__,
-            commit=night.commit, version=corpus.VERSION,
+            commit=night.commit, server_version=result.server_version, version=corpus.VERSION,
         )  # fmt: skip
         with self._writing():
             finding.saved = corpus.save(self._settings.failures, failure, *_reproduction(task, result))

@@ -78,6 +78,7 @@ class Recheck:
         finding = self.finding
         self._in_flight -= is_trial
         finding.seconds += result.wall_seconds
+        finding.server_version = result.server_version or finding.server_version
         self._measured_s += result.wall_seconds if is_trial and finding.state in FAILING else 0.0
         # On real nodes the saved plans are trials too; those of a fixed failure are only a regression test.
         counts = (is_trial or not self._is_deterministic) and self.failure.state == "open"

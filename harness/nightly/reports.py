@@ -30,6 +30,7 @@ from splitbrain.checkers.text import one_line, printable, shell_command
 from splitbrain.checkers.words import counted
 from splitbrain.harness.errors import JSON_VALID, SetupError, Valid
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
+from splitbrain.harness.paths import from_here
 from splitbrain.harness.record.files import PAGE, STORY, write_whole
 
 SUMMARY, JUNIT, VALUES, NIGHTS = "summary.md", "junit.xml", "nightly.json", "nights"
@@ -101,7 +102,7 @@ def markdown(night: Night) -> str:
             continue
         lines += [f"## {title}", ""]
         for finding in found[:LISTED_MAX]:
-            told = [f"- {_code(finding.name)}, found on {_plain(finding.since)}: {_plain(finding.status)}"]
+            told = [f"- {_code(finding.name)}, found on {_plain(finding.since)}: {_status(finding)}"]
             if finding.valid != "valid" and room > 0:
                 told = _told(finding)
             room -= sum(len(line.encode("utf-8", "replace")) for line in told)
@@ -148,11 +149,15 @@ def _told(finding: Finding) -> list[str]:
         "",
         found,
         "",
-        f"{_code(finding.signature)}: {_plain(finding.status)}.",
+        f"{_code(finding.signature)}: {_status(finding)}.",
     ]
     lines += ["", *_fenced(story)] if (story := _story(finding)) else []
     lines += [part for command, does in _next(finding) for part in ("", f"{_code(command)} {does}")]
     return [*lines, ""]
+
+
+def _status(finding: Finding) -> str:
+    return _plain(f"{finding.status} ({finding.versions})" if finding.versions else finding.status)
 
 
 def _story(finding: Finding) -> list[str]:
@@ -164,13 +169,13 @@ def _next(finding: Finding) -> Iterator[tuple[str, str]]:
     """What to type or open, and what it does."""
     if finding.saved is not None:
         yield (
-            shell_command("splitbrain", "replay", _from_here(finding.saved.directory)),
+            shell_command("splitbrain", "replay", str(from_here(finding.saved.directory))),
             "runs it again.",
         )
     if finding.command:
         yield finding.command, "repeats the seed that found it, without the saved files."
     if finding.run_dir is not None:
-        yield _from_here(Path(finding.run_dir) / PAGE), "shows it in a browser."
+        yield str(from_here(finding.run_dir) / PAGE), "shows it in a browser."
 
 
 def in_short(story: Sequence[str]) -> list[str]:
@@ -188,12 +193,6 @@ def in_short(story: Sequence[str]) -> list[str]:
     why = why[begin : begin + STORY_LINES // 2]
     events = [line for line in story[1:end] if _EVENT.search(line)] or list(story[1:end])
     return [story[0], *events[-(STORY_LINES - 2 - len(why)) :], *why, f"({len(story)} lines in {STORY})"]
-
-
-def _from_here(file: Path) -> str:
-    """As it is called where the command was given: whoever reads the page has the folder elsewhere."""
-    here = Path.cwd()
-    return str(file.relative_to(here) if file.is_relative_to(here) else file)
 
 
 def _fenced(texts: Sequence[str]) -> list[str]:
@@ -324,6 +323,8 @@ def to_json(night: Night) -> dict[str, Any]:
                 "suite": finding.suite,
                 "state": finding.state,
                 "status": finding.status,
+                "server_version": finding.server_version,
+                "versions": finding.versions,
                 "accepted": finding.accepted,
                 "evidence": msgspec.to_builtins(finding.evidence) | {"needed": finding.needed},
                 "command": finding.command,
@@ -331,8 +332,8 @@ def to_json(night: Night) -> dict[str, Any]:
                 "since": finding.since,
                 "runs": finding.count,
                 "why": [_cut(line) for line in finding.why[:WHY_LINES]],
-                "directory": _from_here(finding.saved.directory) if finding.saved is not None else None,
-                "run_dir": finding.run_dir and _from_here(Path(finding.run_dir)),
+                "directory": str(from_here(finding.saved.directory)) if finding.saved is not None else None,
+                "run_dir": finding.run_dir and str(from_here(finding.run_dir)),
             }
             for finding in night.findings
         ],

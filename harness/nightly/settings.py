@@ -31,10 +31,10 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness import config as configs
+from splitbrain.harness import paths
 from splitbrain.harness.archive.prune import bytes_of
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.own_code import short
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.search import stated_in
 from splitbrain.harness.subjects import settings as subject_settings
@@ -84,15 +84,14 @@ class Suite(msgspec.Struct, frozen=True):
 
     def applied_to(self, plan: Plan) -> Plan:
         """Return a saved plan for the system, the user's code and the machines that the suite names today."""
-        today, saved = self.config, plan.config
-        names = ["system", "bug", "store", "hosts", "compose_file", "ssh_key", "ssh_known_hosts", "checkers"]
-        names += ["workload"] * (short(today.workload) == short(saved.workload))
-        config = replace(saved, **{name: getattr(today, name) for name in names})
-        config = replace(config, system_options=saved.system_options | today.system_options)
-        if saved.scenario is not None and today.scenario is not None:
-            config = replace(
-                config, scenario=replace(saved.scenario, test=today.scenario.test, arg=today.scenario.arg)
-            )
+        today = self.config
+        config = replace(
+            paths.with_files_of(plan.config, today),
+            system_options=plan.config.system_options | today.system_options,
+            **{name: getattr(today, name) for name in ("bug", "hosts", "ssh_key", "ssh_known_hosts")},
+        )
+        if config.scenario is not None and today.scenario is not None:
+            config = replace(config, scenario=replace(config.scenario, arg=today.scenario.arg))
         return replace(plan, config=config)
 
 
@@ -249,7 +248,7 @@ def _suite(file: Path, name: str, given: Mapping[str, Any], artifacts: Path) -> 
     if "store" in given:
         raise ConfigError(f"{where}: the runs of a night go into the folder of artifacts; leave store out")
     defaults = {} if "scenario" in given else {"time_limit_s": TIME_LIMIT_S}
-    options = {**defaults, **given, "store": str(artifacts / "runs")}
+    options = {**defaults, **given, "store": str(paths.from_here(artifacts / "runs"))}
     options.pop("share", None)
     if "seed" in options:
         raise ConfigError(f"{where}: a night takes fresh seeds; leave seed out; --seed repeats a night")

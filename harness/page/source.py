@@ -17,6 +17,7 @@ from splitbrain.harness.page import judged, nodes, operations
 from splitbrain.harness.page.nodes import Reign
 from splitbrain.harness.page.operations import ANSWER, ASKED, FROM, NODE, F, Operations, called
 from splitbrain.harness.page.words import CAUSE, Known, mentioned
+from splitbrain.harness.paths import map_name
 from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.record import files
 from splitbrain.harness.verdict.plot import Band, bands_of
@@ -105,7 +106,8 @@ class Source:
             return f"scenario {short(config.system)}, seed {self.plan.seed}"
         bug = f" with the seeded bug {config.bug}" if config.bug else ""
         system, workload = (
-            short(one) if one.startswith(MAELSTROM) else one for one in (config.system, config.workload)
+            short(one) if one.startswith(MAELSTROM) else map_name(one, lambda path: Path(path.name))
+            for one in (config.system, config.workload)
         )
         return f"{system}{bug} on {config.cluster}, workload {workload}, seed {self.plan.seed}"
 

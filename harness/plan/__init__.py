@@ -17,11 +17,11 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import systems, workloads
+from splitbrain.harness import paths, systems, workloads
 from splitbrain.harness.config import Config, located, validate
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.own_code import MAELSTROM
-from splitbrain.harness.plan import documents, liveness, maelstrom, paths
+from splitbrain.harness.plan import documents, liveness, maelstrom
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
 from splitbrain.harness.seeds import Streams, fresh_seed
 from splitbrain.harness.sim.kernel.network import NetworkParams
@@ -146,6 +146,11 @@ def encode(plan: Plan) -> bytes:
         else:
             parts.append(f'  "{name}": {json.dumps(value, ensure_ascii=False)}')
     return ("{\n" + ",\n".join(parts) + "\n}\n").encode()
+
+
+def encode_for(plan: Plan, folder: Path) -> bytes:
+    """Encode a plan for a file in this folder, with paths relative to it."""
+    return encode(msgspec.structs.replace(plan, config=paths.portable(plan.config, folder)))
 
 
 def read(path: str | Path) -> Plan:

@@ -100,7 +100,7 @@ def create(store: Path, plan: Plan, *, digest: str | None = None) -> Path:
     except OSError as error:
         raise unwritable(store, error) from None
     try:
-        (run_dir / PLAN).write_bytes(plans.encode(plan))
+        (run_dir / PLAN).write_bytes(plans.encode_for(plan, run_dir))
         (run_dir / VERSION).write_bytes(version.encode(version.current()))
     except OSError as error:
         discard(run_dir)

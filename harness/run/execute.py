@@ -77,7 +77,7 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execut
         recorder.close()
     if live is not None:
         plan = msgspec.structs.replace(plan, ops=tuple(record.performed))
-        store.save(run_dir, store.PLAN, plans.encode(plan))
+        store.save(run_dir, store.PLAN, plans.encode_for(plan, run_dir))
     log = judge.log_of(record)
     if plan.config.with_log and not isinstance(log, str):
         store.save_log(run_dir, log)

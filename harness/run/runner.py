@@ -34,7 +34,7 @@ from splitbrain.harness.clusters.base import (
     Recovering,
     Replicated,
 )
-from splitbrain.harness.errors import CutShort, Interrupted
+from splitbrain.harness.errors import CutShort, Interrupted, NodeCrash
 from splitbrain.harness.generators.base import Event, Kind
 from splitbrain.harness.generators.simulate import GeneratorError
 from splitbrain.harness.plan import Plan
@@ -91,13 +91,15 @@ def run(
     except Interrupted:
         runner.result.stopped = plan.config.stop_when_broken and bool(cluster.violations())
         runner.result.interrupted = not runner.result.stopped
+    except NodeCrash as crash:
+        runner.result.crashes.append(str(crash))
     except CutShort as error:
         runner.result.problems.append(str(error))
     if isinstance(cluster, Leaving):
         runner.result.problems += cluster.left()
     runner.injector.close()
     runner.result.problems += runner.injector.problems
-    runner.result.crashes = list(cluster.deaths())
+    runner.result.crashes[:0] = cluster.deaths()
     runner.result.problems += runner.result.crashes
     runner.result.violations = cluster.violations()
     runner.result.violated_ns = cluster.violated_ns() if isinstance(cluster, Insight) else None

@@ -70,6 +70,7 @@ class Result(msgspec.Struct, frozen=True):
         properties: for each `splitbrain.sometimes` that the program reached, whether it ever held.
         other_signatures: those of further checks that failed in the same run.
         command: for a seed that is not valid, the command line that repeats it.
+        server_version: see `System.server_version`.
     """
 
     seed: int
@@ -92,6 +93,7 @@ class Result(msgspec.Struct, frozen=True):
     properties: dict[str, bool] = {}
     other_signatures: tuple[str, ...] = ()
     command: str = ""
+    server_version: str | None = None
 
     @property
     def signatures(self) -> tuple[str, ...]:

@@ -116,6 +116,7 @@ def summarize(execution: Execution) -> Result:
         answered=figures["ok"],
         faults=figures["faults"],
         sim_seconds=figures["sim_seconds"],
+        server_version=figures["facts"].get("server_version"),
     )
 
 

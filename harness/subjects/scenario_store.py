@@ -63,7 +63,7 @@ def write(config: Config, failure: Failure, run_dir: Path) -> Execution:
     ran = failure.ran
     plan = plan_of(config, ran.seed, ran)
     with store.under_way(run_dir):
-        store.save(run_dir, files.PLAN, plans.encode(plan))
+        store.save(run_dir, files.PLAN, plans.encode_for(plan, run_dir))
         store.save(run_dir, files.STORY, failure.text())
         if ran.events:
             store.save(run_dir, files.FAULTS, schedule.encode(ran.events))

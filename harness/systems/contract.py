@@ -159,6 +159,13 @@ class System:
         """
         raise NotImplementedError
 
+    def server_version(self, node: Node) -> str:
+        """The version that the node reports; it is stored with each run and each saved failure.
+
+        Without this method, digests of the `programs` stand for it.
+        """
+        raise NotImplementedError
+
     # -- clients --------------------------------------------------------------------------------------------------
 
     def connect(self, node: Node, timeout_s: float) -> Any:

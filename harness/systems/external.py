@@ -10,6 +10,8 @@ Rules of this module
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import hashlib
 import sys
 import traceback
 from collections.abc import Iterable, Mapping, Sequence
@@ -36,6 +38,7 @@ class ExternalService:
         install: the shell command that installs the system into an image.
         ready_timeout_s, look_timeout_s: the time limits for a new cluster, and for a node to say whether it leads.
         tells_digests: whether the system reports the contents of a node.
+        reports_version: whether it has the method `server_version`.
     """
 
     status_path = leader_path = ""
@@ -52,6 +55,17 @@ class ExternalService:
         self.ready_timeout_s = system.ready_timeout_s
         self.look_timeout_s = system.look_timeout_s
         self.tells_digests = type(system).digests is not System.digests
+        self.reports_version = type(system).server_version is not System.server_version
+
+    def program_digests(self) -> str:
+        """Return the names of the system's programs with digests of their contents, as a stand-in for a version."""
+        digests = []
+        for program in self.programs:
+            with contextlib.suppress(OSError), program.open("rb") as file:
+                digests.append(
+                    f"{program.name} sha256:{hashlib.file_digest(file, 'sha256').hexdigest()[:12]}"
+                )
+        return ", ".join(digests)
 
     def argv(
         self, python: str, node: str, addresses: Mapping[str, str], data: Path, bug: str | None

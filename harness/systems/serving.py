@@ -7,6 +7,7 @@ output, `[number, answer]`, in any order.
 
     look NODE                        {"term": 3} or {"term": null}, or {"error": sentence} while it is not ready
     digests NODE                     {"digests": {position: digest or {name: digest}}}, or {"error": sentence}
+    version NODE                     {"version": text}, or {"error": sentence}
     open CLIENT NODES SECONDS WORKLOAD SETTINGS   no answer; NODES in the order in which they are asked
     do CLIENT OPERATION KEY VALUE    {"type": ok, fail or info, "value": ..., "error": ..., "node": ...}
     close CLIENT                     no answer
@@ -230,10 +231,8 @@ class Server:
             self._begin(self._close(client))
         elif what in ("tap", "arm", "untap", "seen"):
             self._begin(self._answer(number, getattr(self, f"_{what}")(*rest)))
-        elif what == "look":
-            self._begin(self._answer(number, self._look(Node(*rest[0]))))
-        elif what == "digests":
-            self._begin(self._answer(number, self._digests(Node(*rest[0]))))
+        elif what in ("look", "digests", "version"):
+            self._begin(self._answer(number, getattr(self, f"_{what}")(Node(*rest[0]))))
         else:
             name, *asked = rest
             self._begin(self._answer(number, self._do(self._clients[name], *asked)))
@@ -294,6 +293,12 @@ class Server:
         try:
             return {"digests": _by_position(await call(self._looks, self._system.digests, node))}
         except (Exception, SystemExit) as error:  # noqa: BLE001 - it is not ready, or moved on meanwhile
+            return {"error": self._errors.short(error)}
+
+    async def _version(self, node: Node) -> dict[str, Any]:
+        try:
+            return {"version": str(await call(self._looks, self._system.server_version, node))}
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - a run needs no version
             return {"error": self._errors.short(error)}
 
     # -- for `splitbrain verify` ----------------------------------------------------------------------------------

@@ -1,6 +1,7 @@
 """Saved failures over several nights, with the real numbers of trials: "fixed" needs evidence."""
 
 import asyncio
+import hashlib
 import json
 import os
 import random
@@ -12,8 +13,13 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.checkers.formats import unpack
+from splitbrain.checkers.own_code import module_from_file
 from splitbrain.harness.cli import main
+from splitbrain.harness.command_line import command_of
+from splitbrain.harness.config import Config, ScenarioConfig
 from splitbrain.harness.nightly import night as nights
+from splitbrain.harness.nightly import recheck
 from splitbrain.harness.nightly.evidence import Evidence
 from splitbrain.harness.run.roles import Roles
 from splitbrain.nemesis.live.nemesis import Nemesis
@@ -34,6 +40,13 @@ async def rare(sim):
 async def healthy(sim):
     pass
 """
+CRASHING_NODE = f"""#!{sys.executable}
+import json
+init = json.loads(input())
+body = {{"type": "init_ok", "in_reply_to": init["body"]["msg_id"]}}
+print(json.dumps({{"src": init["dest"], "dest": init["src"], "body": body}}), flush=True)
+json.loads(input())["text"]
+"""
 SUITES = 'runs = {runs}\n[suites.rare]\nscenario = "cases.py:rare"\n[suites.healthy]\nscenario = "cases.py:healthy"\n'
 
 
@@ -53,6 +66,12 @@ def night(tmp_path, monkeypatch, capsys):
         return code, json.loads(capsys.readouterr().out.splitlines()[-1])["findings"]
 
     return run
+
+
+def files_with(path):
+    """Return the files below the current folder that name this path."""
+    files = (file for file in Path().rglob("*") if file.is_file() and file.suffix != ".pyc")
+    return [file for file in files if bytes(path) in unpack.read_text(file, "file").data]
 
 
 def states(outcome):
@@ -99,7 +118,7 @@ def test_other_jobs_leave_a_failure_alone_and_it_can_be_accepted(night):
 
 def test_a_saved_failure_replays_in_another_checkout_with_the_code_there(night, tmp_path):
     _, (found,) = night(runs=30)
-    assert not [file for file in Path("failures").glob("*/*") if str(tmp_path) in file.read_text()]
+    assert not files_with(tmp_path)
     clone = shutil.copytree(".", tmp_path / "clone", ignore=shutil.ignore_patterns("nightly", "__pycache__"))
 
     def replay(*options):
@@ -129,6 +148,72 @@ def test_the_command_beside_a_seed_of_a_sweep_repeats_its_history(tmp_path, monk
         Path(again["run_dir"], "history.jsonl").read_bytes()
         == Path(group["run_dir"], "history.jsonl").read_bytes()
     )
+
+
+def test_a_moved_checkout_resumes_its_sweep_and_replays_its_runs(night, tmp_path, monkeypatch):
+    monkeypatch.setenv("BUG", "second")
+    monkeypatch.setenv("STREAM", "a")
+    assert main(["sweep", "--scenario", "cases.py:rare", "--seeds", "6", "--jobs", "1"]) == 1
+    assert not files_with(tmp_path)
+    monkeypatch.chdir(tmp_path)
+    Path("project").rename("moved")
+    assert main(["replay", "moved/store/latest"]) == 1
+    assert main(["sweep", "--resume", str(*Path("moved/store").glob("*.jsonl"))]) == 1
+
+
+def test_a_printed_command_makes_paths_relative_and_no_other_text(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    scenario = ScenarioConfig(
+        f"{tmp_path}/a.py:test", arg=f"{tmp_path}/text", fault_plan=f"{tmp_path}/faults.json"
+    )
+    words = shlex.split(command_of(Config(scenario=scenario), 1))
+    assert {"a.py:test", "faults.json", f"{tmp_path}/text"} <= set(words)
+    config = Config(system=f"maelstrom:{tmp_path}/node", system_options={"url": f"file:{tmp_path}/x"})
+    assert {"maelstrom:./node", f'url="file:{tmp_path}/x"'} <= set(shlex.split(command_of(config, 1)))
+
+
+def test_the_crash_of_a_maelstrom_node_is_a_failure_with_a_signature(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    Path("node").write_text(CRASHING_NODE)
+    Path("node").chmod(0o755)
+    options = [
+        "--system",
+        "maelstrom:./node",
+        "--workload",
+        "maelstrom:echo",
+        "--nodes",
+        "1",
+        "--fault",
+        "none",
+    ]
+    assert main(["sweep", *options, "--time-limit", "1", "--seeds", "1", "--jobs", "1", "--json"]) == 2
+    (group,) = json.loads(capsys.readouterr().out.splitlines()[-1])["groups"]
+    assert group["signature"] == "harness: crash: KeyError: 'text' (node)"
+    assert main(["replay", group["run_dir"]]) == 2
+    assert capsys.readouterr().out.endswith("replay: reproduced 1 of 1\n")
+
+
+@pytest.mark.system
+def test_a_recheck_shows_the_versions_of_the_server(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
+    monkeypatch.setattr(nights, "RECHECKS_END", 0.0)
+    monkeypatch.setitem(recheck.MEASURED_TIMES, False, 0)
+    benchmark = module_from_file(Path(__file__).parents[2] / "benchmarks" / "nightly_real.py")
+    Path("server.py").write_text(benchmark.SERVER.replace(benchmark.BUG, "False"))
+    Path("server.py").chmod(0o755)
+    Path("cached.py").write_text(benchmark.ADAPTER)
+    Path("splitbrain.toml").write_text("runs = 1" + benchmark.SUITES)
+    assert main(["nightly"]) == 1
+    (file,) = Path("failures").glob("*/failure.json")
+    found_with = f"server.py sha256:{hashlib.sha256(Path('server.py').read_bytes()).hexdigest()[:12]}"
+    assert json.loads(file.read_text())["server_version"] == found_with
+    assert {file.suffix for file in files_with(tmp_path)} <= {".log"}, "only the user's tracebacks"
+
+    Path("cached.py").write_text(benchmark.ADAPTER + "    def server_version(self, node): return 2.1\n")
+    argv = [sys.executable, "-m", "splitbrain", "replay", file.parent]
+    done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=120)
+    assert f"found with server {found_with}; rechecked with server 2.1" in done.stdout
 
 
 @pytest.mark.parametrize("rate", [0.05, 0.1, 0.5])

@@ -22,7 +22,7 @@ from typing import Any
 
 from splitbrain.harness.clusters.maelstrom.idle import State
 from splitbrain.harness.clusters.maelstrom.node import NodeProcess
-from splitbrain.harness.errors import CutShort, Interrupted
+from splitbrain.harness.errors import CutShort, Interrupted, NodeCrash
 from splitbrain.harness.sim.kernel.loop import SimLoop
 
 CREDIT_NS = 1_000_000_000
@@ -174,7 +174,7 @@ class Pace:
         before = len(said)
         said += life.lines()
         if state is State.GONE:
-            raise CutShort(death(machine.name, life))
+            raise NodeCrash(death(machine.name, life))
         if not is_sent and not life.flush():
             if life.is_swamped:
                 raise CutShort(f"{machine.name} does not read its standard input; read it line by line")

@@ -143,6 +143,7 @@ class RealCluster(ABC):
         self._ahead_ns: dict[str, int] = {}  # monotonic clocks of other machines, beside ours
         self._starts = 0
         self._deaths: list[str] = []
+        self._server_version = ""
         self._stopped_by_disk = 0
         self._stopped_by_fault = 0
         self._shims: ShimFiles | None = None
@@ -243,6 +244,7 @@ class RealCluster(ABC):
                     self._service, self._client_command, self._node_addresses(), self.log_file("clients")
                 )
             await self._get_ready()
+            self._server_version = await self._clients.server_version() if self._clients is not None else ""
         except BaseException as error:
             await self._heal_quietly()
             if isinstance(error, OSError):
@@ -510,6 +512,7 @@ class RealCluster(ABC):
     def facts(self) -> dict[str, Any]:
         """The means that were used, and whether they bit."""
         return {
+            "server_version": self._server_version or None,
             "network_backend": msgspec.to_builtins(self._backend),
             "packets_met_by_faults": sum(self._met.values()),
             "packets_met_by_link": {f"{src}->{dst}": n for (src, dst), n in sorted(self._met.items())},

@@ -27,6 +27,7 @@ from splitbrain.nemesis.linux.children import start
 
 LINE_BYTES_MAX = 64 << 20
 UNANSWERED = ("open", "close")
+VERSION_CHARS = 200
 DIGESTS_TIMEOUT_S = 5.0
 
 
@@ -96,6 +97,16 @@ class Clients:
         said = await self._once("digests", node, DIGESTS_TIMEOUT_S)
         digests: Digests = said.get("digests", {})
         return said.get("error") or digests
+
+    async def server_version(self) -> str:
+        """Return the versions that the nodes report, each once; "" if the system has none."""
+        if not self._service.reports_version:
+            return self._service.program_digests()[:VERSION_CHARS]
+        answers = await asyncio.gather(
+            *(self._once("version", node, DIGESTS_TIMEOUT_S) for node in self._addresses)
+        )
+        versions = dict.fromkeys(answer["version"] for answer in answers if "version" in answer)
+        return (", ".join(versions) if versions else f"unknown ({answers[0].get('error')})")[:VERSION_CHARS]
 
     async def _once(self, what: str, node: str, timeout_s: float) -> dict[str, Any]:
         """Ask that of a node, or wait for who has asked already."""

@@ -25,5 +25,9 @@ class CockroachDB(Sql, System):
         with self.connect(node, self.look_timeout_s) as db:
             return bool(db.execute("select 1").fetchone())
 
+    def server_version(self, node: Node) -> str:
+        with self.connect(node, self.look_timeout_s) as db:
+            return str(db.info.parameter_status("crdb_version"))
+
     def connect(self, node: Node, timeout_s: float) -> Db:
         return opened(node.address, self.port, timeout_s, "serializable", user=self.role)

@@ -27,6 +27,13 @@ class Consul(OverHttp, Leases, OneKey, System):
             raise Refused("it knows no leader")
         return int(stats["raft"]["term"]) if stats["raft"]["state"] == "Leader" else False
 
+    def server_version(self, node: Node) -> str:
+        return str(
+            Http(node.address, self.port, self.look_timeout_s).ask("GET", "/v1/agent/self")["Config"][
+                "Version"
+            ]
+        )
+
     def find(self, consul: Http, key: str) -> tuple[Any, int]:
         found = consul.find(f"/v1/kv/{key}?{self.reads}")
         return (json.loads(b64decode(found[0]["Value"])), found[0]["ModifyIndex"]) if found else (None, 0)

@@ -36,6 +36,9 @@ class Etcd(Coordination, Guarded, System):
         said = Gateway(node.address, 2379, self.look_timeout_s).call("maintenance/status")
         return int(said["raftTerm"]) if said["leader"] == said["header"]["member_id"] else False
 
+    def server_version(self, node: Node) -> str:
+        return str(Gateway(node.address, 2379, self.look_timeout_s).call("maintenance/status")["version"])
+
     def digests(self, node: Node) -> dict[int, Any]:
         """The keys as this member has them, now and at the last revision of which all can tell alike."""
         etcd = Gateway(node.address, 2379, 5.0)

@@ -33,6 +33,10 @@ class MongoDB(System):
             said = db.admin.command("hello")
         return {(True, False): True, (False, True): False}[said["isWritablePrimary"], said["secondary"]]
 
+    def server_version(self, node: Node) -> str:
+        with self._alone(node, self.look_timeout_s) as db:
+            return str(db.server_info()["version"])
+
     def _alone(self, node: Node, timeout_s: float) -> MongoClient[Any]:
         return MongoClient(node.address, self.port, directConnection=True, timeoutMS=int(timeout_s * 1000))
 

@@ -26,6 +26,9 @@ class Nats(System):
             copies = min(3, len(node.nodes))
             await link.jetstream().create_key_value(bucket="kv", replicas=copies, direct=self.direct)
 
+    def server_version(self, node: Node) -> str:
+        return str(Http(node.address, 8222, self.look_timeout_s).ask("GET", "/varz")["version"])
+
     def leads(self, node: Node) -> bool:
         said = Http(node.address, 8222, self.look_timeout_s).ask("GET", "/jsz?accounts=1&streams=1")
         return bool(said["account_details"][0]["stream_detail"][0]["cluster"]["leader"] == node.name)

@@ -22,6 +22,10 @@ class Nomad(OverHttp, OneKey, System):
         leader = Http(node.address, self.port, self.look_timeout_s).ask("GET", "/v1/status/leader")
         return bool(leader.rpartition(":")[0] == node.address)
 
+    def server_version(self, node: Node) -> str:
+        agent = Http(node.address, self.port, self.look_timeout_s).ask("GET", "/v1/agent/self")
+        return str(agent["member"]["Tags"]["build"])
+
     def find(self, nomad: Http, key: str) -> tuple[Any, int]:
         found = nomad.find(f"/v1/var/{key}")
         return (json.loads(found["Items"]["v"]), found["ModifyIndex"]) if found else (None, 0)

@@ -36,6 +36,11 @@ class OpenBao(OverHttp, OneKey, System):
     def leads(self, node: Node) -> bool:
         return unsealed(Http(node.address, self.port, self.look_timeout_s), self.key)
 
+    def server_version(self, node: Node) -> str:
+        return str(
+            Http(node.address, self.port, self.look_timeout_s).ask("GET", "/v1/sys/seal-status")["version"]
+        )
+
     def find(self, bao: Http, key: str) -> tuple[Any, int]:
         said = bao.find(f"/v1/kv/data/{key}", self._headers)
         return (said["data"]["data"]["v"], said["data"]["metadata"]["version"]) if said else (None, 0)

@@ -37,6 +37,10 @@ class PostgreSQL(Sql, System):
         with opened(node.address, self.port, self.look_timeout_s) as db:
             return db.execute("select pg_is_in_recovery()").fetchone() == (False,)
 
+    def server_version(self, node: Node) -> str:
+        with opened(node.address, self.port, self.look_timeout_s) as db:
+            return str(db.info.parameter_status("server_version"))
+
     def connect(self, node: Node, timeout_s: float) -> Db:
         return opened(node.address, self.port, timeout_s, self.isolation, self.servers)
 

@@ -19,6 +19,9 @@ class PySyncObj(System):
         status = Http(node.address, 8080, self.look_timeout_s).ask("POST", "/", [])
         return int(status["raft_term"]) if status["leader"] == status["self"] else False
 
+    def server_version(self, node: Node) -> str:
+        return str(Http(node.address, self.port, self.look_timeout_s).ask("POST", "/", [])["version"])
+
     def connect(self, node: Node, timeout_s: float) -> Http:
         return Http(node.address, 8080, timeout_s)
 

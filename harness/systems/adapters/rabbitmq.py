@@ -33,6 +33,10 @@ class RabbitMQ(System):
         self.connect(node, self.look_timeout_s).connection.close()
         return True
 
+    def server_version(self, node: Node) -> str:
+        with self.connect(node, self.look_timeout_s).connection as link:
+            return str(link._impl.server_properties["version"])  # noqa: SLF001 - pika has no public way
+
     def connect(self, node: Node, timeout_s: float) -> Any:
         limits = f"heartbeat=2&connection_attempts=1&socket_timeout={timeout_s}&stack_timeout={timeout_s}"
         where = pika.URLParameters(f"amqp://{node.address}/%2F?{limits}")

@@ -33,6 +33,10 @@ class Redis(System):
     def leads(self, node: Node) -> bool:
         return bool(_to(node.address, self.look_timeout_s).role()[0] == b"master")
 
+    def server_version(self, node: Node) -> str:
+        info: Any = _to(node.address, self.look_timeout_s).info("server")
+        return str(info.get("valkey_version") or info["redis_version"])
+
     def connect(self, node: Node, timeout_s: float) -> redis.Redis:
         primary: Any = _to(node.address, timeout_s, 26379).sentinel_get_master_addr_by_name("main")
         return _to(primary[0], timeout_s)

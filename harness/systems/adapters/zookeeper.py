@@ -41,10 +41,15 @@ class ZooKeeper(Znodes, System):
         ]
 
     def leads(self, node: Node) -> bool:
-        with socket.create_connection((node.address, 2181), self.look_timeout_s) as asked:
-            asked.sendall(b"srvr")
-            said = asked.makefile().read()
-        return {"leader": True, "follower": False}[said.partition("Mode: ")[2].split()[0]]
+        return {"leader": True, "follower": False}[self._status(node, "Mode")]
+
+    def server_version(self, node: Node) -> str:
+        return self._status(node, "Zookeeper version").rstrip(",")
+
+    def _status(self, node: Node, field: str) -> str:
+        with socket.create_connection((node.address, 2181), self.look_timeout_s) as link:
+            link.sendall(b"srvr")
+            return link.makefile().read().partition(f"{field}: ")[2].split()[0]
 
 
 class PlainReads(ZooKeeper):

@@ -1,0 +1,150 @@
+"""The side of a Dask worker: tasks run in child processes, and failing runs travel back as archives.
+
+A simulation patches the standard library and handles signals, so it needs a process of its own. Each worker thread has
+one child (`python -m splitbrain.harness.campaign.remote`), with pickles on its standard input and output; Dask's
+workers are daemons, which `multiprocessing` allows no children. A child serves one sweep, so that it never has stale
+user code.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import os
+import pickle
+import subprocess
+import sys
+import tarfile
+import tempfile
+import threading
+from collections.abc import Callable
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from splitbrain.harness import plan as plans
+from splitbrain.harness.archive.listing import files_of
+from splitbrain.harness.campaign import pool
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.record import files
+from splitbrain.harness.subjects.base import Result, Task, failed
+
+RUN_BYTES_MAX = 256 << 20  # of the files of one run; the largest are left out
+
+
+class Parcel(NamedTuple):
+    """A result with its stored run, if it has one.
+
+    Attributes:
+        archive: the run directory without its plan and its page, as a compressed tar file.
+    """
+
+    task: Task
+    result: Result
+    plan: Plan | None = None
+    archive: bytes = b""
+
+
+class _Child:
+    def __init__(self, sweep: str) -> None:
+        self.sweep = sweep
+        self._process = subprocess.Popen(  # noqa: S603 - this module
+            [sys.executable, "-m", __name__, str(os.getpid())], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        )
+
+    def run(self, work: Callable[[Task], Result], task: Task) -> Parcel:
+        requests, responses = self._process.stdin, self._process.stdout
+        assert requests is not None, "it is a pipe"
+        assert responses is not None, "it is a pipe"
+        pickle.dump((work, task), requests)
+        requests.flush()
+        parcel: Parcel = pickle.load(responses)  # noqa: S301 - from our own child
+        return parcel
+
+    def end(self) -> None:
+        """Stop the process; a run on real nodes heals them first."""
+        self._process.terminate()
+        try:
+            self._process.wait(pool.END_TIMEOUT_S)
+        except subprocess.TimeoutExpired:
+            self._process.kill()
+        with contextlib.suppress(OSError), self._process:  # closes the pipes
+            pass
+
+
+_children: dict[int, _Child] = {}  # by thread
+_ended: set[str] = set()  # sweeps
+
+
+def run(sweep: str, work: Callable[[Task], Result], task: Task) -> Parcel:
+    """Run a task in this thread's child. If the child dies, the task is tried once more."""
+    thread = threading.get_ident()
+    for _ in range(2):
+        if sweep in _ended:
+            break
+        if thread in _children and _children[thread].sweep != sweep:
+            _end_child(thread)
+        child = _children[thread] = _children.get(thread) or _Child(sweep)
+        try:
+            return child.run(work, task)
+        except (OSError, EOFError, ValueError, pickle.UnpicklingError):
+            _end_child(thread)
+    return Parcel(task, failed(task, pool.DIED_TWICE))
+
+
+def end(sweep: str) -> None:
+    """Stop the children of a sweep that is over."""
+    _ended.add(sweep)
+    for thread, child in list(_children.items()):
+        if child.sweep == sweep:
+            _end_child(thread)
+
+
+def _end_child(thread: int) -> None:
+    if (child := _children.pop(thread, None)) is not None:
+        child.end()
+
+
+def pack(work: Callable[[Task], Result], task: Task) -> Parcel:
+    """Run a task with a temporary store, and archive the run that it keeps."""
+    with tempfile.TemporaryDirectory(prefix="splitbrain-") as store:
+        result = work(replace(task, config=replace(task.config, store=store)))
+        if result.run_dir is None:
+            return Parcel(task, result)
+        run_dir, archive, size = Path(result.run_dir), io.BytesIO(), 0
+        with tarfile.open(fileobj=archive, mode="w:gz", compresslevel=6) as tar:
+            for file in sorted(files_of(run_dir), key=lambda file: file.stat().st_size):
+                name = file.relative_to(run_dir).as_posix()
+                if name in (files.PLAN, files.PAGE):
+                    continue
+                size += file.stat().st_size
+                if size <= RUN_BYTES_MAX:
+                    tar.add(file, name)
+                else:
+                    result = replace(
+                        result, evidence=(*result.evidence, f"{name} is too large to be returned")
+                    )
+        return Parcel(task, result, plans.read(run_dir / files.PLAN), archive.getvalue())
+
+
+def serve(parent: int) -> None:
+    """Be the child of a worker thread, until the worker is gone."""
+    pool.begin_worker(parent)
+    with os.fdopen(os.dup(0), "rb") as requests, os.fdopen(os.dup(1), "wb") as responses:
+        os.dup2(os.open(os.devnull, os.O_RDONLY), 0)  # user code must not reach the pipes
+        os.dup2(2, 1)
+        while requests.peek(1):
+            work, task = pickle.load(requests)  # noqa: S301 - from our own parent
+            try:
+                parcel = pack(work, task)
+            except Exception as error:  # noqa: BLE001 - a seed never ends a campaign
+                parcel = Parcel(task, failed(task, f"{type(error).__name__}: {error}"))
+            pickle.dump(parcel, responses)
+            responses.flush()
+
+
+if __name__ == "__main__":
+    from splitbrain.harness.campaign import remote
+
+    remote.serve(int(sys.argv[1]))

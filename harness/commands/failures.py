@@ -1,0 +1,47 @@
+"""`splitbrain failures restore` and `publish`: keep saved failures between CI jobs, also on a protected branch."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from pathlib import Path
+
+from splitbrain.checkers.text import one_line
+from splitbrain.checkers.words import counted
+from splitbrain.harness.errors import EXIT_VALID, SetupError
+from splitbrain.harness.nightly.publishing import Repository
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """The options."""
+    add = parser.add_argument
+    add(
+        "action", choices=("restore", "publish"),
+        help="restore: before a night, fetch the failures that wait in a pull request; publish: after it, push them",
+    )  # fmt: skip
+    add(
+        "folder", type=Path, nargs="?", default=Path("failures"), metavar="FOLDER",
+        help="the saved failures (default failures)",
+    )  # fmt: skip
+    add(
+        "--pull-request", action="store_true",
+        help="publish by pull request (default: only if the branch rejects a push)",
+    )  # fmt: skip
+
+
+def main(args: argparse.Namespace) -> int:
+    """Restore or publish. A pull request that cannot be opened is no error: its branch keeps the failures."""
+    repository = Repository(args.folder)
+    if args.action == "restore":
+        message = f"restored {counted(repository.restore(), 'failure')} from {repository.side_branch}"
+    elif (branch := repository.publish(may_push=not args.pull_request)) is None:
+        message = "the saved failures have not changed"
+    else:
+        message = f"pushed the saved failures to {branch}"
+        if branch == repository.side_branch:
+            try:
+                repository.open_pull_request()
+            except SetupError as error:
+                message += f"; open a pull request for it yourself ({error})"
+    sys.stdout.write(f"{one_line(message)}\n")
+    return EXIT_VALID

@@ -1,0 +1,175 @@
+"""Keeps the corpus between CI jobs with git, also where the tested branch is protected.
+
+Changes that cannot be pushed to the tested branch wait on a side branch, with a pull request. Each job takes them from
+there before its night, so a failure is rechecked whether or not anyone has merged it.
+
+The unit of change is the folder of one failure. A job publishes the folders that it changed, on top of the remote's
+current state; so the jobs of a matrix do not conflict. A waiting folder is dropped once the tested branch has changed
+it too: it was merged, or the user edited or removed it. Neither the branch nor the index of the checkout is touched.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import subprocess
+import tempfile
+from collections.abc import Collection, Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from splitbrain.checkers.text import one_line
+from splitbrain.harness.errors import ConfigError, SetupError
+
+REMOTE = "origin"
+SUBJECT = "Update the saved failures"
+BODY = "Saved failures of `splitbrain nightly`, with their evidence. Nights recheck them also before this is merged."
+COMMAND_TIMEOUT_S = 300.0
+PUSHES_MAX = 10  # each time, another job of a matrix may have pushed first
+_RESTORED = "refs/splitbrain/restored"  # the tree with which this job's night began
+_IDENTITY = {
+    f"GIT_{role}_{field}": value
+    for role in ("AUTHOR", "COMMITTER")
+    for field, value in (("NAME", "splitbrain"), ("EMAIL", "splitbrain@users.noreply.github.com"))
+}
+
+
+class _SideBranch(NamedTuple):
+    """Its commit, "" if there is no such branch, and the failures that wait there."""
+
+    commit: str = ""
+    waiting: frozenset[str] = frozenset()
+
+
+class Repository:
+    """The checkout that holds a folder of saved failures.
+
+    Raises:
+        ConfigError: the folder is not in a checkout of a branch.
+        SetupError: from each method, if git fails.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        folder = folder.resolve()
+        self._root = next(parent for parent in folder.parents or [folder] if parent.is_dir())
+        self._environment = (
+            _IDENTITY | dict(os.environ) | {"GIT_LITERAL_PATHSPECS": "1", "GIT_TERMINAL_PROMPT": "0"}
+        )
+        try:
+            self._root = Path(self._git("rev-parse", "--show-toplevel"))
+            self.branch = self._git("symbolic-ref", "--short", "HEAD")
+        except SetupError as error:
+            raise ConfigError(
+                f"failures {folder}: {error}; give a folder in the checkout of a branch"
+            ) from None
+        self._prefix = folder.relative_to(self._root).as_posix()
+        self.side_branch = f"splitbrain-{re.sub('[^A-Za-z0-9]+', '-', self._prefix)}/{self.branch}"
+        self._refusal = "other jobs pushed first"
+
+    def restore(self) -> int:
+        """Copy the failures that wait on the side branch into the checkout; return their number."""
+        side = self._fetch_side("HEAD")
+        tree = self._overlay("HEAD", side.commit, side.waiting)
+        if side.waiting:
+            with self._index("HEAD"):
+                self._git("restore", "--source", tree, "--", *side.waiting)
+        self._git("update-ref", f"{_RESTORED}/{self.side_branch}", tree)
+        return len(side.waiting)
+
+    def publish(self, *, may_push: bool) -> str | None:
+        """Push the changed failures; return the branch that took them, or None if there are none."""
+        with self._index("HEAD"):
+            self._git("rm", "-rfq", "--cached", "--ignore-unmatch", "--", self._prefix)
+            if (self._root / self._prefix).is_dir():
+                self._git("add", "--force", "--", self._prefix)
+            ours = self._git("write-tree")
+        restored = self._git("for-each-ref", "--format=%(objectname)", f"{_RESTORED}/{self.side_branch}")
+        changed = self._differences(restored or "HEAD", ours)
+        for _ in range(PUSHES_MAX):
+            base = self._fetch(self.branch) or self._git("rev-parse", "HEAD")
+            side = self._fetch_side(base)
+            tree = self._overlay(self._overlay(base, side.commit, side.waiting), ours, changed)
+            commit = self._git("commit-tree", tree, "-p", base, "-m", SUBJECT)
+            lease = f"--force-with-lease=refs/heads/{self.side_branch}:{side.commit}"
+            has_changes = bool(self._differences(base, tree))
+            if not has_changes or (may_push and self._push(f"{commit}:refs/heads/{self.branch}")):
+                if side.commit:
+                    self._push(lease, f":refs/heads/{self.side_branch}")
+                return self.branch if has_changes else None
+            is_overtaken = may_push and self._fetch(self.branch) not in ("", base)
+            if not is_overtaken and self._push(lease, f"{commit}:refs/heads/{self.side_branch}"):
+                return self.side_branch
+        raise SetupError(
+            f"the saved failures cannot be pushed: {self._refusal}; give the job permission to write"
+        )
+
+    def open_pull_request(self) -> None:
+        """Open a pull request for the side branch with GitHub's `gh`, unless one is open."""
+        branches = ("--head", self.side_branch, "--base", self.branch)
+        if not self._run(
+            "gh", "pr", "list", *branches, "--state", "open", "--json", "number", "--jq", ".[].number"
+        ):
+            self._run("gh", "pr", "create", *branches, "--title", SUBJECT, "--body", BODY)
+
+    def _fetch(self, branch: str) -> str:
+        """Return the commit of a remote branch, or "" if there is none."""
+        if not self._git("ls-remote", REMOTE, f"refs/heads/{branch}"):
+            return ""
+        self._git("fetch", "--no-tags", REMOTE, f"refs/heads/{branch}")
+        return self._git("rev-parse", "FETCH_HEAD")
+
+    def _fetch_side(self, base: str) -> _SideBranch:
+        if not (commit := self._fetch(self.side_branch)):
+            return _SideBranch()
+        # A reviewer may have added commits to ours.
+        fork = self._git("log", "-1", "--first-parent", "--format=%P", f"--grep=^{SUBJECT}$", commit) or base
+        return _SideBranch(commit, self._differences(fork, commit) - self._differences(fork, base))
+
+    def _differences(self, old: str, new: str) -> frozenset[str]:
+        """Return the folders of the failures in which two trees differ."""
+        names = self._git("diff-tree", "-r", "--name-only", "-z", old, new, "--", self._prefix).split("\0")
+        depth = len(Path(self._prefix).parts) + 1
+        return frozenset("/".join(name.split("/")[:depth]) for name in names if name)
+
+    def _overlay(self, base: str, source: str, folders: Collection[str]) -> str:
+        """Return the tree of `base` with these folders as they are in `source`."""
+        with self._index(base):
+            if folders:
+                self._git("reset", "-q", source, "--", *folders)
+            return self._git("write-tree")
+
+    @contextlib.contextmanager
+    def _index(self, tree: str) -> Iterator[None]:
+        """Give git a temporary index with this tree."""
+        with tempfile.TemporaryDirectory() as directory:
+            self._environment["GIT_INDEX_FILE"] = str(Path(directory, "index"))
+            try:
+                self._git("read-tree", tree)
+                yield
+            finally:
+                del self._environment["GIT_INDEX_FILE"]
+
+    def _push(self, *words: str) -> bool:
+        try:
+            self._git("push", REMOTE, *words)
+        except SetupError as error:
+            self._refusal = str(error)
+            return False
+        return True
+
+    def _git(self, *words: str) -> str:
+        return self._run("git", *words)
+
+    def _run(self, *argv: str) -> str:
+        try:
+            done = subprocess.run(  # noqa: S603 - git and gh, without a shell
+                argv, cwd=self._root, env=self._environment, stdin=subprocess.DEVNULL, capture_output=True,
+                timeout=COMMAND_TIMEOUT_S, check=False,
+            )  # fmt: skip
+        except (OSError, subprocess.TimeoutExpired) as error:
+            raise SetupError(f"{argv[0]} {argv[1]}: {error}") from None
+        if done.returncode:
+            message = " ".join(done.stderr.decode(errors="replace").split())
+            raise SetupError(f"{argv[0]} {argv[1]}: {one_line(message)}")
+        return os.fsdecode(done.stdout).removesuffix("\n")

@@ -1,0 +1,162 @@
+"""The tries of `splitbrain replay`: which run comes next, which runs are kept, and the verdict.
+
+A failure on real nodes is tried until it shows. So is a saved deterministic failure that no longer fails as it stands,
+with its original plan and then with trials (`harness.nightly.trials`). Unlike a night, a replay stores no evidence.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+import json
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from splitbrain.harness import plan as plans
+from splitbrain.harness.errors import Valid
+from splitbrain.harness.nightly import corpus, trials
+from splitbrain.harness.nightly.corpus import Failure, Saved
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.performed import performed
+from splitbrain.harness.record import files, store
+from splitbrain.harness.run.execute import Execution
+from splitbrain.harness.subjects import run_task, single_run, subject_of
+from splitbrain.harness.subjects.base import CRASH_SIGNATURE, Result
+from splitbrain.harness.subjects.cluster import summarize
+from splitbrain.harness.verdict import report, stored
+
+#: They show a bug of one run in ten 99 times in 100 on real nodes, and one of 2 % as surely in the simulator.
+TRIES_REAL, TRIES_SIMULATED = 44, 228
+UNKNOWN_IN_A_ROW_MAX = 5  # on real nodes, unless the number of tries is given
+
+
+class _Rank(enum.IntEnum):
+    """The relevance of a try; the run with the highest is shown."""
+
+    VALID = 0
+    UNKNOWN = 1
+    OTHER_FAILURE = 2
+    REPRODUCTION = 3
+
+
+class Replay:
+    """The replay of a run directory, a saved failure or a plan file.
+
+    Attributes:
+        is_run: the source is a run directory.
+        saved: the failure to look for; with None any failure counts.
+        tries_max: the requested number of tries, or else the default for this source.
+        clean: tries that are evidence that it does not fail.
+
+    Raises:
+        SplitbrainError: the source cannot be read, or its plan cannot run here.
+    """
+
+    def __init__(self, source: Path, tries: int | None = None) -> None:
+        self.is_run = source.is_dir() and not (source / files.FAILURE).exists()
+        plan, self.saved = _read_run(source) if self.is_run else _read_plan(source)
+        self.plan = single_run.prepare(plan)
+        self._is_deterministic = plan.config.repeats_itself
+        self._stops_early = tries is None
+        if self.saved is None or (self.is_run and self._is_deterministic):
+            self.tries_max = tries or 1
+        else:
+            self.tries_max = tries or (TRIES_SIMULATED if self._is_deterministic else TRIES_REAL)
+        self.tries = self.reproduced = self.clean = 0
+        self._shown: tuple[_Rank, Execution] | None = None
+        self._is_interrupted = False
+
+    def run(self, execute: Callable[[Plan], Execution]) -> Iterator[Result]:
+        """Make the tries and yield their results. `execute` runs a plan in a new run directory."""
+        unknown_in_a_row = 0
+        while self.tries < self.tries_max and not self._is_interrupted:
+            self.tries += 1
+            result = self._try(execute)
+            is_clean = trials.is_clean(result, self.saved.failure.check if self.saved is not None else "")
+            self.clean += is_clean
+            self.reproduced += self._rank(result) is _Rank.REPRODUCTION
+            unknown_in_a_row = 0 if is_clean or result.is_failure else unknown_in_a_row + 1
+            yield result
+            is_hopeless = unknown_in_a_row >= UNKNOWN_IN_A_ROW_MAX and not self._is_deterministic
+            if self._stops_early and (self.reproduced or is_hopeless):
+                return
+
+    def _try(self, execute: Callable[[Plan], Execution]) -> Result:
+        plan = self.plan
+        if self.saved is not None and self._is_deterministic and self.reproduced < self.tries - 1:
+            later = trials.exact_tasks(self.saved)[1:]
+            task = later[0] if later and self.tries == 2 else trials.trial_task(self.saved, self.tries)
+            result = run_task(replace(task, keep=False))
+            if self._shown is not None and self._rank(result) <= max(self._shown[0], _Rank.UNKNOWN):
+                return result  # no failure, or one like it is stored already
+            plan = subject_of(task.config).draw(task)
+        execution = execute(plan)
+        result = summarize(execution)
+        self._is_interrupted = execution.result["interrupted"]
+        self._keep(self._rank(result), execution)
+        return result
+
+    def _rank(self, result: Result) -> _Rank:
+        if not result.is_failure:
+            return _Rank.UNKNOWN if result.valid == "unknown" else _Rank.VALID
+        is_same = self.saved is None or self.saved.failure.signature_in(result) is not None
+        return _Rank.REPRODUCTION if is_same else _Rank.OTHER_FAILURE
+
+    def _keep(self, rank: _Rank, execution: Execution) -> None:
+        """Show the more relevant of this run and the one shown so far. The other is kept only if it failed."""
+        if self._shown is None:
+            self._shown = rank, execution
+            return
+        (other_rank, other), self._shown = sorted([self._shown, (rank, execution)], key=lambda run: run[0])
+        if other_rank < _Rank.OTHER_FAILURE:
+            store.discard(other.run_dir)
+            store.link_newest(other.run_dir.parent, self.shown.run_dir.name)
+
+    @property
+    def shown(self) -> Execution:
+        """The most relevant run."""
+        assert self._shown is not None, "there was at least one try"
+        return self._shown[1]
+
+    @property
+    def valid(self) -> Valid:
+        """The verdict of the run that is shown. A shrunk run counts as valid if the check that had failed passes."""
+        verdict = report.exit_verdict(self.shown.result)
+        is_saved = self.saved is not None and not self.is_run
+        return "valid" if verdict == "unknown" and is_saved and self.clean == self.tries else verdict
+
+    @property
+    def conclusion(self) -> str:
+        """The count of reproductions, in words."""
+        if self.reproduced:
+            return f"reproduced {self.reproduced} of {self.tries}"
+        others = self.tries - self.clean
+        remark = f"; {others} were unknown or failed otherwise" if others else ""
+        return f"not reproduced (0 of {self.tries}){remark}"
+
+
+def _read_plan(source: Path) -> tuple[Plan, Saved | None]:
+    folder = source if source.is_dir() else source.parent
+    if not (folder / files.FAILURE).exists():
+        return plans.read(source), None
+    saved = corpus.read(folder)
+    plan = saved.plan if source.is_dir() else plans.read(source)
+    if not source.is_dir() and plan.config.repeats_itself:  # that very plan was asked for
+        return plan, None
+    return replace(plan, is_replay=plan.config.cluster != "sim"), saved
+
+
+def _read_run(run_dir: Path) -> tuple[Plan, Saved | None]:
+    plan = performed(plans.read(run_dir / files.PLAN), run_dir / files.RESULTS)
+    with contextlib.suppress(OSError, ValueError, KeyError):  # the run was killed
+        signature = stored.signature_of(run_dir)
+        results = json.loads((run_dir / files.RESULTS).read_bytes())
+        if signature.startswith(CRASH_SIGNATURE) or results["valid"] is False:
+            failure = Failure(
+                suite="", signature=signature, since="", found_by="", version=corpus.VERSION,
+                server_version=results.get("facts", {}).get("server_version"),
+            )  # fmt: skip
+            return plan, Saved(run_dir, failure, plan)
+    return plan, None

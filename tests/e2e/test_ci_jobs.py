@@ -1,0 +1,176 @@
+"""The shell steps of the action and of the workflows, with a local remote and mocks of other programs."""
+
+import contextlib
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import yaml
+
+from splitbrain.harness.cli import main
+
+ROOT = Path(__file__).parents[2]
+SIDE = "splitbrain-failures/main"
+PROTECTION = '#!/bin/sh\n[ "$1" != refs/heads/main ]\n'
+MOCKS = {
+    "gh": 'if [ "$2" = list ]; then grep -c "^gh pr create" "$CALLS" | grep -v "^0"; fi; true',
+    "pip": "",
+    "sysctl": '[ "$1" != -n ] || echo 1',
+    "sudo": '[ "$1" != -n ] || shift; exec "$@"',
+    "splitbrain": f'[ "$1" = verify ] || exec {sys.executable} -m splitbrain "$@"',
+}
+
+
+def git(folder, *words):
+    argv = ["git", "-c", "user.name=user", "-c", "user.email=user@example.org", *words]
+    return subprocess.run(argv, cwd=folder, check=True, capture_output=True, text=True).stdout
+
+
+class Project:
+    """A remote repository with one commit."""
+
+    def __init__(self, folder):
+        self.folder, self.remote, self.clones = folder, folder / "remote.git", 0
+        git(folder, "init", "--bare", "--initial-branch=main", self.remote)
+        git(folder, "init", "--initial-branch=main", "user")
+        self.user = folder / "user"
+        git(self.user, "remote", "add", "origin", self.remote)
+        (self.user / "cases.py").write_text("async def broken(sim):\n    assert False\n")
+        (self.user / "splitbrain.toml").write_text('runs = 1\n[suites.s]\nscenario = "cases.py:broken"\n')
+        self.commit()
+
+    def commit(self):
+        """Push the user's changes past the protection, as a merge does."""
+        git(self.user, "add", "--all")
+        git(self.user, "commit", "--allow-empty", "-m", "A change")
+        git(self.remote, "fetch", self.user, "main:main")
+
+    def protect(self):
+        (self.remote / "hooks/update").write_text(PROTECTION)
+        (self.remote / "hooks/update").chmod(0o755)
+
+    def clone(self):
+        self.clones += 1
+        git(self.folder, "clone", "--depth=1", self.remote.as_uri(), f"job{self.clones}")
+        return self.folder / f"job{self.clones}"
+
+    def job(self):
+        """Return the folder of failures of a new clone, restored."""
+        failures = self.clone() / "failures"
+        assert main(["failures", "restore", str(failures)]) == 0
+        return failures
+
+    def calls(self, start):
+        return [line for line in (self.folder / "calls").read_text().splitlines() if line.startswith(start)]
+
+
+@pytest.fixture
+def project(tmp_path, monkeypatch):
+    (tmp_path / "bin").mkdir()
+    for name, script in MOCKS.items():
+        (tmp_path / "bin" / name).write_text(f'#!/bin/sh\necho "{name} $*" >> "$CALLS"\n{script}\n')
+        (tmp_path / "bin" / name).chmod(0o755)
+    (tmp_path / "calls").touch()
+    monkeypatch.setenv("CALLS", str(tmp_path / "calls"))
+    monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}{os.pathsep}{os.environ['PATH']}")
+    monkeypatch.setenv("GITHUB_STEP_SUMMARY", str(tmp_path / "summary"))
+    return Project(tmp_path)
+
+
+def publish(failures, *options, **changes):
+    for name, text in changes.items():
+        (failures / name).mkdir(parents=True, exist_ok=True)
+        (failures / name / "failure.json").write_text(text)
+    return main(["failures", "publish", str(failures), *options])
+
+
+def contents(failures):
+    return {file.parent.name: file.read_text() for file in failures.glob("*/failure.json")}
+
+
+@pytest.mark.parametrize("is_protected", [pytest.param(False, marks=pytest.mark.long), True])
+def test_jobs_of_a_matrix_keep_each_others_failures(project, is_protected):
+    if is_protected:
+        project.protect()
+    assert publish(project.job()) == publish(project.job(), a="1", b="1") == 0
+    first, second = project.job(), project.job()
+    assert publish(first, a="2", c="1") == publish(second, b="2") == 0
+    assert contents(project.job()) == {"a": "2", "b": "2", "c": "1"}
+    assert bool(contents(project.clone() / "failures")) is not is_protected
+    assert len(project.calls("gh pr create")) == is_protected
+
+
+@pytest.mark.long
+def test_the_user_s_changes_win_over_waiting_ones(project):
+    publish(project.job(), "--pull-request", a="1", b="1")
+    git(project.user, "pull", "origin", SIDE)
+    project.commit()
+    publish(project.job())
+    assert SIDE not in git(project.remote, "branch"), "a merged branch must not bring removed failures back"
+    publish(project.job(), "--pull-request", a="2", b="2", c="1")
+    shutil.rmtree(project.user / "failures/a")
+    project.commit()
+    assert contents(project.job()) == {"b": "2", "c": "1"}
+
+    git(project.user, "fetch", "origin", f"{SIDE}:review")
+    git(project.user, "switch", "review")
+    git(project.user, "rm", "-r", "failures/c")
+    git(project.user, "commit", "-m", "Drop a failure")
+    git(project.user, "push", "origin", f"review:{SIDE}")
+    assert contents(project.job()) == {"b": "2"}
+
+
+@pytest.mark.long
+def test_failures_that_cannot_be_kept_fail_the_job(project, capsys):
+    project.protect()
+    (project.folder / "bin/gh").write_text("#!/bin/sh\necho not permitted >&2; exit 1\n")
+    assert publish(project.job(), a="1") == 0
+    assert "open a pull request for it yourself (gh pr: not permitted)" in capsys.readouterr().out
+    (project.remote / "hooks/update").write_text("#!/bin/sh\nexit 1\n")
+    assert publish(project.job(), a="2") == 255
+    assert "give the job permission to write" in capsys.readouterr().err
+    assert publish(project.folder / "failures") == 254
+
+
+def steps_of(source, project):
+    """Return the steps of a job, and the values of its expressions."""
+    if source == "action":
+        action = yaml.safe_load((ROOT / "action.yml").read_text())
+        values = {f"inputs.{name}": told["default"] for name, told in action["inputs"].items()}
+        return action["runs"]["steps"], values | {"inputs.install": "one\ntwo>=2\n"}
+    if source == "init":
+        with contextlib.chdir(project.user):
+            main(["init", "mydb"])
+        shutil.copy(project.user / "splitbrain.toml", project.user / "mydb.toml")
+        project.commit()
+        text = (project.user / ".github/workflows/mydb-nightly.yml").read_text()
+    else:
+        text = re.search(r"```yaml\n(.*?)```", (ROOT / "docs/nightly.md").read_text(), re.DOTALL)[1]
+    (job,) = yaml.safe_load(text)["jobs"].values()
+    return job["steps"], {}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("source", ["action", "init", "manual"])
+def test_a_failure_is_rechecked_the_next_night_on_a_protected_branch(project, source):
+    steps, values = steps_of(source, project)
+    project.protect()
+    for expected in ("1 new", "1 known"):
+        clone, failed = project.clone(), []
+        for step in (step for step in steps if "run" in step):
+            env = {
+                name: values.get(text.strip("${} "), "token") for name, text in step.get("env", {}).items()
+            }
+            env |= {"GITHUB_ACTION_PATH": str(ROOT)}
+            argv = ["bash", "-eo", "pipefail", "-c", step["run"]]
+            done = subprocess.run(argv, cwd=clone, env=os.environ | env, capture_output=True, check=False)
+            failed += [(done.returncode, "splitbrain nightly" in step["run"])] * bool(done.returncode)
+        assert failed == [(1, True)]
+        assert expected in (clone / "nightly/summary.md").read_text()
+    assert project.calls("sudo env" if source == "init" else "sysctl -w kernel.apparmor_restrict")
+    assert len(project.calls("gh pr create")) == 1
+    assert source != "action" or "pip install one two>=2" in project.calls("pip")
