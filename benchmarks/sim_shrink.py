@@ -20,9 +20,10 @@ import msgspec
 
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
-from splitbrain.harness.shrink import edits
+from splitbrain.harness.plan.search import nondefault_settings
 from splitbrain.harness.shrink.attempt import attempt
-from splitbrain.harness.shrink.shrinker import Budget, shrink
+from splitbrain.harness.shrink.driver import Budget
+from splitbrain.harness.shrink.simulated import shrink
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import config_of
@@ -84,28 +85,29 @@ def failing(bug, look_s):
 def shrunk(bug, plan, budget_s, directory):
     small_at = []
 
-    def note(_pass, smaller, _attempts):
+    def note(step):
+        smaller = step.candidate
         planned = len(smaller.ops) + len(smaller.final)
-        if not small_at and planned <= OPERATIONS_MAX and len(smaller.faults) <= FAULTS_MAX:
+        if step.fails and not small_at and planned <= OPERATIONS_MAX and len(smaller.faults) <= FAULTS_MAX:
             small_at.append(time.process_time())
 
     started_s = time.process_time()
     result = shrink(plan, Budget(seconds=budget_s, clock=time.process_time), note)
     if directory is not None:
-        (directory / f"{bug}.json").write_bytes(plans.encode(result.plan))
-    correct = msgspec.structs.replace(result.plan.config, bug=None)
-    found = attempt(msgspec.structs.replace(result.plan, config=correct)).violations
+        (directory / f"{bug}.json").write_bytes(plans.encode(result.case))
+    correct = msgspec.structs.replace(result.case.config, bug=None)
+    found = attempt(msgspec.structs.replace(result.case, config=correct)).violations
     if found:
         print(f"{bug}: NOT THE BUG'S FAULT: {found}", flush=True)
-    assert result.what in [violation.what for violation in result.attempt.violations]
     return {
-        "bug": bug, "seed": plan.seed, "what": result.what,
-        "operations": len(plan.ops) + len(plan.final), "became": clients_operations(result.attempt.ops),
-        "faults": len(plan.faults), "became_faults": len(result.plan.faults),
-        "settings": len(edits.unusual(plan.config)), "became_settings": len(edits.unusual(result.plan.config)),
-        "nodes": len(result.plan.nodes),
+        "bug": bug, "seed": plan.seed, "what": result.run.violations[0].what,
+        "operations": len(plan.ops) + len(plan.final), "became": clients_operations(result.run.ops),
+        "faults": len(plan.faults), "became_faults": len(result.case.faults),
+        "settings": len(nondefault_settings(plan.config)),
+        "became_settings": len(nondefault_settings(result.case.config)),
+        "nodes": len(result.case.nodes),
         "small_s": round(small_at[0] - started_s, 1) if small_at else None,
-        "attempts": result.attempts, "seconds": round(result.seconds, 1), "complete": result.complete,
+        "attempts": result.attempts, "seconds": round(result.seconds, 1), "complete": result.is_complete,
     }  # fmt: skip
 
 

@@ -29,7 +29,8 @@ from msgspec.structs import replace
 from splitbrain.harness import plan as plans
 from splitbrain.harness.campaign.loop import run_tasks
 from splitbrain.harness.config import Config
-from splitbrain.harness.shrink.shrinker import Budget, shrink
+from splitbrain.harness.shrink.driver import Budget
+from splitbrain.harness.shrink.simulated import shrink
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import config_of
 from splitbrain.harness.verdict.signature import CRASH
@@ -150,10 +151,10 @@ def _size(task: Task, seconds: float) -> tuple[int, int] | None:
     """Operations that clients still perform, and faults."""
     plan = plans.draw(config_of(task), task.seed)
     shrunk = shrink(plan, Budget(seconds=seconds, clock=time.process_time))
-    if shrunk is None:
+    if shrunk is None or shrunk.run is None:
         return None
-    asked = sum(op.type == "invoke" and isinstance(op.process, int) for op in shrunk.attempt.ops)
-    return asked, len(shrunk.plan.faults)
+    asked = sum(op.type == "invoke" and isinstance(op.process, int) for op in shrunk.run.ops)
+    return asked, len(shrunk.case.faults)
 
 
 def failed(prey: Prey, why: str) -> Trophy:

@@ -22,7 +22,7 @@ from splitbrain.harness.config import SCENARIO_S_MAX, Config
 from splitbrain.harness.errors import JSON_VALID, ConfigError, SetupError, Valid
 from splitbrain.harness.record import files
 from splitbrain.harness.requirements import for_campaign
-from splitbrain.harness.scenario import Ran, difference
+from splitbrain.harness.scenario import ScenarioResult, difference
 from splitbrain.harness.scenario.failure import SHRINK_S
 from splitbrain.harness.seeds import seed_range
 from splitbrain.harness.subjects import settings, subject_of
@@ -259,7 +259,7 @@ class _Command:
             self._require_determinism(self._subject, self._subject.last)
         return result
 
-    def _require_determinism(self, subject: ScenarioSubject, ran: Ran) -> None:
+    def _require_determinism(self, subject: ScenarioSubject, ran: ScenarioResult) -> None:
         if ran.orders > 1:
             return
         again = subject.simulate(for_campaign(self._config), ran.seed)

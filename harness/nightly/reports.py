@@ -47,7 +47,7 @@ _STATES = {
     "unclear": "Saved failures without a verdict", "fixed": "Fixed since the last night", "passes": "Stay fixed",
 }  # fmt: skip
 _REASONS = ("no order is possible for:", "because")
-_EVENT = re.compile(r"^\s*-?[\d.]+\s+(client|FAULT)\b|becomes leader|went wrong$")
+_EVENT = re.compile(r"^\s*-?[\d.]+\s+(client|FAULT)\b|becomes leader|went wrong$|<== violation$")
 _NO_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 

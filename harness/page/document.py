@@ -204,7 +204,7 @@ def _diagram(run: Source) -> Iterator[str]:
 
 def _story(run: Source) -> Iterator[str]:
     if run.story:
-        yield f'<section><h2>The run, told</h2><div class="wide"><pre>{escape(run.story)}</pre></div></section>'
+        yield f'<section><h2>Timeline</h2><div class="wide"><pre>{escape(run.story)}</pre></div></section>'
 
 
 def _charts(run: Source) -> Iterator[str]:

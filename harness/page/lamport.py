@@ -13,7 +13,7 @@ from html import escape
 
 import msgspec
 
-Message = tuple[int, int, str, str, str, str, bool]
+from splitbrain.harness.timeline.events import Message
 
 ROW, COLUMN, LEFT, TOP = 15, 104, 64, 34
 SHOWN_MAX = 160

@@ -20,6 +20,7 @@ from splitbrain.harness.page.words import CAUSE, Known, mentioned
 from splitbrain.harness.paths import map_name
 from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.record import files
+from splitbrain.harness.timeline.events import Message, Trace
 from splitbrain.harness.verdict.plot import Band, bands_of
 
 LINE_BYTES = 100  # of a history, about
@@ -36,17 +37,6 @@ class _Config(msgspec.Struct):
     concurrency: int = 0
     time_limit_s: float = 0.0
     scenario: dict[str, Any] | None = None
-
-
-Message = tuple[int, int, str, str, str, str, bool]
-
-
-class _Trace(msgspec.Struct):
-    """`trace.json`; see `harness.run.trace`."""
-
-    messages: tuple[Message, ...] = ()
-    checks: dict[str, dict[str, Any]] = {}
-    wrong_s: float | None = None
 
 
 class _Plan(msgspec.Struct):
@@ -189,7 +179,7 @@ def read(run_dir: Path) -> Source:
     """
     plan = _decoded(run_dir / files.PLAN, _Plan)
     results = results_of(run_dir)
-    trace = _decoded(run_dir / files.TRACE, _Trace) if stored(run_dir / files.TRACE).exists() else _Trace()
+    trace = _decoded(run_dir / files.TRACE, Trace) if stored(run_dir / files.TRACE).exists() else Trace()
     if trace.checks:
         results["checks"] |= trace.checks
     figures = _figures(results)

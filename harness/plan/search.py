@@ -63,6 +63,8 @@ OF_WORKLOAD = frozenset({"workload_options", "checkers", "online", "with_log", "
 
 RATE_MAX_HZ = 450.0  # for workloads that need so many
 KEYS = (1, 2, 2, 5)
+#: The settings of clients that a search draws.
+CLIENT_SETTINGS = ("via", "attempt_timeout_ms", "op_timeout_ms", "session_ttl_ms", "shuffled_wakeups")
 #: What an option brings about shows under few conditions: so many times as often these are drawn with it.
 FITTING: Mapping[str, Mapping[str, int]] = {
     # Data is stale for some milliseconds, after the old leader was cut off and the new one has written.
@@ -306,3 +308,10 @@ def stated_in(values: Mapping[str, Any]) -> tuple[str, ...]:
     ('nodes',)
     """
     return tuple(sorted(name for name, value in values.items() if value is not None))
+
+
+def nondefault_settings(config: Config) -> dict[str, Any]:
+    """Return the client settings that differ from their defaults, and the options of the system."""
+    defaults = Config()
+    changed = (name for name in CLIENT_SETTINGS if getattr(config, name) != getattr(defaults, name))
+    return {name: getattr(config, name) for name in changed} | {**config.system_options}

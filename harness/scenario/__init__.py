@@ -1,11 +1,27 @@
-"""A user's own program under test in a `World`: what a scenario is given, how it is run, and what comes of it.
+"""A user's asyncio program under test in the simulator; see docs/simulator.md.
 
-A scenario is a function that is given a `Sim`, adds nodes, and returns the test, an async function; see
-docs/simulator.md. The same seed gives the same run.
+A scenario is a function that takes a `Sim`, adds nodes and returns the test, an async function.
+
+    context, assertions, antithesis    what a scenario and its programs can call
+    execute, faults, checks, runner    run and judge one seed
+    failure                            explains a failing seed with the other modules
 """
 
-from splitbrain.harness.scenario.execute import Ran, length, raised, run
-from splitbrain.harness.scenario.given import Operation, Scenario, Sim, Test
-from splitbrain.harness.scenario.repeat import difference
+from splitbrain.harness.scenario.context import Operation, Scenario, Sim, Test
+from splitbrain.harness.scenario.divergence import difference
+from splitbrain.harness.scenario.execute import ScenarioResult, length, raised, run
 
-__all__ = ["Operation", "Ran", "Scenario", "Sim", "Test", "difference", "length", "raised", "run"]
+Ran = ScenarioResult  # the released name
+
+__all__ = [
+    "Operation",
+    "Ran",
+    "Scenario",
+    "ScenarioResult",
+    "Sim",
+    "Test",
+    "difference",
+    "length",
+    "raised",
+    "run",
+]

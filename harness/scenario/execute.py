@@ -20,18 +20,18 @@ from splitbrain.checkers.history import Op
 from splitbrain.harness.errors import ConfigError, InternalError, Interrupted, SplitbrainError, Valid
 from splitbrain.harness.interrupts import interruptible
 from splitbrain.harness.scenario.checks import check_answers, check_faults, check_properties, check_test
-from splitbrain.harness.scenario.conduct import (
+from splitbrain.harness.scenario.context import Scenario, Sim, Test
+from splitbrain.harness.scenario.faults import (
     LIMIT_S,
-    Conductor,
-    Events,
+    FaultInjector,
+    FaultPlan,
     Injection,
     check_kinds,
-    drawn,
-    fitted,
+    draw_faults,
+    fit_faults,
 )
-from splitbrain.harness.scenario.given import Scenario, Sim, Test
-from splitbrain.harness.scenario.values import Place
-from splitbrain.harness.scenario.watch import Watcher
+from splitbrain.harness.scenario.observer import ScenarioObserver
+from splitbrain.harness.scenario.variables import Location
 from splitbrain.harness.sim.isolation.memory import expect_rerun
 from splitbrain.harness.sim.isolation.modules import rebind
 from splitbrain.harness.sim.isolation.usage import Tripwire
@@ -50,28 +50,28 @@ TEST_LIMIT_FACTOR = 20.0  # how much longer than the faults a test may take befo
 ATTEMPTS_MAX = 20  # each finds more of what programs would share
 LENGTH_SEED = 0
 LENGTH_S_MIN = 0.01
-STRICTER = {"register": "etcd-register", "cas-register": "etcd-register"}
+STRICTER_MODELS = {"register": "etcd-register", "cas-register": "etcd-register"}
 
 
 @dataclass(frozen=True, slots=True)
-class Ran:
-    """What became of one seed.
+class ScenarioResult:
+    """The verdict, history and injected faults of one seed.
 
     Attributes:
         lines: why it is not valid.
         ops: the recorded history.
         faults: how many were injected.
-        notes: what programs ended with, beside being killed; what of their tasks nobody caught; that no fault struck.
-        trace: a digest of all that ran.
-        events: the faults that were drawn.
+        notes: abnormal exits of programs, uncaught exceptions of their tasks, and warnings.
+        trace: a digest of all callbacks that ran.
+        events: the planned faults.
         error: what the test raised.
-        model: what the operations had to fit.
-        reached: for each `splitbrain.sometimes` that the program came to, whether it ever held.
-        broken_at: where the first `splitbrain.always` did not hold.
-        checks: what the verdict and the lines come from.
+        model: the model of the history.
+        reached: for each `splitbrain.sometimes` that the program reached, whether it ever held.
+        broken_at: where the first `splitbrain.always` failed.
+        checks: the source of the verdict and the lines.
         nodes: the names of the nodes.
         injections: the faults that were injected.
-        late: the numbers of the events that were late.
+        late: the numbers of the events that were delayed.
         orders: how many orders of events a search ran, this one included.
     """
 
@@ -83,18 +83,18 @@ class Ran:
     sim_seconds: float
     notes: tuple[str, ...] = field(default=())
     trace: str = ""
-    events: Events = ()
+    events: FaultPlan = ()
     error: BaseException | None = field(default=None, repr=False, compare=False)
     model: str | None = None
     reached: Mapping[str, bool] = field(default_factory=dict)
-    broken_at: Place | None = field(default=None, repr=False, compare=False)
+    broken_at: Location | None = field(default=None, repr=False, compare=False)
     checks: tuple[Check, ...] = field(default=(), repr=False, compare=False)
     nodes: tuple[str, ...] = ()
     injections: tuple[Injection, ...] = field(default=(), repr=False, compare=False)
     late: tuple[int, ...] = ()
     orders: int = 1
 
-    def with_checks(self, checks: Sequence[Check]) -> Ran:
+    def with_checks(self, checks: Sequence[Check]) -> ScenarioResult:
         """Return this run with the verdict and the lines of these checks."""
         valid = merged(checks)
         # Beside a failure, it does not matter what else the run missed.
@@ -109,45 +109,49 @@ class Ran:
 
 def run(  # noqa: PLR0913 - a released signature
     scenario: Scenario, seed: int, *, kinds: Sequence[str] = (), limit_s: float | None = None,
-    arg: str | None = None, events: Events | None = None, watcher: Watcher | None = None,
+    arg: str | None = None, events: FaultPlan | None = None, watcher: ScenarioObserver | None = None,
     lateness: DelaySchedule | None = None, require_effect: bool = True,
-) -> Ran:  # fmt: skip
-    """Run one seed of a scenario under faults of these kinds for about `limit_s`, or for as long as the test takes.
+) -> ScenarioResult:  # fmt: skip
+    """Run and check one seed of a scenario.
 
     Args:
-        scenario: a function that is given a `Sim`, adds nodes and returns the test; or an async one that is the test.
-        seed: fixes every choice of the run.
-        kinds: of faults, as `splitbrain sim run --fault` takes them.
-        limit_s: seconds of faults.
-        arg: for the scenario, as `Sim.arg`.
-        events: these faults in place of drawn ones.
-        watcher: hears of everything that happens.
-        lateness: chooses events that are late.
+        scenario: a function that takes a `Sim`, adds nodes and returns the test; or an async one that is the test.
+        seed: determines every random choice.
+        kinds: the kinds of fault, as for `splitbrain sim run --fault`.
+        limit_s: for how long faults are injected; by default this fits the length of the test.
+        arg: becomes `Sim.arg`.
+        events: inject these faults instead of drawing them.
+        watcher: records the run, and captures its output.
+        lateness: chooses the events to delay.
         require_effect: the run is unknown if kinds are named and no fault is injected. One seed need not have them all.
 
     Raises:
-        NotSimulated: a program asked for something that is not simulated.
-        ConfigError: unknown kinds of fault.
+        NotSimulated: a program used something that is not simulated.
+        ConfigError: a kind of fault is unknown.
     """
     check_kinds(kinds)
     length_s = length(scenario, arg) if kinds and limit_s is None else None
 
-    def choose(world: World) -> Events:
+    def choose(world: World) -> FaultPlan:
         if events is not None:
             return events
-        return drawn(world, kinds, limit_s or LIMIT_S) if length_s is None else fitted(world, kinds, length_s)
+        return (
+            draw_faults(world, kinds, limit_s or LIMIT_S)
+            if length_s is None
+            else fit_faults(world, kinds, length_s)
+        )
 
-    most_s = TEST_LIMIT_FACTOR * max(limit_s or LIMIT_S, length_s or 0.0)
+    timeout_s = TEST_LIMIT_FACTOR * max(limit_s or LIMIT_S, length_s or 0.0)
     for _ in range(ATTEMPTS_MAX):
         world = World(seed, inline_executor=False)
         if lateness is not None:
             world.loop.use_delays(lateness)
-        conductor = Conductor(
-            world, functools.partial(choose, world), watcher.saw if watcher is not None else None
+        injector = FaultInjector(
+            world, functools.partial(choose, world), watcher.emit if watcher is not None else None
         )
-        ran = _attempt(scenario, Sim(world, arg), conductor, most_s, watcher)
-        if ran is not None:
-            return _with_faults(ran, kinds, require_effect=require_effect) if kinds else ran
+        result = _run_isolated(scenario, Sim(world, arg), injector, timeout_s, watcher)
+        if result is not None:
+            return _with_faults(result, kinds, require_effect=require_effect) if kinds else result
         if watcher is None:  # its output was shown
             sys.stderr.write(
                 "note: hosts shared what an installed package keeps; the seed runs again without that\n"
@@ -161,51 +165,54 @@ def run(  # noqa: PLR0913 - a released signature
     )
 
 
-def _with_faults(ran: Ran, kinds: Sequence[str], *, require_effect: bool) -> Ran:
+def _with_faults(result: ScenarioResult, kinds: Sequence[str], *, require_effect: bool) -> ScenarioResult:
     """Add the check of the named kinds of fault."""
-    injected = {kind_of(injection.event) for injection in ran.injections}
+    injected = {kind_of(injection.event) for injection in result.injections}
     missing = [kind for kind in kinds_in(map(parse, kinds)) if kind not in injected]
     if not injected:
-        ran = replace(
-            ran, notes=(f"no fault was injected: the test was over after {ran.sim_seconds:g} s", *ran.notes)
+        result = replace(
+            result,
+            notes=(f"no fault was injected: the test was over after {result.sim_seconds:g} s", *result.notes),
         )
-    return ran.with_checks((*ran.checks, check_faults(missing, is_required=require_effect and not injected)))
+    return result.with_checks(
+        (*result.checks, check_faults(missing, is_required=require_effect and not injected))
+    )
 
 
-def _attempt(
-    scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float, watcher: Watcher | None
-) -> Ran | None:
-    """A run, or None if it has to be repeated, since its hosts shared memory."""
+def _run_isolated(
+    scenario: Scenario, sim: Sim, injector: FaultInjector, timeout_s: float, watcher: ScenarioObserver | None
+) -> ScenarioResult | None:
+    """Run the scenario; return None if it must be repeated because its hosts shared global state."""
     world = sim.world
-    ran = None
+    result = None
     try:
         with (
-            watcher.watching(world) if watcher is not None else contextlib.nullcontext(),
+            watcher.observing(world) if watcher is not None else contextlib.nullcontext(),
             world.isolated(scenario),
         ):
-            ran = _run(scenario, sim, conductor, most_s)
+            result = _run(scenario, sim, injector, timeout_s)
     except (NotSimulated, ConfigError):
         if world.memory is None or not world.memory.needs_rerun:
             raise
     assert world.memory is not None, "made with the modules"
-    if ran is None or world.memory.needs_rerun:
+    if result is None or world.memory.needs_rerun:
         return None
-    ran = replace(ran, notes=(*ran.notes, *world.memory.shared))
+    result = replace(result, notes=(*result.notes, *world.memory.shared))
     if world.memory.mixed:  # another process would have gone another way
-        ran = ran.with_checks(
-            [*map(_doubted, ran.checks), Check("isolation", "unknown", tuple(world.memory.mixed))]
+        result = result.with_checks(
+            [*map(_as_unknown, result.checks), Check("isolation", "unknown", tuple(world.memory.mixed))]
         )
-    return ran
+    return result
 
 
 @functools.lru_cache(maxsize=16)
 def length(scenario: Scenario, arg: str | None = None) -> float:
-    """How many virtual seconds the test takes when nothing goes wrong."""
-    ran = run(scenario, LENGTH_SEED, arg=arg, watcher=Watcher())
-    return max(LENGTH_S_MIN, float(f"{ran.sim_seconds:.2g}"))
+    """Return the test's duration in virtual seconds when no fault is injected."""
+    result = run(scenario, LENGTH_SEED, arg=arg, watcher=ScenarioObserver())
+    return max(LENGTH_S_MIN, float(f"{result.sim_seconds:.2g}"))
 
 
-def _run(scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float) -> Ran:
+def _run(scenario: Scenario, sim: Sim, injector: FaultInjector, timeout_s: float) -> ScenarioResult:
     world, claims = sim.world, sim.claims
     with world.patched():
         test = _test_of(rebind(scenario), sim)
@@ -213,16 +220,16 @@ def _run(scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float) -> R
     try:
         # An exception in the midst of a program could be caught by it.
         with interruptible(world.loop.interrupt), claims.listening():
-            world.run(lambda: conductor.conduct(test), limit_s=most_s)
+            world.run(lambda: injector.run_test(test), limit_s=timeout_s)
     except (NotSimulated, ConfigError, Interrupted, KeyboardInterrupt):
         raise
     except BaseException as error:  # noqa: BLE001 - whatever the test raises is its verdict, `sys.exit` too
-        failure = cause(error)
+        failure = _unwrap(error)
     checks = [check_test(failure), check_properties(claims.broken)]
     unsupported = [f"{host} was refused something and went on: {what}" for host, what in world.unsupported]
     if unsupported:
-        checks = [_doubted(check) for check in checks]
-    problems = (*unsupported, *conductor.problems())
+        checks = [_as_unknown(check) for check in checks]
+    problems = (*unsupported, *injector.problems())
     checks.append(Check("harness", "unknown" if problems else "valid", problems))
     if sim.model is not None:
         Tripwire.disarm()  # the checker uses numpy and numba
@@ -231,32 +238,32 @@ def _run(scenario: Scenario, sim: Sim, conductor: Conductor, most_s: float) -> R
         model = _model_of(sim.model)
         checks += [check_model(sim.ops, model, of_user=True)] if sim.ops else []
         checks.append(check_answers(sim.ops))
-    return Ran(
+    return ScenarioResult(
         seed=world.streams.seed,
         valid="unknown",
         lines=(),
         ops=sim.ops,
-        faults=len(conductor.injections),
+        faults=len(injector.injections),
         sim_seconds=world.loop.now_us / 1e6,
-        notes=(*_notes(world), *_looseness(sim)),
+        notes=(*_notes(world), *_model_warnings(sim)),
         trace=world.loop.trace_sha256,
-        events=conductor.events,
+        events=injector.events,
         error=failure,
         model=sim.model,
         reached=claims.reached,
-        broken_at=claims.place,
+        broken_at=claims.location,
         nodes=tuple(world.nodes),
-        injections=tuple(conductor.injections.values()),
+        injections=tuple(injector.injections.values()),
     ).with_checks(checks)
 
 
-def _doubted(check: Check) -> Check:
+def _as_unknown(check: Check) -> Check:
     """Turn a failure that the simulator itself may have caused into unknown."""
     return Check(check.name, "unknown", check.lines) if check.valid == "invalid" else check
 
 
 def _test_of(scenario: Any, sim: Sim) -> Test:
-    """The test, if the factory is what it should be."""
+    """Call the scenario, and validate the test that it returns."""
     if inspect.iscoroutinefunction(scenario):
         return functools.partial(_whole_test, scenario, sim)
     try:
@@ -297,15 +304,15 @@ def _model_of(model: object) -> Model:
         raise ConfigError(f"sim.model: {error}") from None
 
 
-def cause(error: BaseException) -> BaseException:
-    """What went wrong: a group of one exception, as of a `TaskGroup`, says nothing that this one does not."""
+def _unwrap(error: BaseException) -> BaseException:
+    """Unwrap exception groups with a single member, such as those of a `TaskGroup`."""
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]
     return error
 
 
 def raised(error: BaseException) -> str:
-    """An exception in a user's code, in half a sentence: what, and at which line."""
+    """Describe an exception in user code, with its line."""
     what = f"{type(error).__name__}: {error}" if str(error) else type(error).__name__
     if isinstance(error, SyntaxError):
         return what  # it names the line
@@ -314,7 +321,7 @@ def raised(error: BaseException) -> str:
 
 
 def _notes(world: World) -> tuple[str, ...]:
-    """What a user wants to know of the programs: how they ended, and what nobody caught, each once and how often."""
+    """Summarize abnormal exits and uncaught exceptions, with counts."""
     exits = [f"{host.name} {how}" for host in world.hosts.values() for how in host.exits if how != "killed"]
     uncaught = (f"{name}: {message}" for name, message in world.uncaught)
     counted = Counter([*exits, *uncaught])
@@ -322,11 +329,11 @@ def _notes(world: World) -> tuple[str, ...]:
     return tuple(notes[:LINES_MAX])
 
 
-def _looseness(sim: Sim) -> Iterator[str]:
-    """What passes although a user may not expect it."""
+def _model_warnings(sim: Sim) -> Iterator[str]:
+    """Warn of what the model lets pass although a user may not expect it."""
     if sim.model is None and sim.ops:
         yield "no model has checked the recorded operations; set sim.model, see docs/models.md"
-    strict = STRICTER.get(sim.model or "")
+    strict = STRICTER_MODELS.get(sim.model or "")
     empty = sum(op.type == "ok" and op.f == "read" and op.value is None for op in sim.ops) if strict else 0
     if empty:
         yield (

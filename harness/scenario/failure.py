@@ -7,15 +7,17 @@ from dataclasses import dataclass, replace
 
 import msgspec
 
-from splitbrain.harness.scenario.conduct import Events
-from splitbrain.harness.scenario.execute import Ran
-from splitbrain.harness.scenario.parting import parting
-from splitbrain.harness.scenario.repeat import difference
+from splitbrain.harness.scenario.divergence import difference, first_divergence
+from splitbrain.harness.scenario.execute import ScenarioResult
+from splitbrain.harness.scenario.faults import FaultPlan
+from splitbrain.harness.scenario.observer import ScenarioObserver
 from splitbrain.harness.scenario.runner import ScenarioRunner
-from splitbrain.harness.scenario.smaller import smaller
-from splitbrain.harness.scenario.tell import story, where
-from splitbrain.harness.scenario.watch import Watcher
+from splitbrain.harness.scenario.shrinking import FaultShrinker
+from splitbrain.harness.scenario.timeline import events_of, failure_location
+from splitbrain.harness.shrink.driver import Shrunk
+from splitbrain.harness.timeline.text import render
 
+ROWS_MAX = 40
 SHRINK_S = 10.0
 
 
@@ -28,12 +30,14 @@ class Failure:
         place: the user's source lines that led to the error, with their values.
         story: the timeline.
         note: what shrinking achieved, or that the program is nondeterministic.
+        search: the figures of shrinking; None if the run cannot be repeated.
     """
 
-    ran: Ran
+    ran: ScenarioResult
     place: tuple[str, ...]
     story: tuple[str, ...]
     note: str
+    search: Shrunk[FaultPlan, ScenarioResult] | None = None
 
     def lines(self) -> list[str]:
         """Return the whole explanation: the reason, the source lines, the timeline and the notes."""
@@ -47,7 +51,7 @@ class Failure:
 
 
 def explain(
-    runner: ScenarioRunner, failed: Ran, *, watch: Sequence[str] = (), shrink_s: float = SHRINK_S
+    runner: ScenarioRunner, failed: ScenarioResult, *, watch: Sequence[str] = (), shrink_s: float = SHRINK_S
 ) -> Failure:
     """Explain a run.
 
@@ -61,27 +65,31 @@ def explain(
         return Failure(failed, (), (), "")
     runner = _with(runner, late=failed.late, require_effect=runner.config.require_effect)
 
-    def rerun(events: Events, watcher: Watcher | None = None) -> Ran:
-        return replace(runner.run(failed.seed, events, watcher or Watcher()), orders=failed.orders)
+    def rerun(events: FaultPlan, watcher: ScenarioObserver | None = None) -> ScenarioResult:
+        return replace(runner.run(failed.seed, events, watcher or ScenarioObserver()), orders=failed.orders)
 
     if (divergence := difference(failed, rerun(failed.events))) is not None:
         note = f"{divergence}; the program is nondeterministic, see docs/simulator.md"
-        return Failure(failed, where(failed).lines, (), note)
-    smallest = smaller(failed, rerun, budget_s=shrink_s) if failed.events and shrink_s else failed
-    wanted = where(smallest).wanted
+        return Failure(failed, failure_location(failed).lines, (), note)
+    shrinker = FaultShrinker(failed, rerun, shrink_s)
+    search, smallest = shrinker.shrink(), shrinker.best_run
+    if search.is_interrupted:
+        raise KeyboardInterrupt
+    wanted = failure_location(smallest).watched
     wanted = wanted._replace(everywhere=[*watch, *wanted.everywhere])
-    watcher = Watcher(wanted)
+    watcher = ScenarioObserver(wanted)
     watched = rerun(smallest.events, watcher)
     diverges_at = None
     if watched.valid != "valid" and watcher.recorder is not None:
         # The runs to compare with may have no faults, and must still be able to pass.
         on_time = _with(runner, late=(), require_effect=False).run if failed.late else None
         other = _with(runner, late=failed.late, require_effect=False).run
-        diverges_at = parting(watcher.recorder.changes, watched, wanted, other, on_time)
+        diverges_at = first_divergence(watcher.recorder.changes, watched, wanted, other, on_time)
     before, after = len(failed.events), len(smallest.events)
     verb = "is" if after == 1 else "are"
     note = f"{after} of the {before} faults {verb} enough for this failure" if before > after else ""
-    return Failure(watched, where(watched).lines, tuple(story(watched, watcher, diverges_at)), note)
+    timeline = render(events_of(watched, watcher, diverges_at), ROWS_MAX)
+    return Failure(watched, failure_location(watched).lines, tuple(timeline), note, search)
 
 
 def _with(runner: ScenarioRunner, *, late: tuple[int, ...], require_effect: bool | None) -> ScenarioRunner:

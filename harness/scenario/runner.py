@@ -15,10 +15,10 @@ from pathlib import Path
 
 from splitbrain.checkers.words import counted
 from splitbrain.harness.config import Config, ScenarioConfig
-from splitbrain.harness.scenario.conduct import Events
-from splitbrain.harness.scenario.execute import Ran, run
-from splitbrain.harness.scenario.given import Scenario
-from splitbrain.harness.scenario.watch import Watcher
+from splitbrain.harness.scenario.context import Scenario
+from splitbrain.harness.scenario.execute import ScenarioResult, run
+from splitbrain.harness.scenario.faults import FaultPlan
+from splitbrain.harness.scenario.observer import ScenarioObserver
 from splitbrain.harness.sim.isolation.memory import expect_scenario
 from splitbrain.harness.sim.kernel.delay_bounding import DelaySchedule
 from splitbrain.harness.verdict.checks import Check
@@ -40,10 +40,10 @@ class ScenarioRunner:
     def run(
         self,
         seed: int,
-        events: Events | None = None,
-        watcher: Watcher | None = None,
+        events: FaultPlan | None = None,
+        watcher: ScenarioObserver | None = None,
         delays: DelaySchedule | None = None,
-    ) -> Ran:
+    ) -> ScenarioResult:
         """Run one seed; the programs' output is shown unless a watcher captures it."""
         settings = self.settings
         if delays is None and settings.late:
@@ -66,12 +66,12 @@ class ScenarioRunner:
         )
         return replace(ran, late=settings.late)
 
-    def search(self, seed: int, events: Events | None, on_order: Callable[[int], None]) -> Ran:
+    def search(self, seed: int, events: FaultPlan | None, on_order: Callable[[int], None]) -> ScenarioResult:
         """Return the first order that is not valid, else the one without late events; unknown if time ran out."""
         late_max, seconds = self.settings.search or 0, self.settings.search_time_s
         deadline_s = time.process_time() + seconds
         delays = DelaySchedule()
-        first = self.run(seed, events, Watcher(), delays)
+        first = self.run(seed, events, ScenarioObserver(), delays)
         if first.valid != "valid":
             return first
         orders, reached = 1, dict(first.reached)
@@ -91,7 +91,7 @@ class ScenarioRunner:
                     )
                 late = (*prefix, choice)
                 delays = DelaySchedule(late)
-                ran = self.run(seed, events, Watcher(), delays)
+                ran = self.run(seed, events, ScenarioObserver(), delays)
                 orders += 1
                 on_order(orders)
                 if ran.valid != "valid":

@@ -1,8 +1,10 @@
-"""Shrinking: from a run that violates its model to the smallest plan that still does.
+"""Shrinking: from a failing run to a small one with the same failure.
 
-ddmin      delta debugging over any list, without knowing what is in it
-edits      pure functions from a plan to a smaller or simpler plan
-attempt    a plan run in memory, and where its history goes wrong
-shrinker   the search: which edits to try in which order, within a budget
-story      the shrunk run told on one page, in order of time
+    driver         the search that all kinds share: budget, candidates already run, the best case so far
+    simulated      the passes for a plan in the simulator
+    real_nodes     the passes for a plan on real nodes; those for a scenario are in `harness.scenario.shrinking`
+    attempt        runs a plan in memory and locates its violations
+
+Candidates come from `ddmin` and `edits` (systematic), from `fault_window`, `burst`, `mutations` and `leader_churn`
+(random), from `counterexample` (the checker's evidence) and from `numbers` (Hypothesis).
 """

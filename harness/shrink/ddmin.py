@@ -1,10 +1,7 @@
 """Delta debugging (Zeller and Hildebrandt 2002) over any list.
 
-Rules of this module
-    1. `test` says whether a sublist still shows the failure; the whole list is taken to.
-    2. The result is 1-minimal: no single item can be left out, unless `test` answers differently when asked
-       again, or raised to end the search early (what it accepted last is then its own to remember).
-    3. Order is kept. Neighbours are removed together first: neighbours in time often belong together.
+`test` returns whether a sublist still fails; the whole list is assumed to. If `test` is deterministic, the result is
+1-minimal: no single item can be removed. Order is kept, and neighbours are removed together first.
 
 >>> ddmin(range(100), lambda kept: 17 in kept and 64 in kept)
 [17, 64]
@@ -21,7 +18,7 @@ T = TypeVar("T")
 
 
 def ddmin(items: Iterable[T], test: Callable[[list[T]], bool]) -> list[T]:
-    """The smallest sublist that this search finds for which `test` holds."""
+    """Return a minimal sublist for which `test` holds."""
     current = list(items)
     if current and test([]):
         return []
@@ -43,7 +40,7 @@ def ddmin(items: Iterable[T], test: Callable[[list[T]], bool]) -> list[T]:
 
 
 def _chunks(items: Sequence[T], parts: int) -> Iterator[list[T]]:
-    """The items in so many runs of nearly equal length."""
+    """Split the items into parts of nearly equal length."""
     start = 0
     for part in range(parts):
         end = start + (len(items) - start) // (parts - part)
@@ -53,10 +50,7 @@ def _chunks(items: Sequence[T], parts: int) -> Iterator[list[T]]:
 
 
 def _without_chunks(chunks: Sequence[list[T]], test: Callable[[list[T]], bool]) -> tuple[list[T], int]:
-    """Leave out each chunk in turn where that is possible, the last first; what is left, and how many went.
-
-    The last first, because what happens late is more often of no consequence.
-    """
+    """Try to remove each chunk, the last first since late steps matter less often; return the rest and the count."""
     kept = list(chunks)
     removed = 0
     for index in reversed(range(len(chunks))):

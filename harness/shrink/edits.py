@@ -1,20 +1,19 @@
 """Pure functions from a plan to a smaller or simpler plan.
 
-Rules of this module
-    1. The seed stays: what is left in a plan draws from the same named streams as before.
-    2. An edit that would make no sense (a fault without nodes, no node at all) leaves the thing out or answers
-       None; what comes out is always a plan that can be stored and replayed.
-    3. Every simplification makes some number smaller, so that a search that repeats them comes to an end.
+The seed stays, so the remaining steps draw from the same streams as before. The result is always a plan that can be
+stored and replayed: a fault that no longer makes sense is removed. Each edit decreases some number, so repeated edits
+terminate.
 """
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
-import msgspec
+from msgspec.structs import replace
 
 from splitbrain.checkers import Op
 from splitbrain.checkers.workloads.eventual import FINAL
@@ -22,8 +21,9 @@ from splitbrain.harness import systems
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.plan.search import CLIENT_SETTINGS
 from splitbrain.harness.record.facts import FaultRecord
-from splitbrain.harness.shrink.attempt import Violation
+from splitbrain.harness.verdict.violations import Violation
 from splitbrain.nemesis.plan.faults import (
     Corrupt,
     Duplicate,
@@ -41,67 +41,70 @@ from splitbrain.nemesis.plan.schedule import FaultEvent
 
 US_PER_MS = 1_000
 LIMIT_MS_MIN = 1
-DRAWN_AIMS = (
-    "one",
-    "minority",
-    "majority",
-    "all",
-)  # words for how the nodes were drawn, no longer true of fewer
-replace = msgspec.structs.replace
+DRAWN_AIMS = ("one", "minority", "majority", "all")  # how the nodes were drawn; untrue once some are removed
 
 
-def end_us(plan: Plan) -> int:
-    """When load and faults end."""
-    return round(plan.config.time_limit_s * 1e6)
+class Gap(NamedTuple):
+    """The time between two consecutive planned steps; gaps sort by length."""
+
+    length_ms: int
+    start_ms: int
 
 
-def with_time_to_agree(plan: Plan, origin: Plan) -> Plan:
-    """The same plan, with the origin's recovery if a right system, too, needs it before its final reads are right."""
+def size(plan: Plan) -> int:
+    """Return the number of planned operations and faults."""
+    return len(plan.ops) + len(plan.final) + len(plan.faults)
+
+
+def limit_ms(plan: Plan) -> int:
+    """Return when load and faults end."""
+    return round(plan.config.time_limit_s * 1000)
+
+
+def with_recovery_of(plan: Plan, origin: Plan) -> Plan:
+    """Restore the origin's recovery time if the final reads need it: an eventually consistent system must converge."""
     if not any(op.f == FINAL for op in plan.final):
         return plan
     return replace(plan, config=replace(plan.config, recovery_s=origin.config.recovery_s))
 
 
-def with_limit_ms(plan: Plan, limit_ms: int) -> Plan:
-    """The same plan with another end of load and faults."""
-    config = replace(plan.config, time_limit_s=max(LIMIT_MS_MIN, limit_ms) / 1000)
+def with_limit_ms(plan: Plan, end_ms: int) -> Plan:
+    """Set when load and faults end."""
+    config = replace(plan.config, time_limit_s=max(LIMIT_MS_MIN, end_ms) / 1000)
     return _liveness_at_the_end(replace(plan, config=config))
 
 
-def without_demand(plan: Plan) -> Plan:
-    """The same plan where nobody asks for progress: what was to be asked for it is load, what stayed broken a fault."""
-    demand = plan.liveness
-    if demand is None:
+def without_liveness_check(plan: Plan) -> Plan:
+    """Turn the operations of the liveness check into load, and its permanent faults into ordinary ones."""
+    liveness = plan.liveness
+    if liveness is None:
         return plan
-    limit_ms = math.ceil(plan.config.time_limit_s * 1000)
-    more = tuple(replace(op, at_us=limit_ms * US_PER_MS) for op in demand.ops)
-    config = replace(plan.config, liveness=False, time_limit_s=(limit_ms + demand.bound_ms) / 1000)
+    end_ms = math.ceil(plan.config.time_limit_s * 1000)
+    more = tuple(replace(op, at_us=end_ms * US_PER_MS) for op in liveness.ops)
+    config = replace(plan.config, liveness=False, time_limit_s=(end_ms + liveness.bound_ms) / 1000)
     return replace(
         plan,
         ops=(*plan.ops, *more),
-        faults=(*plan.faults, *demand.outside),
+        faults=(*plan.faults, *liveness.outside),
         liveness=None,
         config=config,
     )
 
 
 def _liveness_at_the_end(plan: Plan) -> Plan:
-    """What is to be shown of liveness begins when the load ends."""
+    """Move the liveness check to the end of the load."""
     if plan.liveness is None:
         return plan
-    limit_ms = math.ceil(plan.config.time_limit_s * 1000)
+    end_ms = math.ceil(plan.config.time_limit_s * 1000)
     outside = tuple(
-        replace(event, start_ms=limit_ms, stop_ms=limit_ms + plan.liveness.bound_ms)
+        replace(event, start_ms=end_ms, stop_ms=end_ms + plan.liveness.bound_ms)
         for event in plan.liveness.outside
     )
     return replace(plan, liveness=replace(plan.liveness, outside=outside))
 
 
 def cut_off_end(plan: Plan, history: Sequence[Op], violation: Violation) -> Plan:
-    """Drop all that was to happen after the violation in the plan's own history.
-
-    Everything before it draws the same numbers as before, so this cannot lose it.
-    """
+    """Remove all steps after the violation. The earlier ones draw the same numbers, so the violation stays."""
     end_ns = violation.time_ns
     if plan.liveness is not None:
         if end_ns > plan.config.time_limit_s * 1e9:
@@ -114,9 +117,9 @@ def cut_off_end(plan: Plan, history: Sequence[Op], violation: Violation) -> Plan
         for op in history[: violation.index]
         if isinstance(op.process, int) and op.type == "invoke"
     )
-    limit_ms = max(0, end_ns) // 1_000_000 + 1
+    end_ms = max(0, end_ns) // 1_000_000 + 1
     plan = replace(plan, ops=_first_of_each_worker(plan.ops, started), final=())
-    return with_limit_ms(_clip_faults(plan, limit_ms), limit_ms)
+    return clipped(plan, end_ms)
 
 
 def _first_of_each_worker(ops: Sequence[PlannedOp], counts: Counter[int]) -> tuple[PlannedOp, ...]:
@@ -134,18 +137,18 @@ def _cut_off_finals(plan: Plan, history: Sequence[Op], index: int) -> Plan:
     return replace(plan, final=tuple(op for op in plan.final if op.key == wrong))
 
 
-def _clip_faults(plan: Plan, limit_ms: int) -> Plan:
-    """Heal at the latest just after the limit: the runner waits for planned healings."""
+def clipped(plan: Plan, end_ms: int) -> Plan:
+    """End the plan at this time, and heal its faults by then: the runner waits for planned heals."""
     faults = tuple(
-        replace(event, stop_ms=min(event.stop_ms, max(limit_ms, event.start_ms + 1)))
+        replace(event, stop_ms=min(event.stop_ms, max(end_ms, event.start_ms + 1)))
         for event in plan.faults
-        if event.start_ms < limit_ms
+        if event.start_ms < end_ms
     )
-    return replace(plan, faults=faults)
+    return with_limit_ms(replace(plan, faults=faults), end_ms)
 
 
 def cut_off_start(plan: Plan, cut_ms: int) -> Plan:
-    """Drop what was over by then, and let the rest happen so much earlier."""
+    """Remove the steps that were over at this time, and move the others forward."""
     cut_us = cut_ms * US_PER_MS
     ops = tuple(replace(op, at_us=op.at_us - cut_us) for op in plan.ops if op.at_us >= cut_us)
     faults = tuple(
@@ -153,22 +156,22 @@ def cut_off_start(plan: Plan, cut_ms: int) -> Plan:
         for event in plan.faults
         if event.stop_ms > cut_ms
     )
-    limit_ms = round(plan.config.time_limit_s * 1000) - cut_ms
-    return with_limit_ms(replace(plan, ops=ops, faults=faults), limit_ms)
+    end_ms = limit_ms(plan) - cut_ms
+    return with_limit_ms(replace(plan, ops=ops, faults=faults), end_ms)
 
 
 def keep_ops(plan: Plan, keep: Callable[[PlannedOp], bool]) -> Plan:
-    """Only these operations; the final ones stay."""
+    """Filter the operations of the load; the final ones stay."""
     return replace(plan, ops=tuple(op for op in plan.ops if keep(op)))
 
 
 def without_kind(plan: Plan, kind: str) -> Plan:
-    """Without the operations of this name; the final ones stay."""
+    """Remove the load's operations of one kind."""
     return keep_ops(plan, lambda op: op.f != kind)
 
 
 def without_failed(plan: Plan, history: Sequence[Op]) -> Plan:
-    """Without the operations that had no effect in the plan's own history; the final ones stay."""
+    """Remove the load's operations that failed in the plan's history."""
     outcomes: defaultdict[int, deque[str]] = defaultdict(deque)
     for op in history:
         if isinstance(op.process, int) and op.type != "invoke":
@@ -176,14 +179,16 @@ def without_failed(plan: Plan, history: Sequence[Op]) -> Plan:
     return keep_ops(plan, lambda op: bool(outcomes[op.worker]) and outcomes[op.worker].popleft() != "fail")
 
 
-def without_unused(plan: Plan, records: Sequence[FaultRecord]) -> Plan:
-    """Without the reactive faults that did not strike in the plan's own run."""
-    struck = {one.event.id.rpartition(".")[0] for one in records if one.started_ns is not None}
-    return keep_faults(plan, [event.id for event in plan.faults if event.when is None or event.id in struck])
+def without_untriggered(plan: Plan, records: Sequence[FaultRecord]) -> Plan:
+    """Remove the reactive faults that were not triggered in the plan's run."""
+    injected = {one.event.id.rpartition(".")[0] for one in records if one.started_ns is not None}
+    return keep_faults(
+        plan, [event.id for event in plan.faults if event.when is None or event.id in injected]
+    )
 
 
 def keep_keys(plan: Plan, keys: Sequence[Any]) -> Plan:
-    """Only operations of these keys, the final ones too."""
+    """Keep only the operations of these keys, including the final ones."""
     return replace(
         plan,
         ops=tuple(op for op in plan.ops if op.key in keys),
@@ -192,18 +197,19 @@ def keep_keys(plan: Plan, keys: Sequence[Any]) -> Plan:
 
 
 def keep_faults(plan: Plan, ids: Sequence[str]) -> Plan:
-    """Only these fault events."""
+    """Keep only the faults with these ids."""
     return replace(plan, faults=tuple(event for event in plan.faults if event.id in ids))
 
 
 def pack_workers(plan: Plan, *, keep_homes: bool) -> Plan:
-    """Give the workers that have operations the lowest numbers; with `keep_homes`, each one of the same node.
+    """Give the workers that have operations the lowest numbers.
 
-    Where liveness is to be shown they always keep it: it is shown to the clients of a majority's nodes.
+    Worker `w` connects to node `w % len(nodes)`. With `keep_homes`, and always under a liveness check, each worker
+    keeps its node: on three nodes, workers 4 and 7 become 1 and 4 instead of 0 and 1.
     """
-    of_core = plan.liveness.ops if plan.liveness is not None else ()
-    used = sorted({op.worker for op in (*plan.ops, *plan.final, *of_core)})
-    stride = len(plan.nodes) if keep_homes or of_core else 1
+    liveness_ops = plan.liveness.ops if plan.liveness is not None else ()
+    used = sorted({op.worker for op in (*plan.ops, *plan.final, *liveness_ops)})
+    stride = len(plan.nodes) if keep_homes or liveness_ops else 1
     taken: Counter[int] = Counter()
     number: dict[int, int] = {}
     for worker in used:
@@ -223,20 +229,17 @@ def pack_workers(plan: Plan, *, keep_homes: bool) -> Plan:
     )
     if plan.liveness is None:
         return packed
-    return replace(packed, liveness=replace(plan.liveness, ops=renumbered(of_core)))
+    return replace(packed, liveness=replace(plan.liveness, ops=renumbered(liveness_ops)))
 
 
 def keep_nodes(plan: Plan, nodes: Sequence[str]) -> Plan:
-    """A cluster of these nodes only; a fault that then makes no sense goes too.
-
-    Where progress is to be shown, a majority of them must be healthy in the end; else the plan stays as it is.
-    """
-    demand = plan.liveness
-    if demand is not None:
-        core = tuple(node for node in demand.core if node in nodes)
+    """Keep only these nodes. The plan stays as it is if its liveness check would be left without a healthy majority."""
+    liveness = plan.liveness
+    if liveness is not None:
+        core = tuple(node for node in liveness.core if node in nodes)
         if len(core) < majority(len(nodes)):
             return plan
-        plan = _demand_of(plan, nodes, core)
+        plan = _liveness_on(plan, nodes, core)
     faults = []
     for event in plan.faults:
         fault = _on_nodes(event.fault, nodes)
@@ -246,14 +249,14 @@ def keep_nodes(plan: Plan, nodes: Sequence[str]) -> Plan:
     return replace(plan, nodes=tuple(nodes), faults=tuple(faults), config=config)
 
 
-def _demand_of(plan: Plan, nodes: Sequence[str], core: Sequence[str]) -> Plan:
-    """The same demand to fewer nodes. Clients get other nodes then, and only those of healthy ones can be answered."""
-    assert plan.liveness is not None, "its caller looked"
+def _liveness_on(plan: Plan, nodes: Sequence[str], core: Sequence[str]) -> Plan:
+    """Adapt the liveness check to fewer nodes: its clients must still connect to healthy ones."""
+    assert plan.liveness is not None, "the caller has checked"
     workers = [worker for worker in range(plan.config.concurrency) if nodes[worker % len(nodes)] in core] or [
         nodes.index(core[0])
     ]
-    asking = list(dict.fromkeys(op.worker for op in plan.liveness.ops))
-    taken = dict(zip(asking, workers, strict=False))
+    clients = list(dict.fromkeys(op.worker for op in plan.liveness.ops))
+    taken = dict(zip(clients, workers, strict=False))
     ops = tuple(replace(op, worker=taken[op.worker]) for op in plan.liveness.ops if op.worker in taken)
     outside = tuple(event for event in plan.liveness.outside if set(event.fault.nodes) <= {*nodes})
     config = replace(plan.config, concurrency=max(plan.config.concurrency, workers[0] + 1))
@@ -262,29 +265,29 @@ def _demand_of(plan: Plan, nodes: Sequence[str], core: Sequence[str]) -> Plan:
     )
 
 
-def keep_askers(plan: Plan, workers: Sequence[int]) -> Plan:
-    """Only these clients must be answered in the end."""
+def keep_liveness_client(plan: Plan, worker: int) -> Plan:
+    """Require progress for this client only."""
     if plan.liveness is None:
         return plan
-    ops = tuple(op for op in plan.liveness.ops if op.worker in workers)
+    ops = tuple(op for op in plan.liveness.ops if op.worker == worker)
     return replace(plan, liveness=replace(plan.liveness, ops=ops))
 
 
 def renamed(plan: Plan, names: Mapping[str, str]) -> Plan:
-    """The same plan on nodes with other names: all that is drawn for a node is drawn anew."""
+    """Rename the nodes, which gives each of them other random streams."""
     if plan.network.links:
-        return plan  # which are given by name
+        return plan  # link parameters are keyed by node name
 
     def of(events: Sequence[FaultEvent]) -> tuple[FaultEvent, ...]:
         return tuple(replace(event, fault=_with_names(event.fault, names)) for event in events)
 
     nodes = tuple(names[node] for node in plan.nodes)
     moved = replace(plan, nodes=nodes, faults=of(plan.faults))
-    demand = plan.liveness
-    if demand is None:
+    liveness = plan.liveness
+    if liveness is None:
         return moved
-    core = tuple(names[node] for node in demand.core)
-    return replace(moved, liveness=replace(demand, core=core, outside=of(demand.outside)))
+    core = tuple(names[node] for node in liveness.core)
+    return replace(moved, liveness=replace(liveness, core=core, outside=of(liveness.outside)))
 
 
 def _with_names(fault: Fault, names: Mapping[str, str]) -> Fault:
@@ -299,7 +302,7 @@ def _on_nodes(fault: Fault, nodes: Sequence[str]) -> Fault | None:
     named = tuple(node for node in fault.nodes if node in nodes)
     aims = (getattr(fault, "topology", None), getattr(fault, "aim", None))
     if not named and (wants_leader(fault) or "trigger" in aims or "others" in aims):
-        named = (nodes[0],)  # it stands for a node that is known only when the time has come
+        named = (nodes[0],)  # a placeholder: the target is selected at injection
     changes: dict[str, Any] = {"nodes": named}
     if isinstance(fault, Partition) and fault.grudge is not None:
         changes["grudge"] = {
@@ -311,7 +314,7 @@ def _on_nodes(fault: Fault, nodes: Sequence[str]) -> Fault | None:
 
 
 def _changed(fault: Fault, cluster: Sequence[str], **changes: Any) -> Fault | None:
-    """The fault with some fields changed, or None where that makes no sense."""
+    """Return the fault with these fields changed, or None if that is not a valid fault."""
     try:
         changed = replace(fault, **changes)
         check(changed, cluster)
@@ -322,34 +325,17 @@ def _changed(fault: Fault, cluster: Sequence[str], **changes: Any) -> Fault | No
 
 # -- settings ---------------------------------------------------------------------------------------------------
 
-#: What a run depends on beside its plan, and a search draws.
-SETTINGS = ("via", "attempt_timeout_ms", "op_timeout_ms", "session_ttl_ms", "shuffled_wakeups")
-
-
-def unusual(config: Config) -> dict[str, Any]:
-    """The settings that are not as usual, by name: those of the clients and the options of the system."""
-    usual = Config()
-    found = {name: getattr(config, name) for name in SETTINGS}
-    return {name: value for name, value in found.items() if value != getattr(usual, name)} | {
-        **config.system_options
-    }
-
 
 def keep_settings(plan: Plan, names: Sequence[str]) -> Plan:
-    """Only these settings stay unusual."""
-    usual = Config()
-    back = {name: getattr(usual, name) for name in SETTINGS if name not in names}
+    """Reset all other settings to their defaults."""
+    defaults = Config()
+    back = {name: getattr(defaults, name) for name in CLIENT_SETTINGS if name not in names}
     options = {name: value for name, value in plan.config.system_options.items() if name in names}
     return replace(plan, config=replace(plan.config, system_options=options, **back))
 
 
 def lowest_limits(plan: Plan, *, everywhere: bool = False) -> Plan:
-    """The plan with the lowest value of each option of the system that is a number: fewer operations reach it.
-
-    Args:
-        plan: the plan.
-        everywhere: also of those that are as usual.
-    """
+    """Set the system's numeric options to their lowest values; with `everywhere`, also those at their defaults."""
     options = dict(plan.config.system_options)
     tunables = getattr(systems.by_name(plan.config.system), "tunables", {}) if options or everywhere else {}
     for name, values in tunables.items():
@@ -363,16 +349,21 @@ def lowest_limits(plan: Plan, *, everywhere: bool = False) -> Plan:
 
 
 def instants_ms(plan: Plan) -> list[int]:
-    """The times at which something is planned, in order, with the start and the end."""
-    times = {0, round(plan.config.time_limit_s * 1000)}
+    """Return the times of all planned steps in order, with the start and the end."""
+    times = {0, limit_ms(plan)}
     times.update(op.at_us // US_PER_MS for op in plan.ops)
     for event in plan.faults:
         times.update((event.start_ms, event.stop_ms))
     return sorted(times)
 
 
+def gaps(plan: Plan) -> list[Gap]:
+    """Return the gaps between planned steps, in order of time."""
+    return [Gap(end_ms - start_ms, start_ms) for start_ms, end_ms in itertools.pairwise(instants_ms(plan))]
+
+
 def shorten_gap(plan: Plan, start_ms: int, by_ms: int) -> Plan:
-    """Let all that is planned after `start_ms` happen so much earlier."""
+    """Move all steps after `start_ms` forward."""
 
     def moved(at_ms: int) -> int:
         return at_ms if at_ms <= start_ms else max(start_ms, at_ms - by_ms)
@@ -389,12 +380,12 @@ def shorten_gap(plan: Plan, start_ms: int, by_ms: int) -> Plan:
         )
         for event in plan.faults
     )
-    limit_ms = moved(round(plan.config.time_limit_s * 1000))
-    return with_limit_ms(replace(plan, ops=ops, faults=faults), limit_ms)
+    end_ms = moved(limit_ms(plan))
+    return with_limit_ms(replace(plan, ops=ops, faults=faults), end_ms)
 
 
 def round_times(plan: Plan, step_ms: int) -> Plan:
-    """All times at multiples of the step, rounded down; lengths of faults stay at least one step."""
+    """Round all times down to multiples of the step; no fault becomes shorter than one step."""
 
     def down(at_ms: int) -> int:
         return at_ms // step_ms * step_ms
@@ -413,8 +404,8 @@ def round_times(plan: Plan, step_ms: int) -> Plan:
     return replace(plan, ops=ops, faults=faults)
 
 
-def plain_times(plan: Plan) -> Plan:
-    """Operations at whole milliseconds."""
+def whole_milliseconds(plan: Plan) -> Plan:
+    """Round the times of operations down to milliseconds."""
     return replace(plan, ops=tuple(replace(op, at_us=op.at_us // US_PER_MS * US_PER_MS) for op in plan.ops))
 
 
@@ -422,7 +413,7 @@ def plain_times(plan: Plan) -> Plan:
 
 
 def simpler_faults(plan: Plan, event: FaultEvent) -> Iterator[Plan]:
-    """The plan with one fault simpler, one way at a time."""
+    """Yield the plans in which this fault is milder, hits fewer nodes or is shorter."""
     for fault in _simpler(event.fault, plan.nodes):
         yield _with_event(plan, replace(event, fault=fault))
     length_ms = event.stop_ms - event.start_ms
@@ -438,7 +429,7 @@ def _with_event(plan: Plan, changed: FaultEvent) -> Plan:
 
 
 def _simpler(fault: Fault, cluster: Sequence[str]) -> Iterator[Fault]:
-    changes = _milder(fault)
+    changes = _milder_changes(fault)
     if len(fault.nodes) > 1 and getattr(fault, "topology", None) != "majorities-ring":
         changes += [
             {"nodes": tuple(one for one in fault.nodes if one != left_out)} for left_out in fault.nodes
@@ -449,8 +440,7 @@ def _simpler(fault: Fault, cluster: Sequence[str]) -> Iterator[Fault]:
             yield changed
 
 
-def _milder(fault: Fault) -> list[dict[str, Any]]:
-    """Changes of fields, each of which makes the fault do less or easier to tell."""
+def _milder_changes(fault: Fault) -> list[dict[str, Any]]:
     if getattr(fault, "aim", None) in DRAWN_AIMS:
         return [{"aim": "named"}, *_weaker(fault)]
     return _weaker(fault)
@@ -472,8 +462,8 @@ def _weaker(fault: Fault) -> list[dict[str, Any]]:
     return []
 
 
-def plain_values(plan: Plan) -> Plan:
-    """Whole numbers that are written or expected become 1, 2, 3 in the order in which they come."""
+def renumbered_values(plan: Plan) -> Plan:
+    """Replace integer values by 1, 2, 3 in order of appearance."""
     numbers: dict[int, int] = {}
 
     def plain(value: Any) -> Any:
@@ -489,8 +479,8 @@ def plain_values(plan: Plan) -> Plan:
     return replace(plan, ops=of(plan.ops), final=of(plan.final))
 
 
-def plain_keys(plan: Plan) -> Plan:
-    """Keys that are names become k1, k2 in the order in which they come."""
+def renumbered_keys(plan: Plan) -> Plan:
+    """Replace string keys by k1, k2 in order of appearance."""
     names: dict[str, str] = {}
 
     def of(ops: Sequence[PlannedOp]) -> tuple[PlannedOp, ...]:
@@ -502,9 +492,18 @@ def plain_keys(plan: Plan) -> Plan:
     return replace(plan, ops=of(plan.ops), final=of(plan.final))
 
 
+def writes_for_cas(plan: Plan) -> Plan:
+    """Replace every cas by a write of its new value."""
+    return replace(plan, ops=tuple(map(_as_write, plan.ops)))
+
+
 def simpler_ops(plan: Plan) -> Iterator[Plan]:
-    """The plan with one operation of a simpler kind: a cas becomes a write of its new value."""
+    """Yield the plans in which one cas is replaced by a write of its new value."""
     for index, op in enumerate(plan.ops):
-        if op.f == "cas" and isinstance(op.value, list | tuple) and len(op.value) == 2:
-            simple = replace(op, f="write", value=op.value[1])
-            yield replace(plan, ops=(*plan.ops[:index], simple, *plan.ops[index + 1 :]))
+        if (write := _as_write(op)) != op:
+            yield replace(plan, ops=(*plan.ops[:index], write, *plan.ops[index + 1 :]))
+
+
+def _as_write(op: PlannedOp) -> PlannedOp:
+    is_cas = op.f == "cas" and isinstance(op.value, list | tuple) and len(op.value) == 2
+    return replace(op, f="write", value=op.value[1]) if is_cas else op

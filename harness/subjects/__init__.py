@@ -4,6 +4,7 @@
     cluster        a workload on a cluster of any kind, Maelstrom's included
     scenario       an asyncio program in the simulator
     cluster_test   an async test that drives a cluster
+    shrinking      the search and the timeline for a cluster's failure
     settings       flags over file over decorator over defaults
 
 A `Config` describes any of them, and a `Plan` any of their runs. So run directories, sweeps, nightly suites and the

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 import msgspec
 
@@ -18,7 +18,9 @@ if TYPE_CHECKING:
     from splitbrain.harness.plan import Plan
     from splitbrain.harness.run.execute import Execution
     from splitbrain.harness.run.runner import Progress
+    from splitbrain.harness.shrink.driver import Shrunk, Step
 
+SHRINK_S, SHRINK_REAL_S = 60.0, 900.0  # the default budgets of `Subject.shrink`
 EVIDENCE_LINES = {"invalid": 23, "unknown": 3}  # of each check
 #: The signature of a seed on which the graph checker contradicted a fast checker.
 DISAGREEMENT = "internal error: the checkers disagree"
@@ -116,12 +118,38 @@ class Result(msgspec.Struct, frozen=True):
         return reason_in(self.evidence) or self.signature
 
 
+class StoredRun(NamedTuple):
+    """The run directory of a failure to shrink. A search on real nodes needs one.
+
+    Attributes:
+        store: where the result is stored.
+        tries: how often a candidate may be run on real nodes.
+        report: called after each attempt.
+    """
+
+    run_dir: Path
+    store: Path
+    tries: int
+    report: Callable[[Step[Plan]], None]
+
+
 class Reduction(NamedTuple):
-    """A shrunk plan with the timeline of its run."""
+    """A shrunk plan with the timeline of its run.
+
+    Attributes:
+        search: the figures of the search. It has no cases if real nodes did not fail again.
+        execution: on real nodes, the stored run in which the plan failed.
+    """
 
     plan: Plan
     story: str
-    is_interrupted: bool = False
+    search: Shrunk[Any, Any]
+    execution: Execution | None = None
+
+    @property
+    def is_interrupted(self) -> bool:
+        """Whether the user ended the search."""
+        return self.search.is_interrupted
 
 
 class Subject(Protocol):
@@ -142,8 +170,8 @@ class Subject(Protocol):
     def timeline(self, plan: Plan) -> str:
         """Run a deterministic plan that fails, and describe what happens."""
 
-    def shrink(self, plan: Plan, seconds: float) -> Reduction | None:
-        """Find a smaller plan with the same signature; None if the plan does not fail, or is not deterministic."""
+    def shrink(self, plan: Plan, seconds: float | None, stored: StoredRun | None = None) -> Reduction | None:
+        """Search for a smaller plan with the same signature; None if the plan does not fail, or cannot be shrunk."""
 
 
 def result_of(seed: int, checks: Sequence[Check], system: str) -> Result:

@@ -27,9 +27,8 @@ from splitbrain.harness.run.execute import Execution, execute, present
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.run.runner import Progress
-from splitbrain.harness.shrink import story
-from splitbrain.harness.shrink.shrinker import Budget, shrink
-from splitbrain.harness.subjects.base import Reduction, Result, Task, effects_of, result_of
+from splitbrain.harness.subjects import shrinking
+from splitbrain.harness.subjects.base import Reduction, Result, StoredRun, Task, effects_of, result_of
 from splitbrain.harness.subjects.coverage import Observer
 from splitbrain.harness.verdict.checks import Check
 
@@ -69,18 +68,11 @@ class ClusterSubject:
 
     def timeline(self, plan: Plan) -> str:
         """Run a deterministic plan that fails, and describe what happens."""
-        return story.tell(plan)
+        return shrinking.timeline(plan)
 
-    def shrink(self, plan: Plan, seconds: float) -> Reduction | None:
-        """Shrink a plan in the simulator. If the smaller plan shows another anomaly, the plan stays as it is."""
-        shrunk = shrink(plan, Budget(seconds=seconds)) if plan.config.cluster == "sim" else None
-        if shrunk is None:
-            return None
-        smallest = shrunk.plan
-        if plan.config.repeats_itself:
-            before, after = (_result_of(one, run_in_memory(one).checks()) for one in (plan, smallest))
-            smallest = smallest if before.signature in after.signatures else plan
-        return Reduction(smallest, story.tell(smallest), shrunk.interrupted)
+    def shrink(self, plan: Plan, seconds: float | None, stored: StoredRun | None = None) -> Reduction | None:
+        """Shrink a plan in the simulator, or a stored run of any cluster."""
+        return shrinking.shrink(plan, seconds, stored)
 
     def _record(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
         return execute(plan, run_dir, progress, live=self._generator)

@@ -22,9 +22,9 @@ from splitbrain.harness.run.by_test import Ask
 from splitbrain.harness.run.execute import Execution, checked, execute
 from splitbrain.harness.run.runner import Progress
 from splitbrain.harness.scenario.checks import check_test
-from splitbrain.harness.scenario.given import eventually
+from splitbrain.harness.scenario.context import eventually
 from splitbrain.harness.seeds import Streams
-from splitbrain.harness.subjects.base import Reduction, Task
+from splitbrain.harness.subjects.base import Reduction, StoredRun, Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
 from splitbrain.harness.subjects.settings import load_test
 from splitbrain.harness.systems.contract import Refused
@@ -123,7 +123,7 @@ class ClusterTestSubject(ClusterSubject):
             return task.plan
         return replace(plans.draw(checked(for_campaign(task.config)), task.seed), ops=(), final=())
 
-    def shrink(self, plan: Plan, seconds: float) -> Reduction | None:  # noqa: ARG002 - of the protocol
+    def shrink(self, plan: Plan, seconds: float | None, stored: StoredRun | None = None) -> Reduction | None:  # noqa: ARG002 - of the protocol
         """Return None: the test decides what happens, not the plan."""
         return None
 

@@ -19,12 +19,20 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.interrupts import UNINTERRUPTED
 from splitbrain.harness.requirements import fault_kinds, for_campaign
-from splitbrain.harness.scenario import Ran, Scenario
-from splitbrain.harness.scenario.conduct import Events
+from splitbrain.harness.scenario import Scenario, ScenarioResult
 from splitbrain.harness.scenario.failure import Failure, explain
+from splitbrain.harness.scenario.faults import FaultPlan
+from splitbrain.harness.scenario.observer import ScenarioObserver
 from splitbrain.harness.scenario.runner import ScenarioRunner
-from splitbrain.harness.scenario.watch import Watcher
-from splitbrain.harness.subjects.base import Reduction, Result, Task, effects_of, result_of
+from splitbrain.harness.subjects.base import (
+    SHRINK_S,
+    Reduction,
+    Result,
+    StoredRun,
+    Task,
+    effects_of,
+    result_of,
+)
 from splitbrain.harness.subjects.settings import load_test
 
 if TYPE_CHECKING:
@@ -48,7 +56,7 @@ class ScenarioSubject:
         self.watch: tuple[str, ...] = ()
         self.shows_output = False
         self.on_order: Callable[[int], None] = lambda _: None
-        self.last: Ran | None = None
+        self.last: ScenarioResult | None = None
 
     @classmethod
     def load(cls, test: str) -> Self:
@@ -98,26 +106,28 @@ class ScenarioSubject:
         """Run a plan, and describe what happens."""
         return self.explain(plan.config, self.simulate(plan.config, plan.seed, _events_of(plan))).text()
 
-    def shrink(self, plan: Plan, seconds: float) -> Reduction | None:
+    def shrink(self, plan: Plan, seconds: float | None, stored: StoredRun | None = None) -> Reduction | None:  # noqa: ARG002 - too quick to report
         """Find the fewest and shortest faults with which the seed fails in the same way."""
         from splitbrain.harness.subjects.scenario_store import plan_of  # noqa: PLC0415 - see the module
 
         ran = self.simulate(plan.config, plan.seed, _events_of(plan))
         if ran.valid != "invalid":
             return None
-        failure = self.explain(plan.config, ran, shrink_s=seconds)
-        return Reduction(plan_of(plan.config, plan.seed, failure.ran), failure.text())
+        failure = self.explain(plan.config, ran, shrink_s=seconds or SHRINK_S)
+        if failure.search is None:
+            return None
+        return Reduction(plan_of(plan.config, plan.seed, failure.ran), failure.text(), failure.search)
 
     def simulate(
-        self, config: Config, seed: int, events: Events | None = None, *, is_quiet: bool = True
-    ) -> Ran:
+        self, config: Config, seed: int, events: FaultPlan | None = None, *, is_quiet: bool = True
+    ) -> ScenarioResult:
         """Run one seed, or search its event orders if the configuration asks for that."""
         runner = ScenarioRunner(self.function, config)
         if runner.settings.search is not None and not runner.settings.late:
             return runner.search(seed, events, self.on_order)
-        return runner.run(seed, events, Watcher() if is_quiet else None)
+        return runner.run(seed, events, ScenarioObserver() if is_quiet else None)
 
-    def explain(self, config: Config, ran: Ran, *, shrink_s: float = 0.0) -> Failure:
+    def explain(self, config: Config, ran: ScenarioResult, *, shrink_s: float = 0.0) -> Failure:
         """Shrink the faults of a run for so much CPU time, and record its timeline."""
         return explain(ScenarioRunner(self.function, config), ran, watch=self.watch, shrink_s=shrink_s)
 
@@ -133,5 +143,5 @@ class ScenarioSubject:
             return create(config, failure).run_dir
 
 
-def _events_of(plan: Plan | None) -> Events | None:
+def _events_of(plan: Plan | None) -> FaultPlan | None:
     return plan.faults if plan is not None and (plan.nodes or plan.faults) else None

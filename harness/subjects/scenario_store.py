@@ -16,7 +16,7 @@ from splitbrain.harness.record.facts import FaultRecord, RunRecord
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.requirements import for_campaign
 from splitbrain.harness.run.execute import Execution, seal
-from splitbrain.harness.scenario import Ran
+from splitbrain.harness.scenario import ScenarioResult
 from splitbrain.harness.scenario.failure import Failure
 from splitbrain.harness.sim.kernel.network import NetworkParams
 from splitbrain.harness.sim.messages.disk import DiskParams
@@ -27,7 +27,7 @@ DIGEST_CHARS = 8
 _SIMULATED = Evidence("proved", ("injected by the simulator",))
 
 
-def plan_of(config: Config, seed: int, ran: Ran | None = None) -> Plan:
+def plan_of(config: Config, seed: int, ran: ScenarioResult | None = None) -> Plan:
     """Return the plan of a seed; with `ran`, one that lists the nodes, faults and late events of that run."""
     config = replace(for_campaign(config), seed=seed)
     if ran is not None and config.scenario is not None:

@@ -16,7 +16,7 @@ from splitbrain.harness import own_code
 from splitbrain.harness.config import Config, ScenarioConfig
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.own_code import MAELSTROM
-from splitbrain.harness.scenario.conduct import LIMIT_S, check_kinds
+from splitbrain.harness.scenario.faults import LIMIT_S, check_kinds
 from splitbrain.harness.sim.patches import install as patches
 
 SCENARIO_WORKLOAD = "scenario"

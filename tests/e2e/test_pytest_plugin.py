@@ -94,7 +94,7 @@ def test_a_failing_seed_is_told_kept_and_run_first(tmp_path):
     assert "assert found == word\nE       AssertionError: assert b'nothing' == b'7'" in said, (
         "pytest's own words"
     )
-    assert "FAULT      begins: kill" in said
+    assert "FAULT      inject: kill" in said
     assert "n1         prints: listening" in said
     assert "enough for this failure" in said
     assert "invalid: not linearizable with model etcd-register" in said

@@ -43,7 +43,7 @@ def test_kademlia_does_not_find_what_it_has(tmp_path):
 def test_raftos_forgets_the_order_of_its_writes(tmp_path):
     install(tmp_path / "site-packages", "--no-deps", "msgpack", "raftos==0.2.6")
     found = run_example(tmp_path, "raftos_stale_read.py", "--fault", "kill")
-    assert "<== here the history went wrong" in found
+    assert "<== violation" in found
     assert "faults is enough for this failure" in found
 
 

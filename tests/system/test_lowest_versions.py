@@ -49,13 +49,13 @@ failing_run()
     "hypothesis": """
 import hypothesis
 from splitbrain import strategies
-from splitbrain.harness.shrink import polish
+from splitbrain.harness.shrink import numbers
 plan = hypothesis.find(
     strategies.plans(), lambda plan: any(op.at_us > 5000 for op in plan.ops),
     settings=hypothesis.settings(phases=[hypothesis.Phase.generate], derandomize=True),
 )
 tried = []
-polish.polish(plan, lambda smaller: tried.append(smaller) or True)
+numbers.shrink_numbers(plan, lambda smaller: tried.append(smaller) or True)
 assert tried
 """,
     "dask": """

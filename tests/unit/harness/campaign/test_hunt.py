@@ -13,9 +13,9 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.clusters.sim import base
 from splitbrain.harness.commands.hunt import HEADER, markdown, told
 from splitbrain.harness.config import Config
-from splitbrain.harness.shrink.attempt import DIED
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.verdict.signature import CRASH
 from splitbrain.raft.bugs import BUGS
 
 
@@ -106,7 +106,7 @@ def test_the_summary_counts_bugs_only():
     first = Find(3, 1.5, "linearizable", "register")
     trophies = [
         Trophy("stale-read", False, first, first, 4, 1.5, (2, 1)),
-        Trophy("vote-twice", False, Find(0, 0.2, DIED, "lock"), None, 9, 60.0),
+        Trophy("vote-twice", False, Find(0, 0.2, CRASH, "lock"), None, 9, 60.0),
         Trophy("commit-prior-term", False, runs=200, seconds=60.0),
         Trophy("transfer-too-early", True, runs=30, seconds=10.0),
     ]

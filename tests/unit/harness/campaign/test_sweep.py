@@ -23,10 +23,10 @@ from splitbrain.harness.console import Console
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.interrupts import held, interruptible, postponed
 from splitbrain.harness.plan.swarm import swarmed
-from splitbrain.harness.shrink.attempt import DIED
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Result, Task, failed
+from splitbrain.harness.verdict.signature import CRASH
 from splitbrain.raft.node import Node
 
 SMALL = Config(time_limit_s=0.5, rate_hz=20.0, recovery_s=0.5)
@@ -270,7 +270,7 @@ def test_a_node_in_an_endless_loop_ends_and_the_sweep_does_too(monkeypatch):
     monkeypatch.setattr(SimLoop, "patience_s", 0.1)
     monkeypatch.setattr(Node, "_snapshot_is_due", goes_round)
     result = run_task(Task(msgspec.structs.replace(SMALL, faults=(), nodes=3), 1, keep=False))
-    assert DIED in result.broken
+    assert CRASH in result.broken
 
 
 def test_failures_are_grouped_and_the_worst_verdict_counts():

@@ -14,7 +14,7 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.commands import maelstrom
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan.search import varied
-from splitbrain.harness.shrink.edits import with_time_to_agree
+from splitbrain.harness.shrink.edits import with_recovery_of
 from splitbrain.harness.workloads.maelstrom import WORKLOADS
 from splitbrain.harness.workloads.maelstrom.messages import MistakeError
 from tests.tiers import cases
@@ -165,6 +165,6 @@ def test_seeds_and_smaller_plans_leave_nodes_the_time_to_agree():
     assert varied(config, 3, ()) == config
     plan = plans.draw(config, 1)
     hasty = msgspec.structs.replace(plan, config=msgspec.structs.replace(config, recovery_s=0.0))
-    assert with_time_to_agree(hasty, plan).config.recovery_s == 10
+    assert with_recovery_of(hasty, plan).config.recovery_s == 10
     unread = msgspec.structs.replace(hasty, final=())
-    assert with_time_to_agree(unread, plan) == unread
+    assert with_recovery_of(unread, plan) == unread

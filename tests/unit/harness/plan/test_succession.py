@@ -15,7 +15,8 @@ from splitbrain.harness.plan import focus, search
 from splitbrain.harness.run.execute import checked
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.shrink.attempt import attempt
-from splitbrain.harness.shrink.shrinker import Budget, shrink
+from splitbrain.harness.shrink.driver import Budget
+from splitbrain.harness.shrink.simulated import shrink
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
@@ -111,16 +112,16 @@ def test_of_many_turns_and_operations_a_few_are_left():
     """No turn can simply be left out: the later ones wait for its election."""
     plan = plans.read(Path(__file__).parents[3] / "plans" / "forgotten-vote.json")
     shrunk = shrink(plan, Budget(seconds=1e9, attempts=80))
-    assert not shrunk.attempt.violations[0].inside
+    assert not shrunk.run.violations[0].inside
     assert (len(plan.ops), len(plan.faults)) == (194, 23)
-    assert len(shrunk.plan.ops) <= 5
-    assert len(shrunk.plan.faults) <= 3
+    assert len(shrunk.case.ops) <= 5
+    assert len(shrunk.case.faults) <= 3
 
 
 def test_a_run_is_the_same_without_the_faults_that_never_struck():
     plan = plans.draw(Config(faults=("succession",), time_limit_s=2.0, via="own"), 1)
     whole = attempt(plan)
-    fewer = edits.without_unused(plan, whole.record.faults)
+    fewer = edits.without_untriggered(plan, whole.record.faults)
     assert 0 < len(fewer.faults) < len(plan.faults)
     seen, again = (
         [(op.time_ns, op.type, op.value) for op in run.ops if op.process != "nemesis"]

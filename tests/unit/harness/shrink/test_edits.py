@@ -1,7 +1,5 @@
 """Edits of plans: what goes, what stays, and that what comes out can be stored and replayed."""
 
-from collections import Counter
-
 import msgspec
 import pytest
 from hypothesis import given, settings
@@ -14,8 +12,7 @@ from splitbrain.harness.seeds import Streams
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.shrink.attempt import Violation, attempt
 from splitbrain.harness.shrink.burst import burst
-from splitbrain.harness.shrink.grow import Core, Cores, core_of, grown
-from splitbrain.harness.shrink.nudge import guess
+from splitbrain.harness.shrink.mutations import mutate
 from splitbrain.nemesis.plan.faults import Kill, Latency, Loss, Partition
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
@@ -152,7 +149,7 @@ def test_a_cas_becomes_a_write_of_its_new_value(plan):
 @given(st.integers(0, 10_000), st.floats(0.3, 0.95))
 def test_guesses_are_plans_that_can_be_stored_and_read(tmp_path_factory, seed, keep):
     base = plans.draw(Config(time_limit_s=4.0, rate_hz=40.0, keys=2), seed=5)
-    guessed = guess(base, Streams(seed).stream("test"), keep)
+    guessed = mutate(base, Streams(seed).stream("test"), keep)
     if guessed is not None:
         assert len(guessed.ops) + len(guessed.faults) <= len(base.ops) + len(base.faults)
         assert guessed.seed == base.seed
@@ -184,45 +181,14 @@ def test_cutting_off_the_end_after_a_broken_invariant_keeps_it():
 
 @settings(max_examples=30, deadline=None)
 @given(st.integers(0, 10_000))
-def test_bursts_and_grown_plans_are_small_and_can_be_stored_and_read(tmp_path_factory, seed):
+def test_bursts_are_small_and_can_be_stored_and_read(tmp_path_factory, seed):
     rng = Streams(seed).stream("test")
     base = plans.draw(Config(time_limit_s=4.0, rate_hz=40.0, keys=2), seed=5)
-    first = burst(base, rng)
-    more = grown(Core(replace(first, faults=first.faults[:4]), 200, "invariant"), base, rng)
-    for plan in (first, more):
-        assert plan.seed == base.seed
-        assert len(plan.faults) <= 5
-        assert len(plan.ops) + len(plan.final) <= 16
-        assert stored_and_read(plan, tmp_path_factory.mktemp("plan")) == plan
-
-
-def test_a_grown_plan_is_the_same_until_its_invariant_was_broken():
-    """Only what comes after it is new, so it is broken again at the same moment."""
-    base = plans.draw(Config(nodes=3, time_limit_s=4.0, rate_hz=20.0, bug="vote-twice"), seed=1)
-    rng = Streams(1).stream("test")
-    runs = ((plan, attempt(plan)) for _ in range(400) if (plan := burst(base, rng)))
-    core = next(core for plan, run in runs if (core := core_of(plan, run)) is not None)
-    for _ in range(5):
-        found = next(one for one in attempt(grown(core, base, rng)).violations if one.inside)
-        assert (found.what, found.time_ns // 1_000_000 + 1) == (core.what, core.broken_ms)
-
-
-def test_a_grown_plan_adds_no_element_twice():
-    """A correct store shows such an element twice, and the checker of sets calls that a duplicate."""
-    base = plans.draw(Config(workload="set-full", time_limit_s=1.0, rate_hz=20.0), seed=1)
-    rng = Streams(1).stream("test")
-    for _ in range(50):
-        more = grown(Core(replace(burst(base, rng), faults=()), 200, "invariant"), base, rng)
-        added = [(op.key, op.value) for op in more.ops if op.f == "add"]
-        assert len(added) == len(set(added))
-
-
-def test_each_broken_invariant_has_the_same_share_of_what_is_grown(plan):
-    cores = Cores()
-    for number in range(100):
-        cores.keep(Core(plan, number, "often"))
-    cores.keep(Core(plan, 0, "seldom"))
-    assert Counter(cores.next().what for _ in range(20)) == {"often": 10, "seldom": 10}
+    plan = burst(base, rng)
+    assert plan.seed == base.seed
+    assert len(plan.faults) <= 5
+    assert len(plan.ops) + len(plan.final) <= 16
+    assert stored_and_read(plan, tmp_path_factory.mktemp("plan")) == plan
 
 
 def test_nodes_with_other_names_do_and_suffer_the_same():

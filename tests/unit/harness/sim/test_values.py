@@ -11,9 +11,9 @@ import pytest
 import splitbrain
 from splitbrain.harness.scenario import run
 from splitbrain.harness.scenario.failure import explain
+from splitbrain.harness.scenario.observer import ScenarioObserver
 from splitbrain.harness.scenario.runner import ScenarioRunner
-from splitbrain.harness.scenario.values import Recorder, Wanted
-from splitbrain.harness.scenario.watch import Watcher
+from splitbrain.harness.scenario.variables import VariableRecorder, WatchList
 from splitbrain.harness.sim.kernel.loop import SimDeadlock
 from splitbrain.harness.subjects.settings import configure
 
@@ -53,7 +53,9 @@ def runner_of(scenario):
 
 
 def first_failure(scenario):
-    return next(one for seed in range(100) if (one := runner_of(scenario).run(seed, watcher=Watcher())).error)
+    return next(
+        one for seed in range(100) if (one := runner_of(scenario).run(seed, watcher=ScenarioObserver())).error
+    )
 
 
 def test_the_story_of_a_race_marks_where_it_parts_from_a_seed_that_passes():
@@ -67,10 +69,10 @@ def test_the_story_of_a_race_marks_where_it_parts_from_a_seed_that_passes():
 
 
 def recorded(scenario, **wanted):
-    watcher = Watcher(Wanted(**wanted))
+    watcher = ScenarioObserver(WatchList(**wanted))
     ran = run(scenario, 0, watcher=watcher)
     assert ran.valid == "valid", ran.lines
-    return [change.what for change in watcher.recorder.changes]
+    return [change.text for change in watcher.recorder.changes]
 
 
 def test_what_changes_in_place_is_told_once_whoever_holds_it():
@@ -127,20 +129,20 @@ def test_a_thread_is_seen_and_whoever_traced_before_goes_on():
 
 
 def test_the_recorder_changes_nothing():
-    watcher = Watcher(Wanted(["balance", "before"]))
+    watcher = ScenarioObserver(WatchList(["balance", "before"]))
     with_it, without = run(lost_update, 3, watcher=watcher), run(lost_update, 3)
     assert with_it.trace == without.trace
     assert watcher.recorder.changes
 
 
 def test_it_ends_where_there_is_too_much(monkeypatch):
-    monkeypatch.setattr("splitbrain.harness.scenario.values.CHANGES_MAX", 5)
-    found = Recorder(Wanted(["number"]), lambda: (0, "test", 0))
+    monkeypatch.setattr("splitbrain.harness.scenario.variables.CHANGES_MAX", 5)
+    found = VariableRecorder(WatchList(["number"]), lambda: (0, "test", 0))
     with found:
         count(100)
         count(100)
     assert len(found.changes) == 5
-    assert not found.is_whole
+    assert not found.is_complete
 
 
 def count(most):
@@ -168,8 +170,8 @@ def test_the_first_answer_of_a_kind_is_told_however_often_it_comes_again():
 
         await sim.eventually(never, within=20)
 
-    story = explain(runner_of(waits), runner_of(waits).run(0, watcher=Watcher())).story
-    changed = [line for line in story if "hears from n1: b'new'" in line]
+    story = explain(runner_of(waits), runner_of(waits).run(0, watcher=ScenarioObserver())).story
+    changed = [line for line in story if "receives from n1: b'new'" in line]
     assert 1 <= float(changed[0].split()[0]) < 1.1
     assert not any("sim = " in line for line in story)
 

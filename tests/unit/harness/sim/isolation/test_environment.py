@@ -10,7 +10,7 @@ import socket
 import pytest
 
 from splitbrain.harness.scenario.execute import run
-from splitbrain.harness.scenario.watch import Watcher
+from splitbrain.harness.scenario.observer import ScenarioObserver
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.world import World
 
@@ -144,7 +144,7 @@ def test_each_life_logs_to_its_own_file(tmp_path, monkeypatch):
         await asyncio.sleep(1)
 
     before = [*logging.root.handlers], logging.root.level, logging.Logger.callHandlers
-    watcher = Watcher()
+    watcher = ScenarioObserver()
     assert run(scenario, 1, watcher=watcher).valid == "valid"
     assert found == [("n1", "of n1\n"), ("n2", "of n2\n")]
     assert [event.what for event in watcher.events if "of n" in event.what] == [

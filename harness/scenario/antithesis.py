@@ -1,0 +1,160 @@
+"""Redirects the assertions of the Antithesis SDK (`antithesis.assertions`) to `harness.properties`.
+
+Programs import these functions by name, some before the run, so the code object of each function is replaced for the
+length of the run. No private part of the SDK is used. It is slow to import, so it is patched when a program imports it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import importlib.util
+import operator
+import sys
+import types
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from splitbrain.harness import properties
+
+MODULE = "antithesis.assertions"
+HANDLERS_NAME = "_splitbrain_heard"  # the variable of that module through which the patched code calls us
+_RELATIONS: Mapping[str, Callable[[Any, Any], bool]] = {
+    "greater_than": operator.gt, "greater_than_or_equal_to": operator.ge,
+    "less_than": operator.lt, "less_than_or_equal_to": operator.le,
+}  # fmt: skip
+
+
+@contextlib.contextmanager
+def redirected() -> Iterator[None]:
+    """Redirect the SDK's assertions within this context."""
+    if any(isinstance(one, _Finder) for one in sys.meta_path):  # a run in a run
+        yield
+        return
+    with contextlib.ExitStack() as changed:
+        if (loaded := sys.modules.get(MODULE)) is not None:
+            changed.enter_context(_patched(loaded))
+        finder = _Finder(lambda module: changed.enter_context(_patched(module)))
+        sys.meta_path.insert(0, finder)
+        try:
+            yield
+        finally:
+            sys.meta_path.remove(finder)
+
+
+class _Finder:
+    """Patches the module when it is imported."""
+
+    def __init__(self, change: Callable[[types.ModuleType], object]) -> None:
+        self._change = change
+        self._is_searching = False
+
+    def find_spec(self, name: str, _path: Any = None, _target: Any = None) -> Any:
+        """Find the module, and wrap its loader."""
+        if name != MODULE or self._is_searching:
+            return None
+        self._is_searching = True
+        try:
+            spec = importlib.util.find_spec(name)
+        finally:
+            self._is_searching = False
+        if spec is not None and spec.loader is not None:
+            run, change = spec.loader.exec_module, self._change
+
+            def execute(module: types.ModuleType) -> None:
+                run(module)
+                change(module)
+
+            spec.loader.exec_module = execute  # type: ignore[method-assign]
+        return spec
+
+
+@contextlib.contextmanager
+def _patched(module: types.ModuleType) -> Iterator[None]:
+    functions = {
+        name: found
+        for name in _HANDLERS
+        if isinstance(found := getattr(module, name, None), types.FunctionType)
+    }
+    before = {name: function.__code__ for name, function in functions.items()}
+    setattr(module, HANDLERS_NAME, _HANDLERS)
+    try:
+        for name, function in functions.items():
+            function.__code__ = _codes()[name]
+        yield
+    finally:
+        for name, function in functions.items():
+            function.__code__ = before[name]
+        delattr(module, HANDLERS_NAME)
+
+
+@functools.cache
+def _codes() -> Mapping[str, types.CodeType]:
+    """Compile, for each function, code that calls its handler."""
+    made: dict[str, Any] = {}
+    for name in _HANDLERS:
+        exec(f"def {name}(*args, **kwargs): {HANDLERS_NAME}[{name!r}](*args, **kwargs)", made)  # noqa: S102 - names of ours
+    return {name: made[name].__code__ for name in _HANDLERS}
+
+
+def _always(condition: Any, message: str, details: Mapping[str, Any] | None = None) -> None:
+    properties.always(condition, message, **_named(details))
+
+
+def _sometimes(condition: Any, message: str, details: Mapping[str, Any] | None = None) -> None:  # noqa: ARG001 - as theirs
+    properties.sometimes(condition, message)
+
+
+def _reachable(message: str, details: Mapping[str, Any] | None = None) -> None:  # noqa: ARG001 - as theirs
+    properties.sometimes(True, message)
+
+
+def _unreachable(message: str, details: Mapping[str, Any] | None = None) -> None:
+    properties.always(False, message, **_named(details))
+
+
+def _always_compared(
+    relation: Callable[[Any, Any], bool], left: Any, right: Any, message: str, details: Any = None
+) -> None:
+    properties.always(relation(left, right), message, **{"left": left, "right": right, **_named(details)})
+
+
+def _sometimes_compared(
+    relation: Callable[[Any, Any], bool],
+    left: Any,
+    right: Any,
+    message: str,
+    details: Any = None,  # noqa: ARG001 - as theirs
+) -> None:
+    properties.sometimes(relation(left, right), message)
+
+
+def _always_some(named: Mapping[str, Any], message: str, details: Any = None) -> None:
+    properties.always(any(named.values()), message, **{**named, **_named(details)})
+
+
+def _sometimes_all(named: Mapping[str, Any], message: str, details: Any = None) -> None:  # noqa: ARG001 - as theirs
+    properties.sometimes(all(named.values()), message)
+
+
+def _named(details: Any) -> dict[str, Any]:
+    return {str(name): value for name, value in details.items()} if isinstance(details, Mapping) else {}
+
+
+_HANDLERS: Mapping[str, Callable[..., None]] = {
+    "always": _always,
+    "always_or_unreachable": _always,
+    "sometimes": _sometimes,
+    "reachable": _reachable,
+    "unreachable": _unreachable,
+    "always_some": _always_some,
+    "sometimes_all": _sometimes_all,
+    **{
+        f"always_{name}": functools.partial(_always_compared, relation)
+        for name, relation in _RELATIONS.items()
+    },
+    **{
+        f"sometimes_{name}": functools.partial(_sometimes_compared, relation)
+        for name, relation in _RELATIONS.items()
+    },
+}

@@ -1,0 +1,73 @@
+"""Collects the assertions of a run's programs: `harness.properties` and those of the Antithesis SDK."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from splitbrain.harness import properties
+from splitbrain.harness.scenario import antithesis
+from splitbrain.harness.scenario.observer import ASSERTION_FAILED
+from splitbrain.harness.scenario.variables import Location, current_location, cut, shown
+from splitbrain.harness.sim.world import World
+
+BROKEN_MAX = 30
+BUGGIFY_PROBABILITY = 0.25  # that a run enables a given rare path
+
+
+class Assertions:
+    """The outcome of all assertions; satisfies `properties.Listener`.
+
+    Attributes:
+        broken: a message for each `always` that failed, by its name.
+        reached: for each `sometimes`, whether it ever held.
+        location: where the first `always` failed.
+    """
+
+    def __init__(self, world: World) -> None:
+        self.broken: dict[str, str] = {}
+        self.reached: dict[str, bool] = {}
+        self.location: Location | None = None
+        self._world = world
+        self._rare: dict[str, tuple[random.Random, bool]] = {}
+
+    def always(
+        self,
+        holds: bool,  # noqa: FBT001 - as asserted
+        what: str,
+        details: Mapping[str, Any],
+        location: Location | None = None,
+    ) -> None:
+        """Record the first failure of an assertion; the default location is the line that is running."""
+        if holds or what in self.broken or len(self.broken) >= BROKEN_MAX:
+            return
+        if self.location is None:
+            self.location = location or current_location()
+        host = self._world.current().host.name
+        values = ", ".join(f"{name} = {cut(shown(value))}" for name, value in details.items())
+        message = f'"{what}" does not hold{f": {values}" if values else ""}'
+        self.broken[what] = f"{host}: {message}"
+        self._world.emit(host, f"{ASSERTION_FAILED}: {message}")
+
+    def sometimes(self, holds: bool, what: str) -> None:  # noqa: FBT001 - as asserted
+        """Record whether a condition ever held."""
+        self.reached[what] = self.reached.get(what, False) or holds
+
+    def buggify(self, name: str, probability: float) -> bool:
+        """Decide whether to take a rare path, from a random stream of its name."""
+        if name not in self._rare:
+            stream = self._world.streams.stream(f"buggify/{name}")
+            self._rare[name] = stream, stream.random() < BUGGIFY_PROBABILITY
+        rng, is_enabled = self._rare[name]
+        taken = is_enabled and rng.random() < probability
+        if taken:
+            self._world.emit(self._world.current().host.name, f"takes the rare path {name!r}")
+        return taken
+
+    @contextlib.contextmanager
+    def listening(self) -> Iterator[None]:
+        """Collect the assertions that are made within this context."""
+        with properties.listening(self), antithesis.redirected():
+            yield

@@ -1,0 +1,279 @@
+"""`Sim`, the argument of a scenario: it adds hosts, controls the network and records operations."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import copy
+import heapq
+import importlib
+import inspect
+import math
+import random
+import sys
+import types
+from collections.abc import Callable, Collection, Coroutine, Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from splitbrain.checkers.history import Op, is_transaction
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.scenario.assertions import Assertions
+from splitbrain.harness.scenario.variables import location_of_function
+from splitbrain.harness.sim.isolation.modules import rebind
+from splitbrain.harness.sim.world import World
+from splitbrain.harness.sim.world.host import Host
+
+Test = Callable[[], Coroutine[Any, Any, Any]]
+Scenario = Callable[["Sim"], Test]
+
+OPS_MAX = 1_000_000
+
+
+class Operation:
+    """An operation in flight; see `Sim.operation`."""
+
+    def __init__(self) -> None:
+        self.outcome: tuple[str, Any, str | None] | None = None
+
+    def done(self, value: Any = None, *, ok: bool = True, node: str | None = None) -> None:
+        """Record the response: it succeeded with this result, or (`ok=False`) it definitely had no effect."""
+        self.outcome = ("ok" if ok else "fail", value, node)
+
+
+class Sim:
+    """The argument of a scenario.
+
+    Attributes:
+        world: the hosts and the network.
+        arg: the value of `--arg`, or None.
+        model: the name of the model that recorded operations must fit; None checks only the test itself.
+        ops: the history so far.
+        claims: the outcome of the assertions.
+    """
+
+    def __init__(self, world: World, arg: str | None = None) -> None:
+        self.world = world
+        self.arg = arg
+        self.model: str | None = None
+        self.ops: list[Op] = []
+        self.claims = Assertions(world)
+        self._free: list[int] = []
+        self._processes = 0
+
+    def node(self, name: str, program: Callable[[Host], Coroutine[Any, Any, Any]] | str) -> Host:
+        """Add a host that runs `program(host)` at each start, or `main()` of ``"package.module:main"``.
+
+        The latter is a program as it is started in production: a plain function that calls `asyncio.run`, or async.
+        """
+        if isinstance(program, str):
+            spec = program
+            if not all(spec.partition(":")[::2]):
+                raise ConfigError(f"the program of node {name!r} is {spec!r}; give MODULE:FUNCTION")
+            return self.world.host(name, lambda: _main_of(spec))
+        if not callable(program):
+            raise ConfigError(
+                f"the program of node {name!r} is {program!r}; give an async function of one host, or MODULE:FUNCTION"
+            )
+        host = self.world.host(name, lambda: rebind(program)(host))
+        return host
+
+    def isolate(self, *packages: str) -> None:
+        """Let each life of each host have these installed packages to itself, as it has the program's own modules.
+
+        Raises:
+            ConfigError: one of them is not loaded.
+        """
+        for package in packages:
+            if package not in sys.modules:
+                raise ConfigError(
+                    f"sim.isolate({package!r}): no such package is imported; import it in the scenario"
+                )
+        assert self.world.switch is not None, "set before the factory is called"
+        self.world.switch.isolate(packages)
+
+    def stream(self, name: str) -> random.Random:
+        """A random stream of this seed for the test's own choices."""
+        return self.world.streams.stream(f"test/{name}")
+
+    def partition(self, *groups: str | Collection[str], one_way: bool = False) -> None:
+        """Cut the links between hosts, or between groups of them, until `heal`; the test's own host is ``"test"``.
+
+        Args:
+            groups: two or more.
+            one_way: nothing passes from the first to the others, and everything back.
+        """
+        links = self._links("partition", groups, one_way=one_way)
+        self.world.network.control.cut.update(links)
+        self._emit("partition", groups)
+
+    def heal(self) -> None:
+        """End all that `partition` has cut."""
+        self.world.network.control.cut.clear()
+        self._emit("heal")
+
+    def hold(self, *groups: str | Collection[str], one_way: bool = False) -> None:
+        """Let all messages between hosts wait until `release`; arguments as for `partition`."""
+        self.world.network.control.hold(self._links("hold", groups, one_way=one_way))
+        self._emit("hold", groups)
+
+    def release(self, *groups: str | Collection[str]) -> None:
+        """Let messages arrive that `hold` has kept, in their order: those between these hosts, or all."""
+        control = self.world.network.control
+        control.release(self._links("release", groups) if groups else list(control.held))
+        self._emit("release", groups)
+
+    def _links(
+        self, what: str, groups: Sequence[str | Collection[str]], *, one_way: bool = False
+    ) -> list[tuple[str, str]]:
+        """Both directions of each link between two groups."""
+        sides = [(group,) if isinstance(group, str) else tuple(group) for group in groups]
+        unknown = [name for side in sides for name in side if name not in self.world.hosts]
+        if unknown or len(sides) < 2:
+            known = ", ".join(self.world.hosts)
+            why = f"there is no host {unknown[0]!r}" if unknown else "it takes two hosts or groups of hosts"
+            raise ConfigError(f"sim.{what}: {why}; the hosts are {known}")
+        pairs = [
+            (a, b)
+            for index, side in enumerate(sides)
+            for other in sides[index + 1 :]
+            for a in side
+            for b in other
+        ]
+        return pairs if one_way else [*pairs, *((b, a) for a, b in pairs)]
+
+    def _emit(self, what: str, groups: Sequence[str | Collection[str]] = ()) -> None:
+        sides = (group if isinstance(group, str) else " ".join(group) for group in groups)
+        self.world.emit("test", f"{what} {' | '.join(sides)}".rstrip())
+
+    def always(self, condition: Callable[[], Any], what: str) -> None:
+        """Something must hold from now on, after every step of every program; `what` names it.
+
+        The condition is a plain function without arguments that changes nothing, as
+        ``lambda: sum(node.leads for node in nodes) <= 1``.
+        """
+        if not isinstance(condition, types.FunctionType) or inspect.iscoroutinefunction(condition):
+            raise ConfigError(f"sim.always({condition!r}): give a plain function without arguments")
+        world = self.world
+
+        def check() -> None:
+            details = {}
+            try:
+                holds = bool(condition())
+            except Exception as error:  # noqa: BLE001 - what cannot be looked at does not hold
+                holds, details["it"] = False, f"raised {error!r}"
+            if not holds:
+                world.checks = tuple(one for one in world.checks if one is not check)
+                details = {**inspect.getclosurevars(condition).nonlocals, **details}
+                self.claims.always(False, what, details, location_of_function(condition))
+
+        world.checks = (*world.checks, check)
+
+    async def eventually(self, condition: Callable[[], Any], *, within: float, every: float = 0.01) -> Any:
+        """Wait until a condition holds, an async one too, and return what it returned.
+
+        Args:
+            condition: is called again and again. What it raises counts as no, while there is time.
+            within: virtual seconds.
+            every: virtual seconds between two calls.
+
+        Raises:
+            AssertionError: it never held.
+        """
+        return await eventually(condition, within=within, every=every)
+
+    @contextlib.contextmanager
+    def operation(self, f: str, key: Any = None, value: Any = None) -> Iterator[Operation]:
+        """Record an operation: ok or fail if `done` is called, else info, also where the body raises an OSError."""
+        for part in (key, value):
+            _check_json(f, part)
+        process = heapq.heappop(self._free) if self._free else self._fresh()
+        self._record(process, "invoke", f, key=key, value=value)
+        operation = Operation()
+        error: str | None = None
+        try:
+            yield operation
+        except OSError as raised:  # TimeoutError and every broken connection
+            error = type(raised).__name__
+        except asyncio.IncompleteReadError as raised:
+            error = type(raised).__name__
+        finally:
+            outcome = operation.outcome
+            if outcome is not None:
+                _check_json(f, outcome[1])
+            if outcome is None:
+                self._record(process, "info", f, key=key, value=value, error=error or "unknown")
+            else:
+                heapq.heappush(self._free, process)
+                result = _recorded_value(value, outcome[1]) if outcome[0] == "ok" else value
+                self._record(process, outcome[0], f, key=key, value=result, node=outcome[2])
+
+    def _fresh(self) -> int:
+        self._processes += 1
+        return self._processes - 1
+
+    def _record(self, process: int | str, type_: Any, f: str, **fields: Any) -> None:
+        if len(self.ops) >= OPS_MAX:
+            raise ConfigError(f"the scenario recorded {OPS_MAX} lines; let it end earlier")
+        now_ns = self.world.loop.now_us * 1000
+        if self.ops:  # lines of one time would be concurrent, and a client could not see its own write
+            now_ns = max(now_ns, self.ops[-1].time_ns + 1)
+        kept = copy.deepcopy(fields)  # the program may go on using its lists
+        self.ops.append(Op(index=len(self.ops), time_ns=now_ns, process=process, type=type_, f=f, **kept))
+
+
+async def eventually(condition: Callable[[], Any], *, within: float, every: float) -> Any:
+    """Wait until a condition holds, on any event loop; see `Sim.eventually`."""
+    loop = asyncio.get_running_loop()
+    until_s = loop.time() + within
+    while True:
+        try:
+            found = condition()
+            found = await found if inspect.isawaitable(found) else found
+            outcome = f"it returned {found!r}"
+        except Exception as error:  # noqa: BLE001 - a node that does not answer yet
+            found, outcome = None, f"it raised {error!r}"
+        if found:
+            return found
+        if loop.time() >= until_s:
+            name = getattr(condition, "__qualname__", repr(condition))
+            raise AssertionError(f"{name} did not hold within {within:g} s; in the end {outcome}")
+        await asyncio.sleep(every)
+
+
+def _recorded_value(argument: Any, result: Any) -> Any:
+    """Return the value of a successful operation: its result, or its argument if it has no fitting result."""
+    is_other = is_transaction(argument) and not is_transaction(result)
+    return argument if result is None or is_other else result
+
+
+def _check_json(f: str, part: Any) -> None:
+    """Reject a value that cannot be stored as JSON."""
+    if part is None or isinstance(part, (bool, int, str)):
+        return
+    try:
+        msgspec.json.encode(part)
+        _check_numbers(part)
+    except (TypeError, ValueError, OverflowError) as error:
+        raise ConfigError(f"the scenario recorded {f} of {part!r}, which is no JSON: {error}") from None
+
+
+def _check_numbers(part: Any) -> None:
+    """Numbers that JSON does not have would be written as null."""
+    if isinstance(part, float) and not math.isfinite(part):
+        raise ValueError(f"{part} is no number of it")
+    if isinstance(part, (list, tuple)):
+        for inner in part:
+            _check_numbers(inner)
+    elif isinstance(part, dict):
+        _check_numbers(list(part.values()))
+
+
+async def _main_of(spec: str) -> Any:
+    """Import a program and run it, as `python -m` would; its own thread lets it call `asyncio.run`."""
+    module, _, name = spec.partition(":")
+    main = getattr(importlib.import_module(module), name)
+    if inspect.iscoroutinefunction(main):
+        return await main()
+    return await asyncio.to_thread(main)

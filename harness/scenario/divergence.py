@@ -1,0 +1,100 @@
+"""Where two runs diverge: two runs of one seed, or a failing run and runs that pass."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from splitbrain.checkers.history import Op
+from splitbrain.harness.scenario.execute import ScenarioResult
+from splitbrain.harness.scenario.faults import FaultPlan
+from splitbrain.harness.scenario.observer import ScenarioObserver
+from splitbrain.harness.scenario.variables import Change, WatchList
+
+SEEDS_TRIED, PASSING_SEEDS = 10, 3
+_ADDRESS = re.compile(r" at 0x[0-9a-f]+")  # in the messages of exceptions; it does not affect the run
+
+Rerun = Callable[[int, FaultPlan, ScenarioObserver], ScenarioResult]
+
+
+class Divergence(NamedTuple):
+    """The first change of a variable that passing runs do not have, and what they have instead."""
+
+    change: int
+    note: str
+
+
+def difference(first: ScenarioResult, second: ScenarioResult) -> str | None:
+    """Describe the first difference between two runs of one seed; None if there is none."""
+    for a, b in zip(first.ops, second.ops, strict=False):
+        if a != b:
+            return f"two runs of seed {first.seed} differ: first {_encoded(a)}, then {_encoded(b)}"
+    ends = [
+        (len(run.ops), run.sim_seconds, _ADDRESS.sub("", "\n".join(run.lines))) for run in (first, second)
+    ]
+    if ends[0] != ends[1]:
+        return (
+            f"two runs of seed {first.seed} end differently: first {_ending(first)}, then {_ending(second)}"
+        )
+    return None
+
+
+def first_divergence(
+    changes: Sequence[Change],
+    failed: ScenarioResult,
+    watched: WatchList,
+    rerun: Rerun,
+    on_time: Rerun | None = None,
+) -> Divergence | None:
+    """Compare the changes of a failing run with those of passing runs.
+
+    The reference is the same seed without its late events (`on_time`) or without its faults. If there is no such run,
+    other seeds serve, up to the point at which they disagree with each other.
+    """
+
+    def passing(run: Rerun, seed: int, faults: FaultPlan) -> list[Sequence[Change]]:
+        observer = ScenarioObserver(watched)
+        is_valid = run(seed, faults, observer).valid == "valid"
+        return [observer.recorder.changes] if is_valid and observer.recorder is not None else []
+
+    if not changes:
+        return None
+    if on_time is not None:
+        return _compare(changes, passing(on_time, failed.seed, failed.events), "the run without late events")
+    if failed.events and (references := passing(rerun, failed.seed, ())):
+        return _compare(changes, references, "the run without faults")
+    others = (
+        run
+        for seed in range(SEEDS_TRIED)
+        if seed != failed.seed
+        for run in passing(rerun, seed, failed.events)
+    )
+    references = list(itertools.islice(others, PASSING_SEEDS))
+    return _compare(changes, references, "a seed that passes") if len(references) > 1 else None
+
+
+def _compare(
+    changes: Sequence[Change], references: Sequence[Sequence[Change]], name: str
+) -> Divergence | None:
+    for index, (change, *others) in enumerate(itertools.zip_longest(changes, *references)):
+        expected = {(other.text, other.location) if other is not None else None for other in others}
+        if len(expected) != 1:
+            return None
+        (reference,) = expected
+        if change is None or (change.text, change.location) != reference:
+            note = f"has {reference[0]} here" if reference is not None else "does not get here"
+            return Divergence(min(index, len(changes) - 1), f"{name} {note}")
+    return None
+
+
+def _ending(run: ScenarioResult) -> str:
+    failure = f"({run.lines[0][:200]})" if run.lines else "without a failure"
+    return f"after {len(run.ops)} lines and {run.sim_seconds:g} s, {failure}"
+
+
+def _encoded(op: Op) -> str:
+    from splitbrain.checkers.formats import encode_op  # noqa: PLC0415 - rare, and slow to import
+
+    return encode_op(op).decode().strip()[:200]

@@ -1,0 +1,144 @@
+"""The faults of a scenario's run: drawn for its nodes, fitted to its length, injected beside its test."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+import msgspec
+
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.scenario.context import Test
+from splitbrain.harness.sim.world import World
+from splitbrain.harness.timeline.events import NEMESIS
+from splitbrain.nemesis.live.nemesis import Nemesis
+from splitbrain.nemesis.plan.composition import kinds_in, parse
+from splitbrain.nemesis.plan.faults import FaultError
+from splitbrain.nemesis.plan.kinds import FaultKind, kind
+from splitbrain.nemesis.plan.schedule import FaultEvent, draw
+
+LIMIT_S = 20.0  # the default duration of faults
+
+FaultPlan = tuple[FaultEvent, ...]
+Observer = Callable[[str, str], None]
+
+
+def check_kinds(kinds: Sequence[str]) -> None:
+    """Raise `ConfigError` for a kind of fault that does not exist, or that no scenario can have."""
+    try:
+        for name in kinds_in(parse(one) for one in kinds):
+            _check_kind(kind(name))
+    except FaultError as error:
+        raise ConfigError(str(error)) from None
+
+
+def draw_faults(world: World, kinds: Sequence[str], limit_s: float) -> FaultPlan:
+    """Draw faults for so many seconds on the current nodes."""
+    if not kinds or not world.nodes:
+        return ()
+    try:
+        return draw(kinds, tuple(world.nodes), limit_s * 1000, world.streams.stream)
+    except FaultError as error:
+        raise ConfigError(str(error)) from None
+
+
+def fit_faults(world: World, kinds: Sequence[str], length_s: float) -> FaultPlan:
+    """Draw faults for a test of this length.
+
+    They are drawn for a duration between the test's own and a much longer one, so that some last for seconds, and then
+    moved so that the first one starts before the test ends.
+    """
+    rng = world.streams.stream("faults/length")
+    longest = max(4.0, LIMIT_S / length_s)
+    events = draw_faults(world, kinds, length_s * longest ** rng.random())
+    if not events:
+        return ()
+    first_ms = min(event.start_ms for event in events)
+    early_ms = max(0, first_ms - int(1000 * length_s * 0.8 * rng.random()))
+    return tuple(
+        msgspec.structs.replace(event, start_ms=event.start_ms - early_ms, stop_ms=event.stop_ms - early_ms)
+        for event in events
+    )
+
+
+def _check_kind(asked: FaultKind) -> None:
+    why = None
+    if asked.category == "membership":
+        why = "changes the members of a cluster, and nodes of a scenario are members of nothing"
+    elif asked.draw_trigger is not None:
+        why = "waits for what a cluster tells of itself, and nodes of a scenario tell nothing"
+    if why is not None:
+        raise ConfigError(
+            f"the fault {asked.name} {why}; take one that comes by itself, as kill or partition"
+        )
+
+
+@dataclass(slots=True)
+class Injection:
+    """A fault that was injected, with the virtual times of its start and its heal."""
+
+    event: FaultEvent
+    description: str
+    start_ns: int
+    stop_ns: int | None = None
+
+
+class FaultInjector:
+    """Runs the test, and injects faults beside it.
+
+    Attributes:
+        events: the planned faults; set once the test has added its nodes and first waits.
+        injections: those that were injected, by their ids.
+    """
+
+    def __init__(
+        self, world: World, choose: Callable[[], FaultPlan], observer: Observer | None = None
+    ) -> None:
+        self.events: FaultPlan = ()
+        self.injections: dict[str, Injection] = {}
+        self._world = world
+        self._choose = choose
+        self._observer = observer
+        self._nemesis: Nemesis | None = None
+
+    def problems(self) -> list[str]:
+        """Return a message for each fault that could not be injected."""
+        found = (
+            f"the fault {error.fault} could not be injected: {error.message}"
+            for error in (self._nemesis.errors if self._nemesis is not None else ())
+        )
+        return list(dict.fromkeys(found))
+
+    async def run_test(self, test: Test) -> None:
+        """Run the test to its end."""
+        faults = asyncio.ensure_future(self._inject())
+        made = test()
+        try:
+            if not inspect.isawaitable(made):
+                raise ConfigError(
+                    f"the test returned {made!r} and nothing to wait for; make it an async function"
+                )
+            await made
+        finally:
+            if not faults.cancel():
+                faults.result()  # what was wrong with the faults matters more than what the test made of it
+
+    async def _inject(self) -> None:
+        self.events = self._choose()
+        nemesis = self._nemesis = Nemesis(self._world)
+        steps = [(event.start_ms, 1, event) for event in self.events]
+        steps += [(event.stop_ms, 0, event) for event in self.events]
+        for at_ms, starts, event in sorted(steps, key=lambda step: (step[0], step[1])):
+            await asyncio.sleep(max(0.0, at_ms / 1000 - self._world.loop.time()))
+            done = await (nemesis.inject(event) if starts else nemesis.heal(event))
+            now_ns = self._world.loop.now_us * 1000
+            if starts and not done.errors:
+                self.injections[event.id] = Injection(event, done.description, now_ns)
+            elif not starts and event.id in self.injections:
+                self.injections[event.id].stop_ns = now_ns
+            if self._observer is not None:
+                self._observer(NEMESIS, f"inject: {done.description}" if starts else done.description)
+        if steps:  # it starts whatever does not run, also what has ended by itself
+            await nemesis.heal_all()

@@ -1,0 +1,45 @@
+"""Formats the bytes of a message: Redis commands as words, anything else as a bytes literal."""
+
+from __future__ import annotations
+
+import re
+
+WORD = re.compile(rb"[!-~]+")
+_LENGTH = re.compile(rb"([*$])(\d{1,9})\r\n")
+
+
+def readable(data: bytes) -> str:
+    r"""Format a message as one line.
+
+    >>> readable(b"*2\r\n$3\r\nGET\r\n$3\r\ntea\r\n"), readable(b"$5\r\na cup\r\n"), readable(b"*2\r\n$3\r\nGE")
+    ('GET tea', "'a cup'", "b'*2\\r\\n$3\\r\\nGE'")
+    """
+    commands, offset = [], 0
+    while offset < len(data):
+        found = _value(data, offset)
+        if found is None:
+            return repr(data)
+        text, offset = found
+        commands.append(text)
+    return "; ".join(commands) or repr(data)
+
+
+def _value(data: bytes, offset: int) -> tuple[str, int] | None:
+    """Parse a RESP bulk string or an array of them; return its text and where it ends."""
+    head = _LENGTH.match(data, offset)
+    if head is None:
+        return None
+    offset, count = head.end(), int(head[2])
+    if head[1] == b"$":
+        text, end = data[offset : offset + count], offset + count + 2
+        if data[end - 2 : end] != b"\r\n":
+            return None
+        return text.decode() if WORD.fullmatch(text) else repr(text)[1:], end
+    words = []
+    for _ in range(count):
+        one = _value(data, offset) if data[offset : offset + 1] == b"$" else None
+        if one is None:
+            return None
+        words.append(one[0])
+        offset = one[1]
+    return " ".join(words), offset

@@ -1,0 +1,54 @@
+"""The shrink passes for a scenario: the same seed with fewer faults, then with shorter ones."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from splitbrain.harness.scenario.execute import ScenarioResult
+from splitbrain.harness.scenario.faults import FaultPlan
+from splitbrain.harness.shrink.driver import Budget, Shrinker
+from splitbrain.harness.verdict.signature import signature
+
+RUNS_MAX = 300
+SHORTEST_MS = 10
+
+
+class FaultShrinker(Shrinker[FaultPlan, ScenarioResult]):
+    """Shrinks the faults of a failing run for so much CPU time; `rerun` runs its seed with other faults."""
+
+    best_run: ScenarioResult
+
+    def __init__(
+        self, failed: ScenarioResult, rerun: Callable[[FaultPlan], ScenarioResult], seconds: float
+    ) -> None:
+        super().__init__(failed.events, Budget(seconds, RUNS_MAX, time.process_time))
+        self._rerun = rerun
+        self.record(failed.events, failed)
+
+    def reproduce(self, candidate: FaultPlan) -> ScenarioResult | None:
+        """Run the seed with these faults."""
+        run, best = self._rerun(candidate), self.best_run
+        return (
+            run
+            if (run.valid, signature(run.checks, "")) == (best.valid, signature(best.checks, ""))
+            else None
+        )
+
+    def search(self) -> bool:
+        """Remove faults, then halve the duration of each for as long as the failure stays."""
+        self.minimize(self.best, tuple)
+        for index in range(len(self.best)):
+            while self._halve(index):
+                pass
+        return True
+
+    def _halve(self, index: int) -> bool:
+        fault = self.best[index]
+        length_ms = (fault.stop_ms - fault.start_ms) // 2
+        shorter = replace(fault, stop_ms=fault.start_ms + length_ms)
+        return length_ms >= SHORTEST_MS and self.consider(
+            (*self.best[:index], shorter, *self.best[index + 1 :])
+        )

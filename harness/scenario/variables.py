@@ -1,0 +1,415 @@
+"""Records each new value of the watched variables, for the timeline of a failing seed.
+
+`sys.settrace` calls the recorder for each line of the user's files that names a watched variable. This cannot change
+the run: time is virtual, and no user code is called except `__repr__`.
+
+A variable is matched by its last name: `balance` matches a local `balance` and `self.balance`. A bare local name of the
+failing line, such as `result`, is watched only in that function and wherever it refers to the same list or dict. Unless
+the user asked for it, each of its values is recorded once per call, so that a polling loop adds nothing.
+"""
+
+from __future__ import annotations
+
+import ast
+import asyncio
+import functools
+import inspect
+import linecache
+import re
+import reprlib
+import sys
+import threading
+import time
+import types
+import weakref
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple, Self
+
+from splitbrain.harness.sim.isolation.modules import is_user_file
+
+CHANGES_MAX = 20_000
+FRAMES_MAX = 4
+RECORD_S = 10.0  # of CPU time, after which recording stops
+CALLS_PER_CLOCK_CHECK = 1000
+VALUE_MAX = 120
+ITEMS_MAX = 30
+TEST_TASK = "FaultInjector.run_test"
+NOTHING = object()
+_ADDRESS = re.compile(r" at 0x[0-9a-f]+")
+_PLAIN = (int, float, complex, str, bytes, bool, type(None), tuple, frozenset)
+
+Names = tuple[str, ...]  # of a dotted expression
+
+
+class WatchList(NamedTuple):
+    """The variables to watch.
+
+    Attributes:
+        everywhere: names that are watched in all user code.
+        here: names that are watched in one function.
+        path, line: a line of that function.
+    """
+
+    everywhere: Collection[str] = ()
+    here: Collection[str] = ()
+    path: str = ""
+    line: int = 0
+
+    def __bool__(self) -> bool:
+        return bool(self.everywhere or self.here)
+
+
+class Change(NamedTuple):
+    """A new value of a variable; `after` is the number of observed events before it."""
+
+    time_us: int
+    host: str
+    task: _Label
+    text: str
+    location: str
+    after: int
+
+
+class _Label:
+    """The name of a task: its function, with a number if several tasks run that function."""
+
+    def __init__(self, name: str, count: Counter[str]) -> None:
+        count[name] += 1
+        self._name, self._number, self._count = name, count[name], count
+
+    def __str__(self) -> str:
+        return f"{self._name}#{self._number}" if self._count[self._name] > 1 else self._name
+
+
+class VariableRecorder:
+    """A context manager that records the changes of the watched variables.
+
+    Attributes:
+        changes: in order, at most `CHANGES_MAX`.
+        is_complete: no limit was reached.
+    """
+
+    def __init__(self, watched: WatchList, now: Callable[[], tuple[int, str, int]]) -> None:
+        self.changes: list[Change] = []
+        self.is_complete = True
+        self._watched = watched
+        self._now = now
+        self._until_s = 0.0
+        self._calls = 0
+        self._of_code: dict[int, tuple[types.CodeType, Mapping[int, list[Names]] | None]] = {}
+        self._held: dict[Any, tuple[int, str]] = {}  # by variable: the object and its text
+        self._seen_texts: dict[Any, set[str]] = {}  # by local variable: texts
+        self._texts: dict[int, str] = {}  # of objects that can change, by their number
+        self._labels: weakref.WeakKeyDictionary[Any, _Label] = weakref.WeakKeyDictionary()
+        self._count: Counter[str] = Counter()
+        self._outside = _Label("", Counter())
+
+    def __enter__(self) -> Self:
+        self._before = sys.gettrace(), threading.gettrace()
+        self._until_s = time.process_time() + RECORD_S
+        threading.settrace(self._call)
+        sys.settrace(self._call)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        sys.settrace(self._before[0])
+        threading.settrace(self._before[1])
+
+    # -- what Python calls ------------------------------------------------------------------------------------
+
+    def _call(self, frame: types.FrameType, _event: str, _arg: Any) -> Any:
+        """Handle the start or resumption of a function."""
+        code = frame.f_code
+        known = self._of_code.get(id(code))
+        if known is None:
+            known = self._of_code[id(code)] = code, self._lines(code)
+        lines = known[1]
+        if lines is None:
+            return None
+        self._calls += 1
+        is_over = self._calls % CALLS_PER_CLOCK_CHECK == 0 and time.process_time() > self._until_s
+        if is_over or len(self.changes) >= CHANGES_MAX:
+            self.is_complete = False
+            sys.settrace(None)
+            return None
+        before = frame.f_lineno
+        if before == code.co_firstlineno:
+            for slot in [slot for slot in self._held if slot[0] == id(frame)]:
+                del self._held[slot]  # of a frame that was here before
+                self._seen_texts.pop(slot, None)
+
+        def line(frame: types.FrameType, _event: str, _arg: Any) -> Any:
+            nonlocal before
+            for names in lines.get(before, ()):
+                self._inspect(frame, names, before)
+            before = frame.f_lineno
+            return line
+
+        return line
+
+    def _lines(self, code: types.CodeType) -> Mapping[int, list[Names]] | None:
+        """Return the lines of a function that name a watched variable."""
+        if not is_user_file(code.co_filename):
+            return None
+        watched = {*self._watched.everywhere, *self._watched.here}
+        if watched.isdisjoint((*code.co_names, *code.co_varnames, *code.co_freevars, *code.co_cellvars)):
+            return None  # avoids parsing the source
+        found = {}
+        for number in {number for _, _, number in code.co_lines() if number}:
+            if here := [names for names in _names_in_line(code.co_filename, number) if names[-1] in watched]:
+                found[number] = here
+        return found or None
+
+    # -- values -----------------------------------------------------------------------------------------------
+
+    def _inspect(self, frame: types.FrameType, names: Names, line: int) -> None:
+        owner, value = _value(frame, names)
+        if (
+            value is NOTHING
+            or callable(value)
+            or isinstance(value, types.ModuleType)
+            or _is_simulator_object(value)
+        ):
+            return
+        code = frame.f_code
+        if len(names) > 1:
+            slot: Any = (0, id(owner), names[-1])
+        elif names[0] in code.co_freevars or names[0] in code.co_cellvars:
+            slot = (0, code.co_filename, names[0])
+        else:
+            slot = (id(frame), names[0]) if names[0] in frame.f_locals else (0, id(frame.f_globals), names[0])
+        if not self._is_watched(names[-1], code, value):
+            return
+        text = shown(value)
+        can_change = not isinstance(value, _PLAIN)
+        object_before, text_before = self._held.get(slot, (0, None))
+        is_same = object_before == id(value) or text_before is None
+        previous_text = self._texts.get(id(value)) if can_change and is_same else text_before
+        self._held[slot] = id(value), text
+        if can_change:
+            self._texts[id(value)] = text
+        if text == previous_text or self._is_repeat(slot, names[-1], text):
+            return
+        if len(self.changes) >= CHANGES_MAX:
+            self.is_complete = False
+        else:
+            location = f"{Path(code.co_filename).name}:{line}"
+            at_us, host, after = self._now()
+            self.changes.append(
+                Change(at_us, host, self._label(), f"{'.'.join(names)} = {cut(text)}", location, after)
+            )
+
+    def _is_repeat(self, slot: Any, name: str, text: str) -> bool:
+        """Whether a variable that the user did not ask for has had this value before."""
+        if name in self._watched.everywhere:
+            return False
+        texts = self._seen_texts.setdefault(slot, set())
+        is_old = text in texts
+        texts.add(text)
+        return is_old
+
+    def _is_watched(self, name: str, code: types.CodeType, value: Any) -> bool:
+        watched = self._watched
+        if name in watched.everywhere:
+            return True
+        if code.co_filename == watched.path:
+            first, last = _function_around(watched.path, watched.line)
+            if first <= code.co_firstlineno <= last:
+                return True
+        return not isinstance(value, _PLAIN) and id(value) in self._texts
+
+    def _label(self) -> _Label:
+        try:
+            task = asyncio.current_task()
+        except RuntimeError:  # a thread
+            task = None
+        if task is None:
+            return self._outside
+        if task not in self._labels:
+            name = getattr(task.get_coro(), "__qualname__", "task").rpartition("<locals>.")[2]
+            self._labels[task] = _Label(name, self._count) if name != TEST_TASK else self._outside
+        return self._labels[task]
+
+
+@functools.lru_cache(maxsize=1000)
+def _tree(path: str) -> ast.Module:
+    try:
+        return ast.parse("".join(linecache.getlines(path)))
+    except (SyntaxError, ValueError):  # the file was changed meanwhile
+        return ast.Module([], [])
+
+
+@functools.lru_cache(maxsize=1000)
+def _names_in_line(path: str, line: int) -> Sequence[Names]:
+    """Return the dotted expressions of a source line; `a.b.c` is three names."""
+    found: dict[Names, None] = {}
+    for statement in _statements_around(_tree(path), line):
+        own = [
+            child
+            for child in ast.iter_child_nodes(statement)
+            if not isinstance(child, (ast.stmt, ast.excepthandler, ast.match_case))
+        ]
+        ends = [end for child in own if (end := getattr(child, "end_lineno", None)) is not None]
+        if line <= max(ends, default=statement.lineno):
+            found.update(
+                dict.fromkeys(one for child in own for node in ast.walk(child) if (one := _dotted(node)))
+            )
+    return tuple(found)
+
+
+def _statements_around(node: ast.AST, line: int) -> Iterator[ast.stmt]:
+    """Yield the statements that contain a line, the outermost first."""
+    for child in ast.iter_child_nodes(node):
+        if getattr(child, "lineno", line) <= line <= getattr(child, "end_lineno", line):
+            if isinstance(child, ast.stmt):
+                yield child
+            yield from _statements_around(child, line)
+
+
+def _dotted(node: ast.AST) -> Names:
+    if isinstance(node, ast.Name):
+        return (node.id,)
+    if isinstance(node, ast.arg):
+        return (node.arg,)
+    if isinstance(node, ast.Attribute):
+        before = _dotted(node.value)
+        return (*before, node.attr) if before else ()
+    return ()
+
+
+@functools.lru_cache(maxsize=1000)
+def _function_around(path: str, line: int) -> tuple[int, int]:
+    """Return the first and last line of the outermost function that contains a line."""
+    for node in ast.walk(_tree(path)):
+        if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef)):
+            first = min([node.lineno, *(one.lineno for one in node.decorator_list)])
+            if first <= line <= (node.end_lineno or line):
+                return first, node.end_lineno or line
+    return 0, 0
+
+
+def _is_simulator_object(value: Any) -> bool:
+    return type(value).__module__.startswith("splitbrain.")
+
+
+def _value(frame: types.FrameType, names: Names) -> tuple[Any, Any]:
+    """Evaluate a dotted expression; return the object before its last dot, and the value."""
+    values = frame.f_locals
+    value = values[names[0]] if names[0] in values else frame.f_globals.get(names[0], NOTHING)
+    owner = None
+    for name in names[1:]:
+        owner, value = value, attribute(value, name)
+        if value is NOTHING:
+            break
+    return owner, value
+
+
+def attribute(owner: Any, name: str) -> Any:
+    """Return an attribute, or `NOTHING`. Properties are not called, since they could have side effects."""
+    found = inspect.getattr_static(owner, name, NOTHING)
+    if isinstance(found, types.MemberDescriptorType):  # of `__slots__`
+        try:
+            return found.__get__(owner, type(owner))
+        except AttributeError:
+            return NOTHING
+    return NOTHING if hasattr(type(found), "__get__") else found
+
+
+class _BoundedRepr(reprlib.Repr):
+    """A repr whose cost does not grow with the value."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.maxlevel = 6
+        self.maxdict = self.maxlist = self.maxtuple = self.maxset = self.maxfrozenset = self.maxdeque = (
+            ITEMS_MAX
+        )
+        self.maxstring = self.maxlong = self.maxother = VALUE_MAX
+
+
+def shown(value: Any) -> str:
+    """Format a value deterministically."""
+    text = _ADDRESS.sub("", _text.repr(value))
+    is_short = not isinstance(value, (list, dict, set)) or len(value) <= ITEMS_MAX
+    return text if is_short else f"{len(value)} items: {text}"
+
+
+def cut(text: str) -> str:
+    """Truncate a value's text to fit a line."""
+    return text if len(text) <= VALUE_MAX else f"{text[:VALUE_MAX]}..."
+
+
+_text = _BoundedRepr()
+
+
+class Location(NamedTuple):
+    """The source location of a failure.
+
+    Attributes:
+        lines: the user's source lines, and the values that the last one names.
+        watched: the variables of that line.
+    """
+
+    lines: tuple[str, ...]
+    watched: WatchList
+
+
+def location_of(frames: Sequence[tuple[types.FrameType, int]]) -> Location:
+    """Return the location for a stack of frames with their line numbers; the last one failed."""
+    lines = []
+    for frame, number in frames[-FRAMES_MAX:]:
+        path = frame.f_code.co_filename
+        lines += [
+            f"{_relative(path)}:{number} in {frame.f_code.co_name}",
+            f"    {linecache.getline(path, number).strip()}",
+        ]
+    if not frames:
+        return Location((), WatchList())
+    frame, line = frames[-1]
+    values = dict(_values_in(frame, line))
+    lines += [f"    where {name} = {cut(shown(value))}" for name, value in values.items()]
+    everywhere = [name.rpartition(".")[2] for name in values if "." in name]
+    here = [name for name in values if "." not in name]
+    return Location(tuple(lines), WatchList(everywhere, here, frame.f_code.co_filename, line))
+
+
+def current_location() -> Location:
+    """Return the line of user code that is running."""
+    frame: types.FrameType | None = sys._getframe(1)  # noqa: SLF001 - `inspect` reads all the files on the way
+    while frame is not None and not is_user_file(frame.f_code.co_filename):
+        frame = frame.f_back
+    return location_of([(frame, frame.f_lineno)] if frame is not None else [])
+
+
+def location_of_function(function: types.FunctionType) -> Location:
+    """Return where a condition is defined."""
+    path, number = function.__code__.co_filename, function.__code__.co_firstlineno
+    names = _names_in_line(path, number)
+    watched = WatchList(
+        [one[-1] for one in names if len(one) > 1], [one[0] for one in names if len(one) == 1], path, number
+    )
+    return Location(
+        (f"{_relative(path)}:{number}", f"    {linecache.getline(path, number).strip()}"), watched
+    )
+
+
+def _relative(path: str) -> str:
+    try:
+        return str(Path(path).relative_to(Path.cwd()))
+    except ValueError:
+        return path
+
+
+def _values_in(frame: types.FrameType, line: int) -> Iterator[tuple[str, Any]]:
+    """Yield the variables and attributes that a line names, with their values."""
+    values = {}
+    for names in _names_in_line(frame.f_code.co_filename, line):
+        if names[0] in frame.f_locals:
+            _, value = _value(frame, names)
+            if value is not NOTHING and not callable(value) and not isinstance(value, types.ModuleType):
+                values[names] = value
+    for names, value in values.items():
+        if not any(other[: len(names)] == names != other for other in values):
+            yield ".".join(names), value

@@ -1,0 +1,164 @@
+"""The shrink passes for a plan on real nodes.
+
+A run takes as long as its plan and differs each time, so there are dozens of attempts instead of thousands, and a
+candidate that passes may only have been lucky. The search therefore has rounds. In each one every candidate runs once,
+the most aggressive first; the next round gives those that passed another try. A failing run is itself the result, so it
+never has to be reproduced. It stays in the store, and all other runs are deleted.
+
+Operations and faults keep their distances in time, since the bug may depend on them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Self
+
+from msgspec.structs import replace
+
+from splitbrain.checkers import Op, read_history
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.record import store
+from splitbrain.harness.run.execute import Execution, execute
+from splitbrain.harness.run.progress import QuietProgress
+from splitbrain.harness.shrink import counterexample, edits
+from splitbrain.harness.shrink.driver import Budget, Shrinker, Step
+from splitbrain.harness.verdict.signature import CRASH
+from splitbrain.harness.verdict.violations import STORED_CONFIGURATIONS_MAX, Violation, violations_of
+
+SLACK_FACTOR, SLACK_MS = 1.25, 1_000  # the next run may reach the violation later
+START_WINDOWS_MS = (4_000, 8_000, 16_000, 32_000)
+GAP_MS_MIN = 2_000  # closing a shorter gap saves too little
+
+
+@dataclass(frozen=True, slots=True)
+class FailingRun:
+    """A stored run with the violation to keep; `execution` is None for the original."""
+
+    ops: Sequence[Op] = field(repr=False)
+    results: Mapping[str, Any] = field(repr=False)
+    violation: Violation
+    execution: Execution | None = None
+
+    @classmethod
+    def find(
+        cls, plan: Plan, ops: Sequence[Op], results: Mapping[str, Any], like: Violation | None = None
+    ) -> Self | None:
+        """Return the run with its first violation, or the first of the same kind as `like`, if it has one."""
+        violations = [*violations_of(ops, plan.config, configurations=STORED_CONFIGURATIONS_MAX)]
+        if (crash := results["checks"].get("harness", {}).get("anomaly")) and ops:
+            violations.append(Violation(None, ops[-1].index, ops[-1].time_ns, CRASH, crash))
+        first = next((one for one in violations if like is None or one.is_like(like)), None)
+        return None if first is None else cls(ops, results, first)
+
+
+class RealNodeShrinker(Shrinker[Plan, FailingRun]):
+    """The search on real nodes.
+
+    Args:
+        directory: the store.
+        tries: the number of rounds.
+    """
+
+    best_run: FailingRun
+
+    def __init__(
+        self,
+        plan: Plan,
+        budget: Budget,
+        report: Callable[[Step[Plan]], None] | None = None,
+        *,
+        original: FailingRun,
+        directory: Path,
+        tries: int,
+    ) -> None:
+        super().__init__(plan, budget, report)
+        self.best_run = original
+        self._directory = directory
+        self._rounds = tries
+
+    def reproduce(self, candidate: Plan) -> FailingRun | None:
+        """Run a candidate in a new run directory, which replaces the best one if the run fails."""
+        run_dir = store.create(self._directory, candidate)
+        obsolete: Path | None = run_dir
+        try:
+            execution = execute(candidate, run_dir, QuietProgress())
+            if execution.result["interrupted"]:  # the run has consumed the signal
+                raise KeyboardInterrupt
+            if execution.result["valid"] is True:
+                return None
+            ops = read_history(run_dir / store.HISTORY).lines
+            run = FailingRun.find(candidate, ops, execution.result, like=self.best_run.violation)
+            if run is None:
+                return None
+            obsolete = self.best_run.execution.run_dir if self.best_run.execution else None
+            return FailingRun(ops, run.results, run.violation, execution)
+        finally:
+            if obsolete is not None:
+                store.discard(obsolete)
+
+    def consider(self, candidate: Plan) -> bool:
+        """Run a candidate, unless no client would observe the system."""
+        return bool(candidate.ops or candidate.final) and super().consider(candidate)
+
+    def search(self) -> bool:
+        """Repeat the passes in each round until none of them succeeds."""
+        for round_number in range(1, self._rounds + 1):
+            self.tries_allowed = round_number
+            while self._all_passes():
+                pass
+        return self.best_run.execution is not None
+
+    def _all_passes(self) -> bool:
+        if self._counterexample() or self._end():
+            return True
+        if self.best_run.execution is None:
+            self.stage = "the whole plan"
+            return self.consider(self.best)
+        passes = (self._faults, self._operations, self._final_reads, self._start, self._gaps, self._simplify)
+        return sum(shrink_pass() for shrink_pass in passes) > 0
+
+    def _counterexample(self) -> bool:
+        run = self.best_run
+        for name, candidate in counterexample.candidates(self.best, run.ops, run.results, run.violation):
+            self.stage = name
+            if edits.size(candidate) < edits.size(self.best) and self.consider(candidate):
+                return True
+        return False
+
+    def _end(self) -> bool:
+        self.stage = "without the end"
+        limit_ms = round(self.best_run.violation.time_ns / 1_000_000 * SLACK_FACTOR) + SLACK_MS
+        earlier = edits.keep_ops(self.best, lambda op: op.at_us < limit_ms * edits.US_PER_MS)
+        return limit_ms < edits.limit_ms(self.best) and self.consider(edits.clipped(earlier, limit_ms))
+
+    def _start(self) -> bool:
+        self.stage = "without the start"
+        cuts_ms = (self.best_run.violation.time_ns // 1_000_000 - window for window in START_WINDOWS_MS)
+        return self.consider_first(edits.cut_off_start(self.best, cut) for cut in cuts_ms if cut > SLACK_MS)
+
+    def _faults(self) -> bool:
+        self.stage = "fewer faults"
+        return self.minimize(self.best.faults, lambda kept: replace(self.best, faults=tuple(kept)))
+
+    def _operations(self) -> bool:
+        self.stage = "fewer operations"
+        return self.minimize(self.best.ops, lambda kept: replace(self.best, ops=tuple(kept)))
+
+    def _final_reads(self) -> bool:
+        self.stage = "fewer final operations"
+        return self.minimize(self.best.final, lambda kept: replace(self.best, final=tuple(kept)))
+
+    def _gaps(self) -> bool:
+        self.stage = "a shorter wait"
+        return self.consider_first(
+            edits.shorten_gap(self.best, gap.start_ms, gap.length_ms // 2)
+            for gap in sorted(edits.gaps(self.best), reverse=True)
+            if gap.length_ms >= GAP_MS_MIN
+        )
+
+    def _simplify(self) -> bool:
+        self.stage = "simpler operations"
+        simpler = edits.pack_workers(edits.writes_for_cas(self.best), keep_homes=True)
+        return simpler != self.best and self.consider(simpler)

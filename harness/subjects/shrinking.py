@@ -1,0 +1,112 @@
+"""Shrinks the failure of a cluster's run with the search that fits its nodes, and builds its timeline."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from splitbrain.checkers import Op, read_history
+from splitbrain.checkers.formats import unpack
+from splitbrain.harness import clusters
+from splitbrain.harness.components import resolve
+from splitbrain.harness.own_code import MAELSTROM
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.record import files, store
+from splitbrain.harness.run.in_memory import run_in_memory
+from splitbrain.harness.shrink import simulated
+from splitbrain.harness.shrink.attempt import attempt
+from splitbrain.harness.shrink.driver import Budget
+from splitbrain.harness.shrink.real_nodes import FailingRun, RealNodeShrinker
+from splitbrain.harness.subjects.base import SHRINK_REAL_S, SHRINK_S, Reduction, Result, StoredRun, result_of
+from splitbrain.harness.timeline.cluster import ClusterTimeline
+from splitbrain.harness.timeline.observer import ClusterObserver, recorded_events
+from splitbrain.harness.verdict import judge, report
+from splitbrain.harness.verdict.violations import INVARIANT
+
+#: Maelstrom nodes whose run took more than this fraction of its simulated time have timers, and count as real nodes.
+REAL_TIME_SHARE = 0.5
+
+
+def shrink(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduction | None:
+    """Shrink a plan; without a stored run, only in the simulator."""
+    if stored is None:
+        return _in_simulator(plan, seconds, None) if plan.config.cluster == "sim" else None
+    results = _results(stored.run_dir)
+    has_timers = plan.config.system.startswith(MAELSTROM) and (
+        results.get("wall_seconds", 0) > REAL_TIME_SHARE * results.get("sim_seconds", 0)
+    )
+    if plan.config.cluster == "sim" and not has_timers:
+        return _in_simulator(plan, seconds, stored)
+    original = FailingRun.find(plan, read_history(stored.run_dir / files.HISTORY).lines, results)
+    return None if original is None else _on_real_nodes(plan, seconds, stored, original)
+
+
+def timeline(plan: Plan, wanted: str = "") -> str:
+    """Run a plan in the simulator, and return the timeline of its first violation, or of the `wanted` kind."""
+    observer = ClusterObserver(logs=wanted.startswith(INVARIANT))
+    run = attempt(plan, prepare=observer.attach)
+    violations = sorted(run.violations, key=lambda violation: violation.what != wanted)
+    if not wanted and violations and violations[0].what.startswith(INVARIANT):
+        return timeline(plan, violations[0].what)
+    checks = judge.check_workload(run.ops, resolve(plan.config))
+    evidence = [line for check in checks if check.valid == "invalid" for line in check.lines]
+    invariants, liveness = (run.record.violations or (), run.record.liveness) if run.record else ((), None)
+    return ClusterTimeline(
+        plan, run.ops, violations, observer.events(), evidence, invariants, run.deaths, liveness
+    ).text()
+
+
+def _in_simulator(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduction | None:
+    history: Sequence[Op] = ()
+    if stored is not None and unpack.stored(stored.run_dir / files.HISTORY).exists():
+        history = read_history(stored.run_dir / files.HISTORY).lines
+    shrunk = simulated.shrink(
+        plan, Budget(seconds or SHRINK_S), stored.report if stored else None, history=history
+    )
+    if shrunk is None or shrunk.run is None:
+        return None
+    smallest = shrunk.case
+    if plan.config.repeats_itself:  # an attempt omits some checks, so confirm the signature
+        signature = _result(plan).signature
+        smallest = next(
+            (case for case in reversed(shrunk.cases) if signature in _result(case).signatures), plan
+        )
+    return Reduction(smallest, timeline(smallest, shrunk.run.violations[0].what), shrunk)
+
+
+def _on_real_nodes(plan: Plan, seconds: float | None, stored: StoredRun, original: FailingRun) -> Reduction:
+    clusters.check(plan)
+    budget = Budget(seconds or SHRINK_REAL_S)
+    shrinker = RealNodeShrinker(
+        plan, budget, stored.report, original=original, directory=stored.store, tries=stored.tries
+    )
+    try:
+        shrunk = shrinker.shrink()
+    finally:
+        store.link_newest(
+            stored.store, stored.run_dir.name if stored.run_dir.parent == stored.store else None
+        )
+    run = shrinker.best_run
+    if run.execution is None:
+        return Reduction(plan, "", shrunk)
+    failed = [
+        check for check in run.execution.checks if check.valid == "invalid" or "anomaly" in check.details
+    ]
+    evidence = [line for check in failed for line in report.told(check)]
+    events = recorded_events(run.execution.run_dir)
+    story = ClusterTimeline(shrunk.case, run.ops, [run.violation], events, evidence).text()
+    return Reduction(shrunk.case, story, shrunk, run.execution)
+
+
+def _result(plan: Plan) -> Result:
+    return result_of(plan.seed, run_in_memory(plan).checks(), plan.config.system)
+
+
+def _results(run_dir: Path) -> dict[str, Any]:
+    """Read results.json; a run that was killed has none."""
+    try:
+        return dict(json.loads((run_dir / files.RESULTS).read_bytes()))
+    except (OSError, ValueError):
+        return {"checks": {}}

@@ -1,0 +1,10 @@
+r"""The timeline of a failure: one stream of events for clusters and scenarios, and its text.
+
+    sources                                           events       renderers
+    operations    the history                    \
+    observer      a cluster's hosts and network   >-  Event    ->  text -> terminal, story.txt, page, JUnit
+    scenario      `harness.scenario.observer`    /    Message  ->  trace.json -> the page's message diagram
+
+`cluster` selects the events of a cluster's run, `faults` describes faults, and `explanation` names the broken
+guarantee.
+"""

@@ -1,0 +1,139 @@
+"""Shrinking where runs do not repeat themselves: real nodes are stood for by simulated ones with another seed a run."""
+
+import itertools
+
+import msgspec
+import pytest
+
+from splitbrain.checkers import Op, read_history
+from splitbrain.harness import plan as plans
+from splitbrain.harness.config import Config
+from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.record import store
+from splitbrain.harness.run.execute import execute
+from splitbrain.harness.run.progress import QuietProgress
+from splitbrain.harness.shrink import counterexample, real_nodes
+from splitbrain.harness.shrink.attempt import Violation, attempt
+from splitbrain.harness.shrink.driver import Budget
+from splitbrain.harness.systems.raft import simulated
+from splitbrain.raft.node import Node
+
+CONFIG = Config(time_limit_s=5.0, rate_hz=20.0, bug="stale-read")
+
+
+@pytest.fixture(scope="module")
+def failing(tmp_path_factory):
+    """A run that went wrong: its plan, and what was recorded."""
+    directory = tmp_path_factory.mktemp("again")
+    drawn = (plans.draw(CONFIG, seed=seed) for seed in range(10, 40))
+    plan = next(plan for plan in drawn if attempt(plan).violations)
+    execution = execute(plan, store.create(directory, plan), QuietProgress())
+    lines = read_history(execution.run_dir / store.HISTORY).lines
+    return plan, real_nodes.FailingRun.find(plan, lines, execution.result)
+
+
+def search(failing, tmp_path, monkeypatch, tries=3, run=execute):
+    """Shrink with another seed for each run; return the result and the steps that were reported."""
+    steps, seeds = [], itertools.count(1000)
+
+    def another(plan, run_dir, progress):
+        return run(msgspec.structs.replace(plan, seed=next(seeds)), run_dir, progress)
+
+    monkeypatch.setattr(real_nodes, "execute", another)
+    plan, original = failing
+    shrinker = real_nodes.RealNodeShrinker(
+        plan, Budget(120.0), steps.append, original=original, directory=tmp_path, tries=tries
+    )
+    return shrinker.shrink(), steps
+
+
+def test_a_run_comes_down_to_a_small_one_that_is_stored_and_invalid(failing, tmp_path, monkeypatch):
+    plan, original = failing
+    shrunk, steps = search(failing, tmp_path, monkeypatch)
+    assert shrunk.cases, steps
+    assert len(shrunk.case.ops) + len(shrunk.case.final) <= len(plan.ops) // 4
+    assert shrunk.run.execution.result["valid"] is False
+    assert shrunk.run.violation.is_like(original.violation)
+    assert 1 <= shrunk.tries <= 3
+    assert [step.number for step in steps] == list(range(1, shrunk.attempts + 1))
+    # Nothing is left of the other runs.
+    assert [path for path in tmp_path.iterdir() if not path.is_symlink()] == [shrunk.run.execution.run_dir]
+
+
+def test_what_never_fails_again_is_tried_so_often_and_no_more(failing, tmp_path, monkeypatch):
+    def healthy(plan, run_dir, progress):
+        config = msgspec.structs.replace(plan.config, bug=None)
+        return execute(msgspec.structs.replace(plan, config=config), run_dir, progress)
+
+    shrunk, steps = search(failing, tmp_path, monkeypatch, tries=2, run=healthy)
+    assert (shrunk.cases, shrunk.is_complete) == ((), False)
+    assert sum(step.stage == "the whole plan" for step in steps) == 2
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_ctrl_c_ends_the_search_and_not_only_a_run(failing, tmp_path, monkeypatch):
+    def interrupted(plan, run_dir, progress):
+        execution = execute(plan, run_dir, progress)
+        execution.result["interrupted"] = True
+        return execution
+
+    shrunk, steps = search(failing, tmp_path, monkeypatch, run=interrupted)
+    assert (shrunk.cases, shrunk.is_interrupted, steps, list(tmp_path.iterdir())) == ((), True, [], [])
+
+
+def test_a_crash_is_shrunk_to_a_run_with_the_same_crash(tmp_path, monkeypatch):
+    """Reads crash the node too, with another message, and a plan of one read is as small as one of one write."""
+
+    class Crashing(Node):
+        def on_request(self, request, reply):
+            raise ValueError(type(request.command).__name__)
+
+    monkeypatch.setattr(simulated, "_node_class", lambda *_: Crashing)
+    plan = plans.draw(Config(nodes=1, time_limit_s=0.5, rate_hz=40.0, faults=(), recovery_s=0.0), 3)
+    first = execute(plan, store.create(tmp_path / "first", plan), QuietProgress())
+    lines = read_history(first.run_dir / store.HISTORY).lines
+    original = real_nodes.FailingRun.find(plan, lines, first.result)
+    shrunk, _ = search((plan, original), tmp_path, monkeypatch, tries=1)
+    assert len(shrunk.case.ops) + len(shrunk.case.final) == 1
+    assert shrunk.run.execution.result["signature"] == first.result["signature"]
+
+
+def test_the_first_guess_is_what_the_report_names_with_the_first_operation_of_its_clients(failing):
+    plan, run = failing
+    (what, small), *_ = counterexample.candidates(plan, run.ops, run.results, run.violation)
+    assert "contradict each other" in what
+    named = counterexample.contradicting(run.results)
+    done = counterexample.planned_by_index(plan, run.ops)
+    assert named
+    wanted = {(op.at_us, op.worker) for at in named if (op := done[at]) in plan.ops}
+    kept = {(op.at_us, op.worker) for op in small.ops}
+    assert wanted <= kept
+    assert len(kept) <= 2 * len(wanted) + 2
+    assert {op.f for op in small.ops} <= {"read", "write"}
+
+
+def test_keys_of_transactions_are_those_of_their_parts():
+    txn = PlannedOp(0, 0, "txn", None, [["r", "a", None], ["append", "b", 1]])
+    assert counterexample.keys_of(txn) == {"a", "b"}
+    assert counterexample.keys_of(PlannedOp(0, 0, "read", "x")) == {"x"}
+    assert counterexample.keys_of(PlannedOp(0, 0, "drain", None, 5)) == frozenset()
+
+
+def test_who_added_what_a_wrong_read_lacks_is_in_the_first_guess():
+    """Ten elements were added, and the final read lacks one of another client."""
+    plan = plans.draw(Config(workload="set", time_limit_s=5.0, rate_hz=20.0, concurrency=5), seed=1)
+    adds = [op for op in plan.ops if op.f == "add"][:10]
+    read = next(op for op in plan.final if op.f == "read")
+    plan = msgspec.structs.replace(plan, ops=tuple(adds), final=(read,))
+    lines = []
+    for op in adds:
+        for kind in ("invoke", "ok"):
+            lines.append(Op(len(lines), op.at_us * 1000, op.worker, kind, "add", read.key, op.value))
+    lost = next(op for op in adds if op.worker != read.worker)
+    seen = [op.value for op in adds if op is not lost]
+    lines.append(Op(len(lines), 6 * 10**9, read.worker, "invoke", "read", read.key))
+    lines.append(Op(len(lines), 6 * 10**9 + 1, read.worker, "ok", "read", read.key, seen))
+    violation = Violation(read.key, lines[-1].index, lines[-1].time_ns, "set")
+    (_, small), *_ = counterexample.candidates(plan, lines, {"checks": {}}, violation)
+    assert lost in small.ops
+    assert len(small.ops) < len(adds)
