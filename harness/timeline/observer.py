@@ -121,7 +121,7 @@ class ClusterObserver:
         if len(self._events) < EVENTS_MAX:
             end = "is lost" if is_lost else f"arrives at {ended_ns / 1e9:.6f}"
             text = f"to {dst}: {truncate(body, ROW_CHARS)}, which {end}"
-            self._events.append(Event(sent_ns, src, text, Kind.NOTABLE if is_lost else Kind.MESSAGE))
+            self._events.append(Event(sent_ns, src, text))
 
     def _lost(self, src: str, dst: str, message: object) -> None:
         self.arrived(src, dst, message, is_lost=True)

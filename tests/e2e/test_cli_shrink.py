@@ -105,3 +105,16 @@ def test_the_shrunk_run_has_the_signature_of_the_original(seed, tmp_path):
     shrunk = read_run(tmp_path / "latest")
     assert shrunk.signature == original.signature
     assert shrunk.ops < original.ops / 10
+
+
+def test_the_folder_of_a_saved_failure_is_shrunk_into_the_store(failing, monkeypatch):
+    cwd, run = failing
+    folder = cwd / "failures" / "one"
+    folder.mkdir(parents=True)
+    (folder / "failure.json").write_text("{}")
+    (folder / "plan.json").write_bytes((cwd / run["run_dir"] / "plan.json").read_bytes())
+    monkeypatch.chdir(cwd)
+    assert cli.main(["shrink", "failures/one", "--budget-s", "0.01"]) == 1
+    assert read_run(cwd / "store" / "latest").signature == run["signature"]
+    assert "<== violation" in (cwd / "store" / "latest" / "story.txt").read_text()
+    assert list((cwd / "failures").iterdir()) == [folder]

@@ -221,7 +221,7 @@ def compare_edn(seed):
         raise AssertionError(f"only the quick reader took {seed}: {text}") from None
     told = [[repr(op) for op in one.lines] for one in (quick, slow)]
     assert told[0] == told[1], (seed, text)
-    assert result(lambda: quick) == result(lambda: slow), (seed, text)
+    assert result(lambda: jepsen.read_edn(text.encode(), "h")) == result(lambda: slow), (seed, text)
     return True
 
 
