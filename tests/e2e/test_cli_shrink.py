@@ -116,5 +116,5 @@ def test_the_folder_of_a_saved_failure_is_shrunk_into_the_store(failing, monkeyp
     monkeypatch.chdir(cwd)
     assert cli.main(["shrink", "failures/one", "--budget-s", "0.01"]) == 1
     assert read_run(cwd / "store" / "latest").signature == run["signature"]
-    assert "<== violation" in (cwd / "store" / "latest" / "story.txt").read_text()
+    assert "Where it went wrong" in (cwd / "store" / "latest" / "story.txt").read_text()
     assert list((cwd / "failures").iterdir()) == [folder]

@@ -71,13 +71,13 @@ def test_three_nights_and_a_mended_bug(night, tmp_path):
     assert (saved["suite"], saved["state"]) == ("registers", "open")
     plan = json.loads((folder / "plan.json").read_text())
     assert len(plan["ops"]) + len(plan["final"]) <= 12
-    assert "here the history went wrong" in (folder / "story.txt").read_text()
+    assert "<== violation" in (folder / "story.txt").read_text()
     assert "## New failures" in page
     told = page.partition("```text\n")[2].partition("```")[0]
     assert len(told.splitlines()) <= 20
     assert all(
         part in told
-        for part in ("is cut off from", "here the history went wrong", "must be seen by every later read")
+        for part in ("is cut off from", "<== violation", "must be seen by every later read")
     )
 
     code, summary, page = night(3, 'bug = "stale-read"', 1)
