@@ -76,8 +76,7 @@ def test_three_nights_and_a_mended_bug(night, tmp_path):
     told = page.partition("```text\n")[2].partition("```")[0]
     assert len(told.splitlines()) <= 20
     assert all(
-        part in told
-        for part in ("is cut off from", "<== violation", "must be seen by every later read")
+        part in told for part in ("is cut off from", "<== violation", "must be seen by every later read")
     )
 
     code, summary, page = night(3, 'bug = "stale-read"', 1)
