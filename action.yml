@@ -59,7 +59,7 @@ runs:
         [ "$(sysctl -n $setting 2> /dev/null)" != 1 ] || sudo -n sysctl -w $setting=0 ||
           echo "::warning::$setting stays 1, so the cluster local needs root"
     - id: restore
-      if: inputs.commit != 'false'
+      if: inputs.commit != 'false' && startsWith(github.ref, 'refs/heads/') # not for a tag or a pull request
       shell: bash
       working-directory: "${{ inputs.directory }}"
       env: { FAILURES: "${{ inputs.failures }}" }

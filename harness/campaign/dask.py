@@ -15,6 +15,7 @@ import contextlib
 import functools
 import io
 import json
+import logging
 import tarfile
 import time
 import uuid
@@ -24,6 +25,7 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from splitbrain._origin import install_command
@@ -33,6 +35,7 @@ from splitbrain.harness.campaign.loop import Work
 from splitbrain.harness.campaign.remote import Parcel
 from splitbrain.harness.errors import ConfigError, CutShort, SetupError
 from splitbrain.harness.interrupts import postponed
+from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, store
 from splitbrain.harness.subjects.base import Result, Task
 
@@ -113,11 +116,12 @@ class DaskWorkers:
 def unpack(parcel: Parcel) -> Result:
     """Put a returned run into the caller's store, as if it had been made there."""
     result, config = parcel.result, parcel.task.config
-    if parcel.plan is None or result.run_dir is None:
+    if result.run_dir is None:
         return result
     try:
         with postponed():
-            plan = replace(parcel.plan, config=paths.with_files_of(parcel.plan.config, config))
+            plan = msgspec.json.decode(parcel.plan, type=Plan)
+            plan = replace(plan, config=paths.with_files_of(plan.config, config))
             run_dir = store.create(Path(config.store), plan)
             _extract(parcel.archive, run_dir)
             _rename(run_dir, result.run_dir)
@@ -159,6 +163,9 @@ def connect(address: str) -> Iterator[DaskWorkers]:
         from distributed import Client  # noqa: PLC0415 - an optional extra
     except ImportError:
         raise ConfigError(f"--dask needs the package distributed; {install_command('dask')}") from None
+    logging.getLogger("distributed.client").setLevel(
+        logging.CRITICAL
+    )  # it logs tracebacks of a lost scheduler
     try:
         client: Any = Client(address, timeout=CONNECT_TIMEOUT_S)  # type: ignore[no-untyped-call]
     except (OSError, TimeoutError, ValueError) as error:

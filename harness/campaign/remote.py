@@ -26,7 +26,6 @@ from msgspec.structs import replace
 from splitbrain.harness import plan as plans
 from splitbrain.harness.archive.listing import files_of
 from splitbrain.harness.campaign import pool
-from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files
 from splitbrain.harness.subjects.base import Result, Task, failed
 
@@ -37,12 +36,13 @@ class Parcel(NamedTuple):
     """A result with its stored run, if it has one.
 
     Attributes:
+        plan: as JSON. A pickle would make omitted defaults explicit, and so change the history of a replay.
         archive: the run directory without its plan and its page, as a compressed tar file.
     """
 
     task: Task
     result: Result
-    plan: Plan | None = None
+    plan: bytes = b""
     archive: bytes = b""
 
 
@@ -125,7 +125,7 @@ def pack(work: Callable[[Task], Result], task: Task) -> Parcel:
                     result = replace(
                         result, evidence=(*result.evidence, f"{name} is too large to be returned")
                     )
-        return Parcel(task, result, plans.read(run_dir / files.PLAN), archive.getvalue())
+        return Parcel(task, result, plans.encode(plans.read(run_dir / files.PLAN)), archive.getvalue())
 
 
 def serve(parent: int) -> None:

@@ -6,9 +6,13 @@ import signal
 import subprocess
 import sys
 import time
+from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.campaign import dask, remote
+from splitbrain.harness.cli import main
+from splitbrain.harness.commands.sweep_display import SweepDisplay
 from splitbrain.raft.testing.processes import free_ports
 
 pytest.importorskip("distributed", reason="needs the package distributed; install the extra dask")
@@ -116,3 +120,61 @@ def test_an_address_where_nothing_answers_is_told_in_one_sentence(tmp_path):
     assert result.returncode == 254
     assert "no scheduler answers" in result.stderr.splitlines()[-1]
     assert "Traceback" not in result.stderr
+
+
+@pytest.fixture
+def threaded(tmp_path, monkeypatch):
+    """A scheduler and one worker with two threads, in this process."""
+    from distributed import LocalCluster  # noqa: PLC0415 - an optional extra
+
+    monkeypatch.chdir(tmp_path)
+    options = {"host": "127.0.0.1", "protocol": "tcp", "dashboard_address": None}
+    options |= {"scheduler_kwargs": {"dashboard": False, "dashboard_address": "127.0.0.1:0"}}
+    options |= {"worker_dashboard_address": "127.0.0.1:0", "local_directory": str(tmp_path / "worker")}
+    with LocalCluster(n_workers=1, threads_per_worker=2, processes=False, **options) as cluster:
+        yield cluster
+
+
+def sweep_on(cluster, capsys, *options):
+    code = main(["sweep", "--dask", cluster.scheduler_address, "--json", *options])
+    out, err = capsys.readouterr()
+    return code, json.loads(out.splitlines()[-1]), err
+
+
+def test_failing_runs_of_a_scenario_come_back_from_a_threaded_worker(threaded, capsys):
+    Path("cases.py").write_text(
+        "async def odd(sim):\n    print('text')\n    assert sim.world.streams.seed % 2\n"
+    )
+    options = ("--scenario", "cases.py:odd", "--seeds", "4", "--store", "my runs")
+    code, summary, _ = sweep_on(threaded, capsys, *options)
+    (group,) = summary["groups"]
+    run_dir = Path(group["run_dir"])
+    assert (code, sorted(group["seeds"]), run_dir.parent.name) == (1, [0, 2], "my runs")
+    assert f"splitbrain replay '{run_dir}'" in (run_dir / "report.txt").read_text()
+    assert (run_dir / "report.html").is_file()
+    assert main(["replay", str(run_dir)]) == 1
+    assert not remote._children
+
+    Path("cases.py").write_text("async def odd(sim):\n    pass\n")
+    assert sweep_on(threaded, capsys, *options)[0] == 0, "a sweep runs today's code"
+
+
+@pytest.mark.long
+def test_whole_programs_run_side_by_side_on_a_threaded_worker(threaded, capsys):
+    options = ("--seeds", "4", "--time-limit", "3", "--depth", "whole", "--bug", "txn-reads-after-writes")
+    code, summary, _ = sweep_on(threaded, capsys, *options, "--workload", "append", "--as-stated")
+    assert (code, summary["seeds"]) == (1, 4)
+    assert main(["replay", summary["groups"][0]["run_dir"]]) == 1
+    assert "byte for byte the same" in capsys.readouterr().out
+
+
+@pytest.mark.long
+def test_a_sweep_ends_when_no_worker_is_left(threaded, capsys, monkeypatch):
+    def lose_workers(*_):
+        threaded.scale(0)
+
+    monkeypatch.setattr(dask, "NO_WORKER_S_MAX", 0.0)
+    monkeypatch.setattr(SweepDisplay, "announce", lose_workers)
+    Path("cases.py").write_text("async def fine(sim):\n    pass\n")
+    code, _, err = sweep_on(threaded, capsys, "--scenario", "cases.py:fine", "--seeds", "1000000")
+    assert (code, "no worker is left" in err, "--resume" in err) == (2, True, True)
