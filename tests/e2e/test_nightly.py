@@ -75,9 +75,7 @@ def test_three_nights_and_a_mended_bug(night, tmp_path):
     assert "## New failures" in page
     told = page.partition("```text\n")[2].partition("```")[0]
     assert len(told.splitlines()) <= 20
-    assert all(
-        part in told for part in ("is cut off from", "<== violation", "must be seen by every later read")
-    )
+    assert all(part in told for part in ("is cut off from", "<== violation", "A read must see every write"))
 
     code, summary, page = night(3, 'bug = "stale-read"', 1)
     assert (code, states(summary)[0]) == (1, "known")
