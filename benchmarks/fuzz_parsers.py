@@ -13,6 +13,8 @@ import logging
 import sys
 from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).parents[1]))  # for tests.support
+
 import atheris
 import msgspec
 
@@ -41,8 +43,8 @@ with atheris.instrument_imports(include=["splitbrain"], exclude=OTHERS):
     from splitbrain.raft.framing import frame
     from splitbrain.raft.kv import KeyValue, encode_clock, encode_command
     from splitbrain.raft.peers import Guests, Hello, Inbound
-    from splitbrain.raft.testing.in_memory import MemoryDisk, MemoryTransport, serving
     from splitbrain.raft.wal import CorruptLog, Wal
+    from tests.support.raft_in_memory import MemoryDisk, MemoryTransport, serving
 
 SEPARATOR = b"\xc1\xc1"  # between the frames of an input; msgpack never uses this byte
 SEGMENT = "wal-0000000000000001"

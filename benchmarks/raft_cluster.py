@@ -12,7 +12,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from splitbrain.raft.testing.processes import free_ports
+sys.path.insert(0, str(Path(__file__).parents[1]))  # for tests.support
+
+from tests.support.raft_processes import free_ports
 
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 

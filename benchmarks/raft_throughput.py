@@ -39,13 +39,12 @@ from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from raft_cluster import Cluster, HttpClient, cpu_s, running
+from raft_cluster import Cluster, HttpClient, cpu_s, free_ports, running
 
 from splitbrain.raft.__main__ import loop_factory
 from splitbrain.raft.core import Core, Options
 from splitbrain.raft.node import Node
 from splitbrain.raft.testing import storm
-from splitbrain.raft.testing.processes import free_ports
 
 VALUE = "x" * 64
 CLIENTS = (1, 16, 64)

@@ -17,15 +17,18 @@ import argparse
 import collections
 import json
 import random
+import sys
 import time
 from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).parents[1]))  # for tests.support
 
 from splitbrain.checkers import History, Op
 from splitbrain.checkers.transactions.check import check_models
 from splitbrain.checkers.transactions.isolation import MODELS
 from splitbrain.checkers.transactions.list_append import Lists
-from splitbrain.checkers.transactions.oracle import Txn, allowed
 from splitbrain.checkers.transactions.rw_register import Registers
+from tests.support.transaction_oracle import Txn, allowed
 
 STORES = ("serializable", "snapshot", "committed", "lagging", "broken")
 

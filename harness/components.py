@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from typing import Any
 
 from splitbrain.checkers.catalogue import CheckerCall
 from splitbrain.checkers.models import Model, model_by_name
@@ -23,6 +24,8 @@ class Components:
 
     Attributes:
         system: with the configuration's system options applied.
+        contract: the name of the operations that the workload needs of the system.
+        settings: the workload's options, with their defaults.
         model: the workload's model; None if only checkers decide.
         checkers: those of the workload and the user, and `revisions` if the system reports revisions.
         requested: the names of the checkers that the workload or the user asked for.
@@ -31,6 +34,8 @@ class Components:
     config: Config
     system: Driver
     workload: Workload
+    contract: str
+    settings: dict[str, Any]
     model: Model | None
     checkers: tuple[CheckerCall, ...]
     requested: frozenset[str]
@@ -55,7 +60,10 @@ def resolve(config: Config) -> Components:
         if all(call.name != REVISIONS.name for call in requested):
             checkers += (revisions,)
     model = model_by_name(workload.model) if workload.model else None
-    return Components(config, system, workload, model, checkers, frozenset(call.name for call in requested))
+    names = frozenset(call.name for call in requested)
+    return Components(
+        config, system, workload, contract, workloads.settings_of(config), model, checkers, names
+    )
 
 
 def unknown_bug(name: str, known: Iterable[str]) -> str:

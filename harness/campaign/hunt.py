@@ -1,19 +1,10 @@
-"""How soon the search finds each seeded bug: the measure of the search itself.
+"""Mutation testing of the search: how soon does a plain sweep find each seeded bug?
 
-Theory of operation
-    For each bug the seeds 0, 1, ... are run as a plain sweep runs them, on one core, until a run is invalid. What found
-    it is the detector. A user's own database has no invariants that could be watched, only the history of its clients;
-    so the hunt goes on until the checks of a history alone say invalid, and has both figures. From the first failure on
-    nobody looks into the nodes any more, which leaves time for more runs. The first failure is then made smaller for a
-    while, and its size noted.
+Seeds 0, 1, ... run on one core until one fails. A user's database has no invariant monitor, so the hunt then continues
+without it until the history alone shows the bug. The first failure is shrunk, and its size recorded.
 
-    A catalogue may have mutants that break nothing (`breaks` is empty): what they do otherwise nobody may rely on. They
-    show that the detectors do not call everything a bug, and must survive.
-
-Rules of this module
-    1. Times are of the processor, so that a busy machine finds bugs as soon as an idle one.
-    2. A run without a verdict finds nothing, but for one in which a node died by itself.
-    3. The run that is under way when the budget is spent is interrupted, and judged by what it has recorded.
+An equivalent mutant (`breaks` is empty) changes nothing that clients may rely on, and must survive. All times are CPU
+times, so that a busy machine gives the same figures.
 """
 
 from __future__ import annotations
@@ -35,20 +26,20 @@ from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import config_of
 from splitbrain.harness.verdict.signature import CRASH
 
-#: Checks that look into nodes, or at time; all others need nothing but what clients saw.
-INSIDE = frozenset({"invariants", "liveness", CRASH})
+#: The checks that need more than the history.
+INTERNAL_CHECKS = frozenset({"invariants", "liveness", CRASH})
 SURVIVAL_SHARE = 1 / 6  # of the budget, for mutants that are to survive it
 
 State = Literal["dead", "missed", "survived", "killed", "failed"]
 
 
-class Prey(msgspec.Struct, frozen=True):
-    """A bug to be found.
+class Mutant(msgspec.Struct, frozen=True):
+    """A seeded bug to search for.
 
     Attributes:
-        is_equivalent: it breaks nothing, and is to survive.
-        budget_s: processor time for the search.
-        shrink_s: and for making the failure smaller; 0 for no such attempt.
+        is_equivalent: it breaks nothing, and must survive.
+        budget_s: CPU time for the search.
+        shrink_s: CPU time for shrinking; 0 skips it.
     """
 
     config: Config
@@ -58,14 +49,12 @@ class Prey(msgspec.Struct, frozen=True):
     shrink_s: float
 
 
-class Find(msgspec.Struct, frozen=True):
-    """The first run that found something.
+class Detection(msgspec.Struct, frozen=True):
+    """The first run that found a bug.
 
     Attributes:
-        seed: of that run; the seeds before it found nothing.
-        seconds: processor time up to then.
-        by: the check that said so.
-        workload: what clients did.
+        seconds: CPU time up to and including that run.
+        by: the check that failed.
         command: repeats the run.
     """
 
@@ -76,21 +65,20 @@ class Find(msgspec.Struct, frozen=True):
     command: str = ""
 
 
-class Trophy(msgspec.Struct, frozen=True):
-    """What became of a bug.
+class HuntResult(msgspec.Struct, frozen=True):
+    """The outcome for one mutant.
 
     Attributes:
-        first: the first run that was invalid; None where none was.
-        by_history: the first one whose history alone shows it.
-        runs: how many there were.
-        size: operations and faults that were left of the first failure.
-        trouble: why the hunt could not be made.
+        first: None if no run failed.
+        by_history: the first run whose history alone shows the bug.
+        size: the operations and faults of the shrunk first failure.
+        trouble: the error, if the hunt itself failed.
     """
 
     name: str
     is_equivalent: bool
-    first: Find | None = None
-    by_history: Find | None = None
+    first: Detection | None = None
+    by_history: Detection | None = None
     runs: int = 0
     seconds: float = 0.0
     size: tuple[int, int] | None = None
@@ -98,7 +86,7 @@ class Trophy(msgspec.Struct, frozen=True):
 
     @property
     def state(self) -> State:
-        """In a word: bugs are to be dead, and what is none is to have survived."""
+        """A bug should be dead, and an equivalent mutant should have survived."""
         if self.trouble:
             return "failed"
         if self.is_equivalent:
@@ -106,16 +94,16 @@ class Trophy(msgspec.Struct, frozen=True):
         return "dead" if self.first is not None else "missed"
 
 
-def hunt(prey: Prey) -> Trophy:
+def hunt(mutant: Mutant) -> HuntResult:
     """Run seeds until the bug is found, by whatever means and by the history alone, or the budget is spent."""
     started_s = time.process_time()
-    budget_s = prey.budget_s * (SURVIVAL_SHARE if prey.is_equivalent else 1)
-    first: Find | None = None
-    by_history: Find | None = None
+    budget_s = mutant.budget_s * (SURVIVAL_SHARE if mutant.is_equivalent else 1)
+    first: Detection | None = None
+    by_history: Detection | None = None
     runs = 0
     failing: Task | None = None
     passed_s = first_s = 0.0
-    task = Task(prey.config, 0, keep=False, stated=("bug",))
+    task = Task(mutant.config, 0, keep=False, stated=("bug",))
 
     def tasks() -> Iterator[Task]:
         nonlocal task
@@ -133,37 +121,36 @@ def hunt(prey: Prey) -> Trophy:
             workload = config_of(task).workload
             if first is None:
                 first, failing = (
-                    Find(seed, round(passed_s, 2), result.broken[0], workload, result.command),
+                    Detection(seed, round(passed_s, 2), result.broken[0], workload, result.command),
                     task,
                 )
                 first_s = passed_s - before_s
-            outside = [name for name in result.broken if name not in INSIDE]
+            outside = [name for name in result.broken if name not in INTERNAL_CHECKS]
             if outside:
-                by_history = Find(seed, round(passed_s, 2), outside[0], workload, result.command)
+                by_history = Detection(seed, round(passed_s, 2), outside[0], workload, result.command)
                 break
-        if passed_s >= budget_s or (prey.is_equivalent and first is not None):
+        if passed_s >= budget_s or (mutant.is_equivalent and first is not None):
             break
-    size = _size(failing, prey.shrink_s) if failing is not None and first_s < prey.shrink_s else None
-    return Trophy(prey.name, prey.is_equivalent, first, by_history, runs, round(passed_s, 2), size)
+    size = _size(failing, mutant.shrink_s) if failing is not None and first_s < mutant.shrink_s else None
+    return HuntResult(mutant.name, mutant.is_equivalent, first, by_history, runs, round(passed_s, 2), size)
 
 
 def _size(task: Task, seconds: float) -> tuple[int, int] | None:
-    """Operations that clients still perform, and faults."""
+    """Shrink a failure, and return its numbers of operations and faults."""
     plan = plans.draw(config_of(task), task.seed)
     shrunk = shrink(plan, Budget(seconds=seconds, clock=time.process_time))
     if shrunk is None or shrunk.run is None:
         return None
-    asked = sum(op.type == "invoke" and isinstance(op.process, int) for op in shrunk.run.ops)
-    return asked, len(shrunk.case.faults)
+    operations = sum(op.type == "invoke" and isinstance(op.process, int) for op in shrunk.run.ops)
+    return operations, len(shrunk.case.faults)
 
 
-def failed(prey: Prey, why: str) -> Trophy:
-    """The outcome of a hunt that could not be made."""
-    return Trophy(prey.name, prey.is_equivalent, trouble=why)
+def failed(mutant: Mutant, why: str) -> HuntResult:
+    """Return the result of a hunt that raised an exception."""
+    return HuntResult(mutant.name, mutant.is_equivalent, trouble=why)
 
 
-def _median_size(bugs: Sequence[Trophy]) -> tuple[int, int] | None:
-    """Operations and faults left, each the median of the failures that were made smaller."""
+def _median_size(bugs: Sequence[HuntResult]) -> tuple[int, int] | None:
     sizes = [one.size for one in bugs if one.size is not None]
     if not sizes:
         return None
@@ -171,9 +158,9 @@ def _median_size(bugs: Sequence[Trophy]) -> tuple[int, int] | None:
     return operations, faults
 
 
-def summary(trophies: Sequence[Trophy]) -> dict[str, Any]:
-    """Of all bugs: how many were found, by what, and how soon."""
-    bugs = [one for one in trophies if not one.is_equivalent]
+def summary(results: Sequence[HuntResult]) -> dict[str, Any]:
+    """Count how many bugs were found, by which means and how soon."""
+    bugs = [one for one in results if not one.is_equivalent]
     dead = sorted(one.first.seconds for one in bugs if one.first is not None)
     return {
         "bugs": len(bugs),
@@ -183,6 +170,6 @@ def summary(trophies: Sequence[Trophy]) -> dict[str, Any]:
         "slowest_seconds": dead[-1] if dead else None,
         "median_size": _median_size(bugs),
         "missed": [one.name for one in bugs if one.first is None],
-        "equivalent": len(trophies) - len(bugs),
-        "killed": [one.name for one in trophies if one.state == "killed"],
+        "equivalent": len(results) - len(bugs),
+        "killed": [one.name for one in results if one.state == "killed"],
     }

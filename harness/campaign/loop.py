@@ -100,6 +100,7 @@ def run_tasks(
         work: runs one task.
         idle: called about twice a second while the workers are busy.
     """
+    tasks = _with_determinism_checks(tasks)
     if workers is None:
         results = (work(task) for task in tasks)
     else:
@@ -109,3 +110,13 @@ def run_tasks(
             yield result
             if result.signature == DISAGREEMENT:
                 return
+
+
+def _with_determinism_checks(tasks: Iterable[Task]) -> Iterator[Task]:
+    """Mark the first fresh seed of each suite: the seeds of a nondeterministic program would reproduce nothing."""
+    suites: set[str] = set()
+    for task in tasks:
+        is_first = task.plan is None and task.suite not in suites
+        if is_first:
+            suites.add(task.suite)
+        yield replace(task, checks_determinism=True) if is_first else task

@@ -14,7 +14,7 @@ import msgspec
 from splitbrain.checkers.words import counted
 from splitbrain.harness import systems
 from splitbrain.harness.campaign import hunt, pool
-from splitbrain.harness.campaign.hunt import Find, Prey, Trophy
+from splitbrain.harness.campaign.hunt import Detection, HuntResult, Mutant
 from splitbrain.harness.components import unknown_bug
 from splitbrain.harness.config import Config, seconds
 from splitbrain.harness.console import Console
@@ -46,17 +46,17 @@ def main(args: argparse.Namespace) -> int:
 
     Exit code 1 for a mutant that is no bug, 2 for a missed bug or an interruption.
     """
-    prey = _prey(args)
+    mutants = _mutants(args)
     jobs = pool.job_count(args.jobs)
     console = Console(stderr=args.json or args.markdown)
 
     def say(line: str) -> None:
         console.print(line, highlight=False, markup=False, soft_wrap=True)
 
-    found: dict[str, Trophy] = {}
+    found: dict[str, HuntResult] = {}
     stream = pool.results(
-        iter(prey),
-        min(jobs, len(prey)),
+        iter(mutants),
+        min(jobs, len(mutants)),
         pool.local(jobs),
         work=hunt.hunt,
         failed=hunt.failed,
@@ -65,30 +65,30 @@ def main(args: argparse.Namespace) -> int:
     is_interrupted = False
     with contextlib.closing(stream):
         try:
-            for trophy in stream:
-                found[trophy.name] = trophy
-                say(told(trophy))
-                if trophy.first is not None:
-                    say(f"    again: {trophy.first.command}")
+            for outcome in stream:
+                found[outcome.name] = outcome
+                say(told(outcome))
+                if outcome.first is not None:
+                    say(f"    again: {outcome.first.command}")
         except KeyboardInterrupt:
             is_interrupted = True
-            say(f"interrupted; {len(found)} of {counted(len(prey), 'hunt')} had ended")
-    trophies = [found[one.name] for one in prey if one.name in found]
-    summary = hunt.summary(trophies)
-    if trophies:
+            say(f"interrupted; {len(found)} of {counted(len(mutants), 'hunt')} had ended")
+    results = [found[one.name] for one in mutants if one.name in found]
+    summary = hunt.summary(results)
+    if results:
         say(_last_line(summary))
     if args.markdown:
-        sys.stdout.write("\n".join(markdown(trophies, systems.by_name(args.system).bugs, args.budget)) + "\n")
+        sys.stdout.write("\n".join(markdown(results, systems.by_name(args.system).bugs, args.budget)) + "\n")
     if args.json:
-        rows = [msgspec.to_builtins(one) | {"state": one.state} for one in trophies]
+        rows = [msgspec.to_builtins(one) | {"state": one.state} for one in results]
         sys.stdout.write(json.dumps(summary | {"interrupted": is_interrupted, "rows": rows}) + "\n")
-    states = {one.state for one in trophies}
+    states = {one.state for one in results}
     if "killed" in states:
         return EXIT_INVALID
     return EXIT_UNKNOWN if is_interrupted or states & {"missed", "failed"} else EXIT_VALID
 
 
-def _prey(args: argparse.Namespace) -> list[Prey]:
+def _mutants(args: argparse.Namespace) -> list[Mutant]:
     bugs = systems.by_name(args.system).bugs
     if not bugs:
         raise ConfigError(f"the system {args.system} has no seeded bugs; leave out --system")
@@ -98,28 +98,28 @@ def _prey(args: argparse.Namespace) -> list[Prey]:
     budget_s = seconds(args.budget, "--budget")
     shrink_s = 0.0 if args.shrink in ("none", "0", "0s") else seconds(args.shrink, "--shrink")
     return [
-        Prey(Config(system=args.system, bug=name), name, not bug.breaks, budget_s, shrink_s)
+        Mutant(Config(system=args.system, bug=name), name, not bug.breaks, budget_s, shrink_s)
         for name, bug in bugs.items()
         if not args.bugs or name in args.bugs
     ]
 
 
-def told(trophy: Trophy) -> str:
+def told(outcome: HuntResult) -> str:
     """A line for people.
 
-    >>> told(Trophy("stale-read", False, Find(2, 0.7, "linearizable", "register"), None, 3, 0.7, (2, 1)))
+    >>> told(HuntResult("stale-read", False, Detection(2, 0.7, "linearizable", "register"), None, 3, 0.7, (2, 1)))
     'stale-read: dead by linearizable (register) at seed 2, 0.7 s; smallest form: 2 operations, 1 fault'
     """
-    if trophy.trouble:
-        return f"{trophy.name}: failed, {trophy.trouble}"
-    if trophy.first is None:
-        return f"{trophy.name}: {trophy.state}, {trophy.runs} seeds in {trophy.seconds:g} s"
-    first = trophy.first
-    line = f"{trophy.name}: {trophy.state} by {first.by} ({first.workload}) at seed {first.seed}, {first.seconds:g} s"
-    if trophy.by_history is not None and trophy.by_history != first:
-        line += f"; by history alone at seed {trophy.by_history.seed}, {trophy.by_history.seconds:g} s"
-    if trophy.size is not None:
-        ops, faults = trophy.size
+    if outcome.trouble:
+        return f"{outcome.name}: failed, {outcome.trouble}"
+    if outcome.first is None:
+        return f"{outcome.name}: {outcome.state}, {outcome.runs} seeds in {outcome.seconds:g} s"
+    first = outcome.first
+    line = f"{outcome.name}: {outcome.state} by {first.by} ({first.workload}) at seed {first.seed}, {first.seconds:g} s"
+    if outcome.by_history is not None and outcome.by_history != first:
+        line += f"; by history alone at seed {outcome.by_history.seed}, {outcome.by_history.seconds:g} s"
+    if outcome.size is not None:
+        ops, faults = outcome.size
         line += f"; smallest form: {counted(ops, 'operation')}, {counted(faults, 'fault')}"
     return line
 
@@ -139,22 +139,22 @@ HEADER = (
 )
 
 
-def markdown(trophies: Sequence[Trophy], bugs: Mapping[str, Any], budget: str) -> list[str]:
+def markdown(results: Sequence[HuntResult], bugs: Mapping[str, Any], budget: str) -> list[str]:
     """The table of a page: the bugs, and what became of them; below it what that comes to, in a sentence or two."""
     lines = [HEADER, "|" + "---|" * (HEADER.count("|") - 1)]
-    for one in trophies:
+    for one in results:
         if not one.is_equivalent:
             bug = bugs[one.name]
             what = f"`{one.name}` | {bug.summary} | {' '.join(bug.breaks)} | {' '.join(bug.needs)}"
             size = " | " if one.size is None else f"{one.size[0]} | {one.size[1]}"
             line = f"| {what} | {_cells(one.first)} | {_history(one)} | {size} |"
             lines.append(line.replace("  |", " |").replace("  |", " |"))
-    return [*lines, "", *_in_words(hunt.summary(trophies), budget), *_of_safety(trophies, bugs)]
+    return [*lines, "", *_in_words(hunt.summary(results), budget), *_of_safety(results, bugs)]
 
 
-def _of_safety(trophies: Sequence[Trophy], bugs: Mapping[str, Any]) -> Iterator[str]:
+def _of_safety(results: Sequence[HuntResult], bugs: Mapping[str, Any]) -> Iterator[str]:
     """No history is wrong for a bug that only stops progress."""
-    unsafe = [one for one in trophies if set(bugs[one.name].breaks) - {LIVENESS}]
+    unsafe = [one for one in results if set(bugs[one.name].breaks) - {LIVENESS}]
     if unsafe:
         shown = sum(one.by_history is not None for one in unsafe)
         yield f"Of {counted(len(unsafe), 'safety bug')}, histories alone showed {shown}."
@@ -174,9 +174,9 @@ def _in_words(summary: Mapping[str, Any], budget: str) -> Iterator[str]:
         yield f"Half of the first failures came down to {left}."
 
 
-def _cells(first: Find | None) -> str:
+def _cells(first: Detection | None) -> str:
     return "missed | | " if first is None else f"{first.by} | {first.seed + 1} | {first.seconds:.1f}"
 
 
-def _history(one: Trophy) -> str:
+def _history(one: HuntResult) -> str:
     return "no" if one.by_history is None else f"{one.by_history.seconds:.1f}"

@@ -22,7 +22,6 @@ from splitbrain.harness.config import SCENARIO_S_MAX, Config
 from splitbrain.harness.errors import JSON_VALID, ConfigError, SetupError, Valid
 from splitbrain.harness.record import files
 from splitbrain.harness.requirements import for_campaign
-from splitbrain.harness.scenario import ScenarioResult, difference
 from splitbrain.harness.scenario.failure import SHRINK_S
 from splitbrain.harness.seeds import seed_range
 from splitbrain.harness.subjects import settings, subject_of
@@ -252,31 +251,13 @@ class _Command:
                     self._last_seed = max(self._last_seed, result.seed)
 
     def _run_here(self, task: Task) -> Result:
-        if self._subject is None:
-            return subject_of(task.config).run(task)
-        result = self._subject.run(task)
-        if not self._tally.seeds and self._subject.last is not None:
-            self._require_determinism(self._subject, self._subject.last)
-        return result
-
-    def _require_determinism(self, subject: ScenarioSubject, ran: ScenarioResult) -> None:
-        if ran.orders > 1:
-            return
-        again = subject.simulate(for_campaign(self._config), ran.seed)
-        if (divergence := difference(ran, again)) is not None:
-            raise ConfigError(
-                f"{divergence}; the program is nondeterministic: look for iteration over a set, real files, or global "
-                "state kept between runs"
-            )
-        if ran.trace != again.trace:
-            self._print(
-                f"note: two runs of seed {ran.seed} have the same history but took different steps: the seed does not "
-                "control everything"
-            )
+        return (self._subject or subject_of(task.config)).run(task)
 
     def report(self) -> list[_Report]:
         """Explain and print the failures, or else the verdict of the whole campaign."""
         tally = self._tally
+        if self._subject is not None and self._subject.warning:
+            self._print(f"note: {self._subject.warning}")
         if self._config.faults and tally.without_faults:
             self._print(f"note: no fault was injected in {tally.without_faults} of {tally.seeds} seeds")
         groups = tally.failures()
@@ -302,9 +283,7 @@ class _Command:
         config, ran = for_campaign(self._config), subject.last
         if ran is None or ran.seed != result.seed:
             ran = subject.simulate(config, result.seed)
-        if ran.seed != self._campaign.task.seed:
-            self._require_determinism(subject, ran)
-        if ran.valid == "valid":  # its worker died
+        if ran.valid == "valid":  # its worker died, or it is nondeterministic
             return _Report(result.seed, result.valid, result.evidence, result.evidence, result.signature)
         failure, run_dir = subject.explain(config, ran, shrink_s=shrink_s), None
         try:

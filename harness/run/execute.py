@@ -61,8 +61,7 @@ def execute(plan: Plan, run_dir: Path, progress: Progress, *, live: Any = None) 
 def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execution:
     started_s = time.monotonic()
     components = resolve(plan.config)
-    system = components.system
-    cluster = make_cluster(plan, system, run_dir)
+    cluster = make_cluster(plan, components.system, run_dir)
     recorder = Recorder(
         run_dir / store.HISTORY,
         model=components.workload.model,
@@ -72,7 +71,7 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execut
     )
     try:
         with interruptible(cluster.interrupt):
-            record = runner.run(plan, cluster, system, recorder, progress, live=live)
+            record = runner.run(plan, cluster, components, recorder, progress, live=live)
     finally:
         recorder.close()
     if live is not None:

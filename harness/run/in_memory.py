@@ -48,5 +48,5 @@ def run_in_memory(
         prepare(cluster)
     recorder = MemoryRecorder(cluster.now_ns)
     with interrupted_after(cpu_limit_s, cluster.interrupt):
-        record = runner.run(plan, cluster, components.system, recorder, QuietProgress())
+        record = runner.run(plan, cluster, components, recorder, QuietProgress())
     return MemoryRun(components, cluster, recorder, record)

@@ -24,7 +24,6 @@ from typing import Any, Protocol
 
 import msgspec
 
-from splitbrain.harness import workloads
 from splitbrain.harness.clusters.base import (
     LOAD_BALANCER,
     Cluster,
@@ -34,6 +33,7 @@ from splitbrain.harness.clusters.base import (
     Recovering,
     Replicated,
 )
+from splitbrain.harness.components import Components
 from splitbrain.harness.errors import CutShort, Interrupted, NodeCrash
 from splitbrain.harness.generators.base import Event, Kind
 from splitbrain.harness.generators.simulate import GeneratorError
@@ -46,7 +46,7 @@ from splitbrain.harness.run import by_test
 from splitbrain.harness.run.by_generator import drive
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.seeds import Streams
-from splitbrain.harness.systems.base import Client, ClientOptions, Driver, LoggedClient
+from splitbrain.harness.systems.base import Client, ClientOptions, LoggedClient
 from splitbrain.nemesis.plan.schedule import quiet_at_end_ms
 
 FINAL_ATTEMPTS = 10  # in the simulator, at first without a pause: stored runs repeat themselves
@@ -70,7 +70,7 @@ class Progress(Protocol):
 def run(
     plan: Plan,
     cluster: Cluster,
-    system: Driver,
+    components: Components,
     recorder: Recorder,
     progress: Progress,
     *,
@@ -81,7 +81,7 @@ def run(
     With a generator `live`, that decides what is done until the time limit instead of the plan's operations
     (`harness.run.by_generator`). So does a `harness.run.by_test.Conductor`, with which the faults end, too.
     """
-    runner = _Runner(plan, cluster, system, recorder, progress)
+    runner = _Runner(plan, cluster, components, recorder, progress)
     runner.live = live
     runner.result.is_test_driven = isinstance(live, by_test.Conductor)
     if plan.config.stop_when_broken and isinstance(cluster, Insight):
@@ -112,14 +112,15 @@ def run(
 
 class _Runner:
     def __init__(
-        self, plan: Plan, cluster: Cluster, system: Driver, recorder: Recorder, progress: Progress
+        self, plan: Plan, cluster: Cluster, components: Components, recorder: Recorder, progress: Progress
     ) -> None:
         self.plan = plan
         self.cluster = cluster
-        self.system = system
+        self.system = components.system
+        self.contract = components.contract
         self.recorder = recorder
         self.progress = progress
-        self.settings = workloads.settings_of(plan.config)
+        self.settings = components.settings
         self.injector = Injector(cluster, recorder, plan.faults)
         self.result = RunRecord(faults=self.injector.faults)
         self.limit_ns = int(plan.config.time_limit_s * 1e9)
@@ -298,7 +299,7 @@ class _Worker:
             session_ttl_ms=plan.config.session_ttl_ms,
             follows_leader=manner == "leader",
             keeps_home=manner == "own",
-            workload=workloads.contract_of(plan.config.workload),
+            workload=runner.contract,
             settings=runner.settings,
         )
         self._client = self._new_client()

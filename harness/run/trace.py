@@ -66,8 +66,8 @@ def trace(plan: Plan, history: Path, wrong_s: float | None, seconds: float = SEC
     if plan.config.cluster != "sim":
         return Trace()
     try:
-        system = resolve(plan.config).system
-        cluster = make_cluster(plan, system)
+        components = resolve(plan.config)
+        cluster = make_cluster(plan, components.system)
         if not isinstance(cluster, SimCluster):
             return Trace()
         if wrong_s is None:
@@ -76,7 +76,7 @@ def trace(plan: Plan, history: Path, wrong_s: float | None, seconds: float = SEC
         observer = ClusterObserver(nodes=False)
         observer.attach(cluster)
         recorder = _UpTo(cluster.now_ns, until_ns, seconds, cluster.interrupt)
-        runner.run(plan, cluster, system, recorder, QuietProgress())
+        runner.run(plan, cluster, components, recorder, QuietProgress())
         recorder.until_ns = min(until_ns, cluster.violated_ns() or until_ns)
         if recorder.too_slow or not recorder.is_prefix_of(history):
             return Trace()

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 import msgspec
 
-from splitbrain.harness.scenario.divergence import difference, first_divergence
+from splitbrain.harness.scenario.divergence import NONDETERMINISTIC, difference, first_divergence
 from splitbrain.harness.scenario.execute import ScenarioResult
 from splitbrain.harness.scenario.faults import FaultPlan
 from splitbrain.harness.scenario.observer import ScenarioObserver
@@ -61,7 +61,7 @@ def explain(
         watch: more variables whose values the timeline shows.
         shrink_s: CPU time to look for fewer faults.
     """
-    if failed.orders > 1 and failed.valid == "unknown":  # an incomplete search has no run to show
+    if any(check.name in ("search", "determinism") for check in failed.checks):  # no single run shows these
         return Failure(failed, (), (), "")
     runner = _with(runner, late=failed.late, require_effect=runner.config.require_effect)
 
@@ -69,7 +69,7 @@ def explain(
         return replace(runner.run(failed.seed, events, watcher or ScenarioObserver()), orders=failed.orders)
 
     if (divergence := difference(failed, rerun(failed.events))) is not None:
-        note = f"{divergence}; the program is nondeterministic, see docs/simulator.md"
+        note = f"{divergence}; {NONDETERMINISTIC}"
         return Failure(failed, failure_location(failed).lines, (), note)
     shrinker = FaultShrinker(failed, rerun, shrink_s)
     search, smallest = shrinker.shrink(), shrinker.best_run

@@ -41,6 +41,7 @@ class Task(msgspec.Struct, frozen=True):
             configuration as it is.
         monitors_invariants: without the monitor a run is a third faster, and only the history can show a failure.
         cpu_limit_s: CPU time after which a simulated run is interrupted.
+        checks_determinism: a scenario that passes is run twice, and is unknown if the runs differ.
     """
 
     config: Config
@@ -52,6 +53,7 @@ class Task(msgspec.Struct, frozen=True):
     stated: tuple[str, ...] | None = None
     monitors_invariants: bool = True
     cpu_limit_s: float | None = None
+    checks_determinism: bool = False
 
 
 class Result(msgspec.Struct, frozen=True):

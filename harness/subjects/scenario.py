@@ -20,6 +20,7 @@ from splitbrain.harness.errors import SetupError
 from splitbrain.harness.interrupts import UNINTERRUPTED
 from splitbrain.harness.requirements import fault_kinds, for_campaign
 from splitbrain.harness.scenario import Scenario, ScenarioResult
+from splitbrain.harness.scenario.divergence import NONDETERMINISTIC, difference
 from splitbrain.harness.scenario.failure import Failure, explain
 from splitbrain.harness.scenario.faults import FaultPlan
 from splitbrain.harness.scenario.observer import ScenarioObserver
@@ -34,6 +35,7 @@ from splitbrain.harness.subjects.base import (
     result_of,
 )
 from splitbrain.harness.subjects.settings import load_test
+from splitbrain.harness.verdict.checks import Check
 
 if TYPE_CHECKING:
     from splitbrain.harness.plan import Plan
@@ -47,6 +49,8 @@ class ScenarioSubject:
     Attributes:
         watch: variables whose values appear in the timeline of a failure.
         shows_output: what the programs print is not captured.
+        is_debugged: no seed is run twice to check its determinism, since a breakpoint would stop both runs.
+        warning: set if the seed does not control everything, although two runs have the same result.
         on_order: called with the number of event orders that a search has run.
         last: the most recent run of `run`, with the exception that a `Result` cannot hold.
     """
@@ -55,6 +59,8 @@ class ScenarioSubject:
         self.function = function
         self.watch: tuple[str, ...] = ()
         self.shows_output = False
+        self.is_debugged = False
+        self.warning = ""
         self.on_order: Callable[[int], None] = lambda _: None
         self.last: ScenarioResult | None = None
 
@@ -75,9 +81,10 @@ class ScenarioSubject:
     def run(self, task: Task) -> Result:
         """Run and check one seed; if `Task.keep` is set, store a failure."""
         config = task.plan.config if task.plan is not None else for_campaign(task.config)
-        ran = self.last = self.simulate(
-            config, task.seed, _events_of(task.plan), is_quiet=not self.shows_output
-        )
+        ran = self.simulate(config, task.seed, _events_of(task.plan), is_quiet=not self.shows_output)
+        if task.checks_determinism and ran.valid == "valid" and not self.is_debugged:
+            ran = self._with_determinism_check(config, ran)
+        self.last = ran
         result = replace(
             result_of(ran.seed, ran.checks, config.system),
             ops=sum(op.type == "invoke" for op in ran.ops),
@@ -94,6 +101,18 @@ class ScenarioSubject:
             return replace(result, run_dir=str(self.store(config, self.explain(config, ran))))
         except SetupError as error:
             return replace(result, evidence=(*result.evidence, f"the run is not stored: {error}"))
+
+    def _with_determinism_check(self, config: Config, ran: ScenarioResult) -> ScenarioResult:
+        if ran.orders > 1:  # a search has repeated it
+            return ran
+        again = self.simulate(config, ran.seed)
+        if (divergence := difference(ran, again)) is not None:
+            message = f"{divergence}; {NONDETERMINISTIC}"
+            check = Check("determinism", "unknown", (message,), {"cause": "two runs of one seed differ"})
+            return ran.with_checks((*ran.checks, check))
+        if ran.trace != again.trace:
+            self.warning = f"two runs of seed {ran.seed} have the same history but took different steps"
+        return ran
 
     def execute(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:  # noqa: ARG002 - too quick to show
         """Run and check a plan, and fill its run directory."""

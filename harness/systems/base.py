@@ -145,6 +145,17 @@ class Call(NamedTuple):
     body: bytes
 
 
+@runtime_checkable
+class HttpCodec(Protocol):
+    """The part of a `Service` whose clients run in the harness, and speak HTTP."""
+
+    def encode(self, request: Any) -> Call:
+        """Encode a client's request."""
+
+    def decode(self, status: int, body: bytes) -> Any:
+        """Decode a response. This never raises: a malformed response is an unknown outcome."""
+
+
 class Service(Protocol):
     """How a node of a system runs as a process of its own, and how one speaks to it.
 
@@ -164,12 +175,6 @@ class Service(Protocol):
         self, python: str, node: str, addresses: Mapping[str, str], data: Path, bug: str | None
     ) -> list[str]:
         """The command line of a node, where `addresses` names all nodes and `data` is its directory."""
-
-    def encode(self, request: Any) -> Call:
-        """What a client asks, on the wire."""
-
-    def decode(self, status: int, body: bytes) -> Any:
-        """What the client is answered; never raises: an answer that makes no sense is an unknown outcome."""
 
     def event(self, line: str) -> tuple[int, str, dict[str, Any]] | None:
         """What a line of a node's log says: its monotonic clock in nanoseconds, the event, and its fields."""

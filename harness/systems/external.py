@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.systems.base import Call, ClientOptions, Outcome
+from splitbrain.harness.systems.base import ClientOptions, Outcome
 from splitbrain.harness.systems.contract import OPERATIONS, Node, System, operation_of, serves
 from splitbrain.harness.transport import Transport
 from splitbrain.nemesis.linux.programs import Order
@@ -107,14 +107,6 @@ class ExternalService:
         """Return the result of `System.leads`."""
         term: int | None = status["term"]
         return term
-
-    def encode(self, request: Any) -> Call:
-        """Never called: its clients run in a process of their own."""
-        raise NotImplementedError(request)
-
-    def decode(self, status: int, body: bytes) -> Any:
-        """Never called: its clients run in a process of their own."""
-        raise NotImplementedError(status, body)
 
 
 def _apt(packages: Sequence[str]) -> str:

@@ -197,7 +197,8 @@ def _run_campaign(config: Config, seeds: int, work: Work) -> Campaign:
 def _run_scenario(scenario: Any, config: Config, seeds: int) -> BaseException | None:
     asked = session.get() or Session()
     subject = ScenarioSubject(scenario)
-    subject.watch, subject.shows_output = asked.watch, asked.seed is not None
+    subject.watch = asked.watch
+    subject.shows_output = subject.is_debugged = asked.seed is not None
     campaign = _run_campaign(config, seeds, subject.run)
     ran = subject.last
     if ran is None or not campaign.tally.has_failure:

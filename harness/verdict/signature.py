@@ -28,6 +28,7 @@ CRASH = "a node died"
 UNCLASSIFIED = "not linearizable"
 
 _FOLDERS = re.compile(r"(?<![\w/])(?:[A-Za-z]:\\|~?/)(?:[^\s/\\'\"]+[/\\])+")
+_DETAIL = re.compile(r" \(.*\)(?=['\"]\)$)")  # ends an exception's message, and varies with the data
 _NUMBERS = re.compile(r"\b0x[0-9a-f]+\b|\b(?=[0-9a-f-]*\d)[0-9a-f][0-9a-f-]{7,}\b|\d+(?:\.\d+)*")
 
 
@@ -89,11 +90,13 @@ def crash_anomaly(message: str) -> str:
 
     >>> crash_anomaly("n2 died of KeyError(7) at 1.500 s in apply, line 80 of kv.py")
     'crash: KeyError(#) in apply'
+    >>> crash_anomaly("n2 died of BadSnapshot('cannot decode (expected a list)') at 1.5 s in restore, line 9 of kv.py")
+    "crash: BadSnapshot('cannot decode') in restore"
     >>> crash_anomaly("n1 ended with exit code 3, its last words: 12:00:01 started / panic: /srv/db/wal is corrupt")
     'crash: panic: wal is corrupt'
     """
     if exception := re.search(r" died of (.*) at [\d.]+ s (in \S+),", message):
-        return f"crash: {normalize(exception[1])} {exception[2]}"
+        return f"crash: {normalize(_DETAIL.sub('', exception[1]))} {exception[2]}"
     last_line = re.split(r" / |\n|its last words: ", message.strip())[-1]
     return f"crash: {normalize(last_line)}"
 

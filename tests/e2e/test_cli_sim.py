@@ -140,7 +140,7 @@ def test_a_file_with_dataclasses(tmp_path):
     assert "cannot be imported" not in result.stderr, result.stderr
 
 
-def test_a_program_that_a_seed_does_not_fix_is_told(tmp_path):
+def test_a_nondeterministic_program_is_unknown(tmp_path):
     (tmp_path / "loose.py").write_text(
         "import asyncio, sys\n"
         "def scenario(sim):\n"
@@ -151,12 +151,12 @@ def test_a_program_that_a_seed_does_not_fix_is_told(tmp_path):
         "    return test\n"
     )
     result = splitbrain("sim", "run", "loose:scenario", cwd=tmp_path)
-    assert result.returncode == 254
+    assert result.returncode == 2
     assert (
         "two runs of seed 0 end differently: first after 0 lines and 1 s, without a failure, then"
-        in result.stderr
+        in result.stdout
     )
-    assert "then after 0 lines and 2 s, (the test failed: AssertionError: kept" in result.stderr
+    assert "then after 0 lines and 2 s, (the test failed: AssertionError: kept" in result.stdout
 
 
 MISTAKES = """

@@ -85,6 +85,12 @@ async def test_never_reached(sim):
     splitbrain.sometimes(False, "a retry")
 
 
+@splitbrain.simulate(seeds=2)
+async def test_nondeterministic(sim):
+    asyncio.runs_so_far = getattr(asyncio, "runs_so_far", 0) + 1
+    await asyncio.sleep(asyncio.runs_so_far)
+
+
 @splitbrain.simulate(search=1)
 async def test_race(sim):
     order = []
@@ -130,6 +136,7 @@ SCENARIOS = {
     "test_no_operations": Case("unknown", reason="no operation was recorded"),
     "test_broken_property": Case("invalid", "property: at most 1 leader"),
     "test_never_reached": Case("unknown", reason="a retry", needs_many_seeds=True),
+    "test_nondeterministic": Case("unknown", reason="is nondeterministic", needs_many_seeds=True),
     "test_race": Case("invalid", 'test: AssertionError at `assert order == ["a", "b"]`'),
 }
 SMALL = {"workload": "register", "nodes": 3, "time_limit_s": 3.0, "rate_hz": 60.0, "keys": 1, "faults": []}

@@ -18,7 +18,7 @@ from splitbrain.harness.systems import by_name
 from splitbrain.harness.verdict import judge
 from splitbrain.nemesis.plan.faults import Kill
 from splitbrain.nemesis.plan.schedule import FaultEvent
-from splitbrain.raft.testing.processes import Processes, running
+from tests.support.raft_processes import Processes, running
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
 
@@ -28,7 +28,7 @@ DOWN_MS = 1_500
 
 
 class Loopback:
-    """The harness' cluster on `raft.testing.processes`: no namespaces, so nothing but kills."""
+    """The harness' cluster on `tests.support.raft_processes`: no namespaces, so nothing but kills."""
 
     kind = "loopback"
 

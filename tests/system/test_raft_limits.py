@@ -14,8 +14,8 @@ from splitbrain.raft.api import Put, Request, Txn
 from splitbrain.raft.core import Entry, EntryKind, SaveEntries, SaveHardState
 from splitbrain.raft.disk import FileDisk
 from splitbrain.raft.kv import encode_command
-from splitbrain.raft.testing.processes import Processes
 from splitbrain.raft.wal import Wal
+from tests.support.raft_processes import Processes
 
 pytestmark = pytest.mark.system
 MIB = 1 << 20

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.raft.testing.processes import free_ports
+from tests.support.raft_processes import free_ports
 
 pytestmark = [
     pytest.mark.system,

@@ -10,7 +10,7 @@ from contextlib import suppress
 
 import pytest
 
-from splitbrain.raft.testing.processes import running
+from tests.support.raft_processes import running
 
 pytestmark = [
     pytest.mark.system,

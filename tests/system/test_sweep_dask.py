@@ -13,7 +13,7 @@ import pytest
 from splitbrain.harness.campaign import dask, remote
 from splitbrain.harness.cli import main
 from splitbrain.harness.commands.sweep_display import SweepDisplay
-from splitbrain.raft.testing.processes import free_ports
+from tests.support.raft_processes import free_ports
 
 pytest.importorskip("distributed", reason="needs the package distributed; install the extra dask")
 

@@ -17,7 +17,7 @@ import functools
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, NamedTuple
 
-from splitbrain.harness.systems.base import Call, Service
+from splitbrain.harness.systems.base import Call, HttpCodec, Service
 from splitbrain.harness.transport import Lost, NotSent
 
 # Long against a connection on one machine, short against the client's time for an attempt, so that it is the
@@ -70,6 +70,7 @@ class HttpTransport:
     ) -> None:
         self._connect_timeout_s = connect_timeout_s
         self._dial = dial
+        assert isinstance(service, HttpCodec), "other systems have clients of their own"
         self._service = service
         self._on_close = on_close
         self._kept: dict[str, Connection] = {}

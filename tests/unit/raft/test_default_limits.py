@@ -23,7 +23,7 @@ from splitbrain.raft.core import Options, VoteReply
 from splitbrain.raft.kv import KeyValue, encode_command
 from splitbrain.raft.settings import options_of
 from splitbrain.raft.testing import World
-from splitbrain.raft.testing.in_memory import MemoryTransport
+from tests.support.raft_in_memory import MemoryTransport
 
 DEFAULTS = Options()
 MIB = 1 << 20

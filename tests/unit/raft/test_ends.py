@@ -11,7 +11,7 @@ import pytest
 from splitbrain.raft.disk import FileDisk
 from splitbrain.raft.server import Server
 from splitbrain.raft.settings import load
-from splitbrain.raft.testing.processes import free_ports
+from tests.support.raft_processes import free_ports
 
 REMEDIES = {
     errno.ENOSPC: "No space left on device; make room on its file system, and start this server again",

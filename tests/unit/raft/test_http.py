@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from splitbrain.raft.testing.processes import running
+from tests.support.raft_processes import running
 
 
 @pytest.fixture(scope="module")

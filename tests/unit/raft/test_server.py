@@ -15,7 +15,7 @@ from splitbrain.raft.disk import FileDisk
 from splitbrain.raft.framing import BadFrame, Unframer, frame
 from splitbrain.raft.http1 import BODY_BYTES_MAX
 from splitbrain.raft.peers import Guests, Hello, Inbound
-from splitbrain.raft.testing.processes import free_ports, running
+from tests.support.raft_processes import free_ports, running
 
 CALM = ("--election-timeout-ms-min", "2500", "--election-timeout-ms-max", "4000")  # on a busy machine
 

@@ -13,8 +13,8 @@ from splitbrain.raft import api, http1, http_admin, http_calls, limits, logs, me
 from splitbrain.raft import settings as server_settings
 from splitbrain.raft.core import Config, Entry, EntryKind, SaveEntries, SaveHardState, SaveSnapshot, Snapshot
 from splitbrain.raft.framing import frame
-from splitbrain.raft.testing.in_memory import MemoryDisk, MemoryTransport, serving
 from splitbrain.raft.wal import CorruptLog, Wal
+from tests.support.raft_in_memory import MemoryDisk, MemoryTransport, serving
 
 SEGMENT = "wal-0000000000000001"
 pack = msgspec.msgpack.encode

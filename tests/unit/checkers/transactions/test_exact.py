@@ -21,9 +21,9 @@ from splitbrain.checkers.transactions import check, decide, parts, passes, shown
 from splitbrain.checkers.transactions.columns import columns_of
 from splitbrain.checkers.transactions.isolation import MODELS
 from splitbrain.checkers.transactions.list_append import check_list_append
-from splitbrain.checkers.transactions.oracle import allowed, by_definition
 from splitbrain.checkers.transactions.rw_register import check_rw_register
 from tests.mutants import mutant
+from tests.support.transaction_oracle import allowed, by_definition
 
 BENCHMARKS = Path(__file__).parents[4] / "benchmarks"
 

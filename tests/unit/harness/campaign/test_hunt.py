@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.campaign import pool
-from splitbrain.harness.campaign.hunt import Find, Prey, Trophy, hunt, summary
+from splitbrain.harness.campaign.hunt import Detection, HuntResult, Mutant, hunt, summary
 from splitbrain.harness.cli import main
 from splitbrain.harness.clusters.sim import base
 from splitbrain.harness.commands.hunt import HEADER, markdown, told
@@ -20,7 +20,7 @@ from splitbrain.raft.bugs import BUGS
 
 
 def hunted(name, *, budget_s=30.0):
-    return hunt(Prey(Config(bug=name), name, not BUGS[name].breaks, budget_s, 0.0))
+    return hunt(Mutant(Config(bug=name), name, not BUGS[name].breaks, budget_s, 0.0))
 
 
 def test_a_bug_is_found_by_its_history():
@@ -103,18 +103,18 @@ def test_what_is_no_bug_survives_rare_moments(seed, config):
 
 
 def test_the_summary_counts_bugs_only():
-    first = Find(3, 1.5, "linearizable", "register")
-    trophies = [
-        Trophy("stale-read", False, first, first, 4, 1.5, (2, 1)),
-        Trophy("vote-twice", False, Find(0, 0.2, CRASH, "lock"), None, 9, 60.0),
-        Trophy("commit-prior-term", False, runs=200, seconds=60.0),
-        Trophy("transfer-too-early", True, runs=30, seconds=10.0),
+    first = Detection(3, 1.5, "linearizable", "register")
+    results = [
+        HuntResult("stale-read", False, first, first, 4, 1.5, (2, 1)),
+        HuntResult("vote-twice", False, Detection(0, 0.2, CRASH, "lock"), None, 9, 60.0),
+        HuntResult("commit-prior-term", False, runs=200, seconds=60.0),
+        HuntResult("transfer-too-early", True, runs=30, seconds=10.0),
     ]
-    counted = summary(trophies)
+    counted = summary(results)
     assert (counted["bugs"], counted["dead"], counted["by_history"]) == (3, 2, 1)
     assert counted["missed"] == ["commit-prior-term"]
-    assert told(trophies[2]) == "commit-prior-term: missed, 200 seeds in 60 s"
-    rows = markdown(trophies, BUGS, "60s")
+    assert told(results[2]) == "commit-prior-term: missed, 200 seeds in 60 s"
+    rows = markdown(results, BUGS, "60s")
     assert rows.pop() == "Of 3 safety bugs, histories alone showed 1."
     assert len(rows) == 2 + 3 + 3
     assert rows[2].endswith("| linearizable | 4 | 1.5 | 1.5 | 2 | 1 |")
@@ -133,20 +133,20 @@ def test_the_table_of_the_page_is_what_the_command_prints():
     lines = PAGE.read_text().splitlines()
     begin = lines.index(HEADER)
     end = next(at for at in range(begin, len(lines)) if not lines[at])
-    trophies = [read_row(line) for line in lines[begin + 2 : end]]
-    assert [one.name for one in trophies] == [name for name, bug in BUGS.items() if bug.breaks]
+    results = [read_row(line) for line in lines[begin + 2 : end]]
+    assert [one.name for one in results] == [name for name, bug in BUGS.items() if bug.breaks]
     budget = lines[end + 1].removeprefix("With ").partition(" ")[0]
-    printed = markdown(trophies, BUGS, budget)
+    printed = markdown(results, BUGS, budget)
     assert lines[begin : begin + len(printed)] == printed
 
 
 def read_row(line):
     """A line of the table as what it was made of."""
     name, _, _, _, by, seeds, seconds, by_history, *size = (cell.strip() for cell in line.split("|")[1:-1])
-    first = None if by == "missed" else Find(int(seeds) - 1, float(seconds), by, "")
-    history = None if by_history == "no" else Find(0, float(by_history), "", "")
+    first = None if by == "missed" else Detection(int(seeds) - 1, float(seconds), by, "")
+    history = None if by_history == "no" else Detection(0, float(by_history), "", "")
     left = (int(size[0]), int(size[1])) if size[0] else None
-    return Trophy(name.strip("`"), False, first, history, size=left)
+    return HuntResult(name.strip("`"), False, first, history, size=left)
 
 
 def test_the_command_tells_what_became_of_each(capsys):
@@ -169,7 +169,9 @@ def test_the_command_tells_what_became_of_each(capsys):
 
 def test_a_hunt_that_is_interrupted_tells_what_was_found(capsys, monkeypatch):
     def results(prey, *_, **__):
-        yield Trophy(next(prey).name, False, Find(2, 0.7, "linearizable", "register"), runs=3, seconds=0.7)
+        yield HuntResult(
+            next(prey).name, False, Detection(2, 0.7, "linearizable", "register"), runs=3, seconds=0.7
+        )
         raise KeyboardInterrupt
 
     monkeypatch.setattr(pool, "results", results)

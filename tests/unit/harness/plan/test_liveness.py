@@ -26,7 +26,7 @@ def run(plan):
     system = systems.by_name("raft")
     cluster = make_cluster(plan, system)
     recorder = MemoryRecorder(cluster.now_ns)
-    record = runner.run(plan, cluster, system, recorder, QuietProgress())
+    record = runner.run(plan, cluster, resolve(plan.config), recorder, QuietProgress())
     return record, judge.judge(resolve(plan.config), recorder, record)
 
 

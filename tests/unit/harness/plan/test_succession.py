@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from splitbrain.harness import plan as plans
-from splitbrain.harness.campaign.hunt import INSIDE
+from splitbrain.harness.campaign.hunt import INTERNAL_CHECKS
 from splitbrain.harness.cli import main
 from splitbrain.harness.config import Config, validate
 from splitbrain.harness.errors import ConfigError
@@ -103,7 +103,7 @@ def test_clients_see_a_bug_under_its_focus_and_nothing_without_the_bug(monkeypat
         Task(Config(bug=bug), seed, keep=False, stated=("bug",), monitors_invariants=False)
         for seed in range(0, 200, 2)
     )
-    plan = ClusterSubject().draw(next(task for task in tasks if set(run_task(task).broken) - INSIDE))
+    plan = ClusterSubject().draw(next(task for task in tasks if set(run_task(task).broken) - INTERNAL_CHECKS))
     right = attempt(replace(plan, config=replace(plan.config, bug=None)))
     assert (right.error, right.violations) == (None, ())
 

@@ -5,6 +5,7 @@ import pytest
 from splitbrain.harness import plan as plans
 from splitbrain.harness import systems
 from splitbrain.harness.clusters import make_cluster
+from splitbrain.harness.components import resolve
 from splitbrain.harness.config import Config
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.injector import Injector
@@ -30,7 +31,13 @@ def test_what_cannot_be_healed_does_not_keep_the_nodes_alive(monkeypatch):
     monkeypatch.setattr(cluster, "close", close_and_tell)
     monkeypatch.setattr(Injector, "heal_all", heal_all)
     with pytest.raises(RuntimeError, match="no way"):
-        runner.run(plan, cluster, system, MemoryRecorder(cluster.now_ns), QuietProgress())
+        runner.run(
+            plan,
+            cluster,
+            resolve(plan.config),
+            MemoryRecorder(cluster.now_ns),
+            QuietProgress(),
+        )
     assert closed == [True]
 
 

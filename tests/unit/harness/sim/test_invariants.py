@@ -5,6 +5,7 @@ import pytest
 from splitbrain.harness import plan as plans
 from splitbrain.harness import systems
 from splitbrain.harness.clusters import make_cluster
+from splitbrain.harness.components import resolve
 from splitbrain.harness.config import Config
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.progress import QuietProgress
@@ -18,7 +19,7 @@ def performed(plan, *, is_watched=True):
     if not is_watched:
         cluster.watch_nothing()
     recorder = MemoryRecorder(cluster.now_ns)
-    record = runner.run(plan, cluster, system, recorder, QuietProgress())
+    record = runner.run(plan, cluster, resolve(plan.config), recorder, QuietProgress())
     return record, recorder.ops, cluster
 
 

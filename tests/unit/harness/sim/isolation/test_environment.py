@@ -147,7 +147,7 @@ def test_each_life_logs_to_its_own_file(tmp_path, monkeypatch):
     watcher = ScenarioObserver()
     assert run(scenario, 1, watcher=watcher).valid == "valid"
     assert found == [("n1", "of n1\n"), ("n2", "of n2\n")]
-    assert [event.what for event in watcher.events if "of n" in event.what] == [
+    assert [event.text for event in watcher.events if "of n" in event.text] == [
         "logs INFO: of n1", "logs INFO: of n2"
     ]  # fmt: skip
     assert (logging.root.handlers, logging.root.level, logging.Logger.callHandlers) == before

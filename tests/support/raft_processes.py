@@ -94,7 +94,7 @@ class Processes:
             str(self.directory / name),
         ]
         with self.log_file(name).open("ab") as log:
-            self.running[name] = subprocess.Popen(  # noqa: S603 - our own program
+            self.running[name] = subprocess.Popen(
                 [*self.launcher, *command, *members, *self.flags, *flags], stdout=log, stderr=log
             )
 
@@ -127,7 +127,7 @@ class Processes:
             OSError: nobody answered.
         """
         data = None if body is None else json.dumps(body).encode()
-        request = urllib.request.Request(  # noqa: S310 - of loopback
+        request = urllib.request.Request(
             self.url(name, path), data, {**self.headers, **(headers or {})}, method=method
         )
         try:

@@ -153,7 +153,7 @@ def _placed(
     txns: list[Txn],
     before: set[tuple[int, int]],
     kind: str,
-    lists: bool,  # noqa: FBT001
+    lists: bool,
     order: list[int],
     sees: list[frozenset[int]],
 ) -> bool:
