@@ -143,6 +143,7 @@ def test_what_cannot_be_had_is_one_sentence_before_the_run(mine, args, says):
     assert not (mine / "store").exists()
 
 
+@pytest.mark.long
 def test_the_example_of_the_page_does_what_the_page_says(tmp_path):
     """A copy of it finds nothing wrong with a correct store, and a 3 where one is read."""
     blocks = re.findall(r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)

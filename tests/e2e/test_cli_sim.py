@@ -73,6 +73,7 @@ def scenario(sim):
 """
 
 
+@pytest.mark.long
 def test_on_several_processes_the_same_seed_is_found_and_all_kinds_if_asked(tmp_path):
     (tmp_path / "two.py").write_text(TWO_BUGS)
     run = ("sim", "run", "two.py:scenario", "--seeds", "60", "--json")

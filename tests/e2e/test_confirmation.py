@@ -111,6 +111,7 @@ def test_check_confirms_a_counterexample_and_reports_a_false_one(capsys, break_f
     assert "the checkers disagree" in capsys.readouterr().out
 
 
+@pytest.mark.long
 def test_a_sweep_confirms_a_counterexample(capsys):
     seed = int(seed_with_a_stale_read(capsys))
     assert (

@@ -25,6 +25,7 @@ def test_a_model_of_ones_own():
     assert "read 3 while the largest value was 5" in out
 
 
+@pytest.mark.long
 def test_the_straight_line_from_python():
     """The stale read is found and explained."""
     out = run_example("run_from_python.py")

@@ -92,6 +92,7 @@ def test_the_default_run_and_a_check_of_its_history(platform, tmp_path):
     assert done.stdout.count("valid: linearizable") == 2
 
 
+@pytest.mark.long
 def test_a_run_that_finds_a_bug_explains_it_on_windows(tmp_path):
     done = python_on(
         "win32",

@@ -96,6 +96,7 @@ def test_a_failure_survives_harmless_changes_and_is_fixed_only_with_evidence(nig
     assert states(night(runs=30)) == (1, ["back"])
 
 
+@pytest.mark.long
 def test_a_failure_is_not_fixed_while_another_one_is_new_beside_it(night):
     night(runs=30)
     assert states(night(bug="second")) == (1, ["not-reproduced", "new"])
@@ -150,6 +151,7 @@ def test_the_command_beside_a_seed_of_a_sweep_repeats_its_history(tmp_path, monk
     )
 
 
+@pytest.mark.long
 def test_a_moved_checkout_resumes_its_sweep_and_replays_its_runs(night, tmp_path, monkeypatch):
     monkeypatch.setenv("BUG", "second")
     monkeypatch.setenv("STREAM", "a")

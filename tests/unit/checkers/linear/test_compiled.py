@@ -102,6 +102,7 @@ def test_compiled_searches_agree():
     assert 500 < sum(map(bool, verdicts)) < 2_900
 
 
+@pytest.mark.long
 def test_a_hard_history_end_to_end(monkeypatch):
     """What the first pass cannot decide goes to the compiled search; a no is explained, a yes verified."""
     for name in ("_PLAIN_COLD", "_PLAIN_WARM", "_PLAIN_LOADED"):

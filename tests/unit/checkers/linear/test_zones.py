@@ -326,6 +326,7 @@ def test_columns_leave_the_unusual_to_the_slow_way(change):
 
 
 @NEEDS_FAST
+@pytest.mark.long
 def test_a_long_history_end_to_end():
     """Two hundred thousand lines of two keys: valid, and with one stale read invalid with a short story."""
     lines = []
