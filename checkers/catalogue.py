@@ -6,25 +6,28 @@ Rules of this module
     2. Nothing that was checked is never a pass: a history without the operations that a checker needs is ``unknown``.
     3. What a checker does not know may have changed what it judges: where such an operation did not fail, the answer is
        ``unknown``. The option ``ignore`` of every checker has the names of operations that change nothing, joined by
-       ``+``: they are left out.
+       ``+``: they are left out. For transactions, the name of an anomaly there means the same as in ``allow``.
     4. The value that a history begins with is where registers and counters begin; for objects that begin empty the
        answer is then ``unknown``.
 """
 
 from __future__ import annotations
 
-import copy
 import difflib
+import math
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Any
 
 from splitbrain.checkers.calls import calls_of
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
 from splitbrain.checkers.own_checker import GivenChecker, is_own, run_own
+from splitbrain.checkers.synonyms import in_terms_of
+from splitbrain.checkers.transactions.isolation import ANOMALIES
 from splitbrain.checkers.transactions.list_append import check_list_append
 from splitbrain.checkers.transactions.rw_register import check_rw_register
+from splitbrain.checkers.usage import Use
 from splitbrain.checkers.values import freeze, show
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 from splitbrain.checkers.workloads.answered import check_answered
@@ -59,6 +62,9 @@ class CheckerEntry:
         any_name: whether it takes others too: it looks at their values, and raises for what is no transaction.
         needs: operations without which it decides nothing.
         is_linearizability: whether it checks linearizability, and so takes the argument ``confirm``.
+        uses_real_time: whether it needs to know when operations began.
+        uses: the parts of operations that it looks at, where it leaves some out (`checkers.usage`).
+        inferred: options whose default it does not assume: it takes them from the history, or asks for them.
     """
 
     summary: str
@@ -68,6 +74,12 @@ class CheckerEntry:
     any_name: bool = False
     needs: Collection[str] = ()
     is_linearizability: bool = False
+    uses_real_time: bool = True
+    uses: Mapping[str, Use] | None = None
+    inferred: Collection[str] = ()
+
+
+_ADDITIONS = {"add": Use.ARGUMENT, "subtract": Use.ARGUMENT}
 
 
 CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
@@ -75,14 +87,14 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
         "list-append": CheckerEntry(
             "transactions that append to lists and read them, against a consistency model (as Elle)",
             check_list_append,
-            {"model": "strict-serializable"},
+            {"model": "strict-serializable", "allow": ""},
             ("txn", "append", "read"),
             any_name=True,
         ),
         "rw-register": CheckerEntry(
             "transactions that read and write registers, against a consistency model (as Elle)",
             check_rw_register,
-            {"model": "strict-serializable"},
+            {"model": "strict-serializable", "allow": ""},
             ("txn", "read", "write"),
             any_name=True,
         ),
@@ -103,12 +115,14 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             check_bank,
             {"total": 100, "accounts": 0, "negative": False},
             ("read", "transfer"),
+            inferred=("total",),
         ),
         "counter": CheckerEntry(
             "every read of a counter is within its bounds",
             check_counter,
             {},
             ("add", "subtract", "read"),
+            uses=_ADDITIONS,
         ),
         "eventual-set": CheckerEntry(
             "in the end every node has every element that was known",
@@ -122,13 +136,18 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             check_eventual_counter,
             {},
             ("add", "subtract", "read", "final-read"),
+            uses=_ADDITIONS,
             needs=("final-read",),
         ),
         "answered": CheckerEntry(
             "at least this share of the operations succeeded", check_answered, {"share": 1.0}, any_name=True
         ),
-        "echo": CheckerEntry("what comes back is what was sent", check_echo, {}, ("echo",)),
-        "unique-ids": CheckerEntry("no identifier is given twice", check_unique_ids, {}, ("generate",)),
+        "echo": CheckerEntry(
+            "what comes back is what was sent", check_echo, {}, ("echo",), uses_real_time=False
+        ),
+        "unique-ids": CheckerEntry(
+            "no identifier is given twice", check_unique_ids, {}, ("generate",), uses_real_time=False
+        ),
         "queue": CheckerEntry(
             "nothing is dequeued that was not in, nor out of order",
             check_queue,
@@ -164,6 +183,7 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             check_causal,
             {"convergence": True},
             ("read", "write"),
+            uses_real_time=False,
         ),
         "causal-reverse": CheckerEntry(
             "no read sees a write without those that ended before it",
@@ -212,8 +232,12 @@ _BEGIN_EMPTY = frozenset(
 _KINDS = {bool: "true or false", int: "an integer", float: "a number", str: "a word"}
 
 
-def run_checker(call: CheckerCall, history: History, *, confirm: ConfirmationScope = "none") -> Verdict:
+def run_checker(
+    call: CheckerCall, history: History, *, confirm: ConfirmationScope = "none", seconds: float = math.inf
+) -> Verdict:
     """What the checker says of the history; `confirm` is as for `check_linearizable`.
+
+    `seconds` of processor time bound the search of the checkers of transactions; the others do not search.
 
     Raises:
         CheckerCallError: there is no such checker, or it has no such option, or not of that kind.
@@ -226,6 +250,32 @@ def run_checker(call: CheckerCall, history: History, *, confirm: ConfirmationSco
         close = difflib.get_close_matches(call.name, CHECKERS, n=1)
         hint = f"did you mean {close[0]!r}? " if close else ""
         raise CheckerCallError(f"unknown checker {call.name!r}; {hint}known checkers: {', '.join(CHECKERS)}")
+    options, names = _options(call, entry)
+    fs = history.client_fs()
+    if names:
+        history = _without(history, names)
+    if not entry.any_name or "allow" in entry.options:
+        history = in_terms_of(history, entry.knows, fs)
+    cause = _not_known(call.name, entry, history) or _not_empty(call.name, history)
+    if cause:
+        return Verdict(valid="unknown", checker=call.name, cause=cause)
+    if entry.is_linearizability:
+        options["confirm"] = confirm
+    if "allow" in entry.options:
+        options["seconds"] = seconds
+    defaults = {name: value for name, value in entry.options.items() if name not in entry.inferred}
+    verdict = entry.check(history, **{**defaults, **options})
+    idle = sorted(names - fs) if fs else []
+    note = f"ignore={'+'.join(idle)} has no effect: the history has no such operation"
+    return replace(verdict, notes=(*verdict.notes, note)) if idle else verdict
+
+
+def _options(call: CheckerCall, entry: CheckerEntry) -> tuple[dict[str, Any], frozenset[str]]:
+    """Return the options for the checker, and the names of the operations to ignore.
+
+    Raises:
+        CheckerCallError: the checker has no such option, or not of that kind.
+    """
     options = {**call.options}
     ignored = options.pop("ignore", "")
     if not isinstance(ignored, str):
@@ -239,14 +289,11 @@ def run_checker(call: CheckerCall, history: History, *, confirm: ConfirmationSco
         if type(value) is not type(entry.options[name]):
             kind = _KINDS[type(entry.options[name])]
             raise CheckerCallError(f"the option {name} of the checker {call.name} is {value!r}: give {kind}")
-    if ignored:
-        history = _without(history, frozenset(ignored.split("+")))
-    cause = _not_known(call.name, entry, history) or _not_empty(call.name, history)
-    if cause:
-        return Verdict(valid="unknown", checker=call.name, cause=cause)
-    if entry.is_linearizability:
-        options["confirm"] = confirm
-    return entry.check(history, **{**entry.options, **options})
+    names = frozenset(filter(None, ignored.split("+")))
+    if "allow" in entry.options and names & ANOMALIES:
+        options["allow"] = "+".join(filter(None, (options.get("allow"), *sorted(names & ANOMALIES))))
+        names -= ANOMALIES
+    return options, names
 
 
 def checkers_that_know(operations: Iterable[str]) -> tuple[str, ...]:
@@ -265,20 +312,14 @@ def checkers_that_know(operations: Iterable[str]) -> tuple[str, ...]:
 
 def _without(history: History, ignored: frozenset[str]) -> History:
     """The history without these operations of clients."""
-    left = copy.copy(history)
-    left.lines = [op for op in history.lines if op.f not in ignored or type(op.process) is not int]
-    left.__dict__.pop("operations", None)  # what the original has cached
-    return left
+    return history.with_lines(
+        [op for op in history.lines if op.f not in ignored or type(op.process) is not int]
+    )
 
 
 def _not_known(checker: str, entry: CheckerEntry, history: History) -> str:
     """A sentence about the first operation that the checker does not know and that may have happened."""
-    lines: Any = history.lines
-    there = set(
-        lines.client_fs()
-        if hasattr(lines, "client_fs")
-        else (op.f for op in lines if type(op.process) is int)
-    )
+    there = history.client_fs()
     if entry.any_name or there.issubset(entry.knows):
         return ""
     strange = next((c for c in calls_of(history) if c.f not in entry.knows and c.status != "fail"), None)

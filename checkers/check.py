@@ -13,24 +13,29 @@ from __future__ import annotations
 
 import copy
 import json
+import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 from splitbrain.checkers.address_space import OUT_OF_MEMORY
+from splitbrain.checkers.choice import Choice, Rival, choose, choose_by_shape, option_of, transaction_checker
 from splitbrain.checkers.formats import read_history
 from splitbrain.checkers.formats.records import ALONE
 from splitbrain.checkers.given import Lines, history_of
-from splitbrain.checkers.history import CheckerCall, CheckerCallError, History, HistoryError
+from splitbrain.checkers.history import CheckerCall, CheckerCallError, History, HistoryError, Unused
 from splitbrain.checkers.linear import Budget, check_linearizable
 from splitbrain.checkers.linear.check import tells_revisions
-from splitbrain.checkers.models import Model, default_model, model_by_name
+from splitbrain.checkers.linear.problem import now_s
+from splitbrain.checkers.models import MODELS, Model, Register, model_by_name, uses_of
 from splitbrain.checkers.models.vetted import vetted
 from splitbrain.checkers.own_checker import given_checker, is_own
 from splitbrain.checkers.own_code import absolute, is_place, made
-from splitbrain.checkers.recorded import said_of_the_run
+from splitbrain.checkers.recorded import compared_with_test, said_of_the_run
+from splitbrain.checkers.synonyms import empty_as_absent, in_terms_of
 from splitbrain.checkers.touching import apart
+from splitbrain.checkers.usage import NOTHING_ANSWERED, UnusedPart, notes_on, refusal, settle, unused_parts
 from splitbrain.checkers.verdict import Verdict, merge
 
 
@@ -41,6 +46,7 @@ def check(
     checkers: Any = (),
     initial: Any = None,
     budget: Budget | None = None,
+    fields: Sequence[str] = (),
 ) -> Verdict:
     """Whether a correct system could have produced the history.
 
@@ -53,6 +59,7 @@ def check(
             `"list-append:model=serializable"`, or objects of your own (docs/own-workload.md).
         initial: what each object holds before the history, for a model that is named.
         budget: time and memory after which the verdict is `unknown`.
+        fields: the meaning of the history's own fields, each as ``ROLE=FIELD`` (docs/history-format.md).
 
     Raises:
         HistoryError: the history cannot be read, or no model fits its operations.
@@ -62,7 +69,7 @@ def check(
     calls = [] if checkers is None else [call_of(call) for call in ([checkers] if one else checkers)]
     if model is not None and calls:
         raise ValueError("check was given a model and checkers: give one of them")
-    read = _history_of(history)
+    read = _history_of(history, fields)
     if initial is not None:
         if not isinstance(model, str | None):
             raise ValueError(
@@ -75,6 +82,9 @@ def check(
 
 #: Checkers that a run names in its header beside those of its workload: told where they alone find something.
 BESIDE = frozenset({"revisions"})
+#: Longer histories are not checked a second time for the sake of a note.
+RIVAL_LINES_MAX = 50_000
+_RIVAL_SECONDS = 5.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,11 +95,18 @@ class Judged:
         verdicts: of the model first, where there is one, then of the checkers.
         model: the one that it was checked with.
         why: a sentence on where that comes from, if the user did not name it.
+        history: as the model saw it, with the model's names for the operations.
     """
 
     verdicts: list[Verdict]
     model: Model | None = None
     why: str = ""
+    history: History | None = None
+
+    def noting(self, notes: Sequence[str]) -> Judged:
+        """Return the same with notes added to the first verdict."""
+        first, *others = self.verdicts
+        return replace(self, verdicts=[replace(first, notes=(*first.notes, *notes)), *others])
 
     def verdict(self, history: History) -> Verdict:
         """All of them together, as far as the history tells enough, with what the run said of itself."""
@@ -104,28 +121,208 @@ def judge(
     budget: Budget | None = None,
     algorithm: str = "auto",
 ) -> Judged:
-    """Checks the history with what the user names, else with what its header names, else with the model that fits.
+    """Checks the history with what the user names, else with what its header names, else as `checkers.choice` decides.
 
     Raises:
         HistoryError: the history cannot be checked so.
         ValueError: an unknown model or checker.
     """
+    request = _Request(model, tuple(checkers), budget or Budget(), algorithm)
+    if isinstance(model, str) and model not in MODELS and not is_place(model):
+        request = _as_checker(request, model, history)
+
+    def recheck(other: History) -> str:
+        other.initial = history.initial
+        return _judge(other, request, is_brief=True).verdict(other).valid
+
+    judged = _judge(history, request)
+    return judged.noting(settle(history, judged.verdict(history).valid, recheck))
+
+
+@dataclass(frozen=True, slots=True)
+class _Request:
+    """What the user asked for."""
+
+    model: str | Model | None
+    checkers: tuple[CheckerCall, ...]
+    budget: Budget
+    algorithm: str
+
+
+def _as_checker(request: _Request, name: str, history: History) -> _Request:
+    """Take a name that is no model for an isolation level or a checker, as other tools do."""
+    from splitbrain.checkers.catalogue import CHECKERS  # noqa: PLC0415 - most histories need none of these
+    from splitbrain.checkers.transactions.isolation import is_model  # noqa: PLC0415
+
+    if all(map(is_model, name.split("+"))):
+        call = CheckerCall(transaction_checker(history), {"model": name})
+    elif name in CHECKERS:
+        call = CheckerCall(name)
+    else:
+        return request
+    return replace(request, model=None, checkers=(call,))
+
+
+def _judge(history: History, request: _Request, *, is_brief: bool = False) -> Judged:
+    """Check one reading of a history; `is_brief` leaves out the work that only adds notes."""
     history = apart(history)
+    model, checkers = request.model, request.checkers
     calls = checkers or (() if model is not None else history.checkers)
     if not checkers and any(call.name in BESIDE for call in calls) and not tells_revisions(history):
-        calls = [
-            call for call in calls if call.name not in BESIDE
-        ] or calls  # as where every read found nothing
-    verdicts = [_by_checker(call, history) for call in calls]
+        calls = (
+            tuple(call for call in calls if call.name not in BESIDE) or calls
+        )  # as where every read found nothing
+    verdicts = [_by_checker(call, history, request.budget) for call in calls]
     if verdicts and (checkers or history.model is None):
         return Judged(verdicts if checkers else _told(verdicts))
-    chosen, why = (model, "") if model is not None else default_model(history)
-    if isinstance(chosen, str):
-        chosen = own_model(chosen) if is_place(chosen) else model_by_name(chosen, history.initial)
-    linearizable = check_linearizable(
-        history, chosen, budget=budget, algorithm=algorithm, confirm="counterexample"
+    if model is None and history.model is None:
+        return _by_choice(history, choose(history), request, is_brief=is_brief)
+    judged = _by_named_model(history, history.model if model is None else model, request)
+    why = choose(history).why if model is None else ""
+    return Judged(_told([*judged.verdicts, *verdicts]), judged.model, why, judged.history)
+
+
+def _by_target(history: History, target: Any, request: _Request) -> Judged:
+    """Check with one checker or one model, which may be a name."""
+    if isinstance(target, CheckerCall):
+        return Judged([_by_checker(target, history, request.budget)])
+    if isinstance(target, str):
+        target = own_model(target) if is_place(target) else model_by_name(target, history.initial)
+    history = in_terms_of(history, uses_of(target) or (), history.client_fs())
+    verdict = check_linearizable(
+        history, target, budget=request.budget, algorithm=request.algorithm, confirm="counterexample"
     )
-    return Judged(_told([linearizable, *verdicts]), chosen, why)
+    return Judged([verdict], target, history=history)
+
+
+def _parts_unused_by(judged: Judged) -> list[UnusedPart]:
+    uses = None if judged.model is None else uses_of(judged.model)
+    if uses is None or judged.history is None:
+        return []
+    # No model uses more of a register's operations, so a long history is not searched for the sake of a note.
+    is_long_register = isinstance(judged.model, Register) and len(judged.history) > RIVAL_LINES_MAX
+    return [] if is_long_register else unused_parts(judged.history, uses)
+
+
+def _note_on(parts: Sequence[UnusedPart]) -> tuple[str, ...]:
+    return notes_on([Unused(part.subject) for part in parts])
+
+
+def _by_named_model(history: History, model: Any, request: _Request) -> Judged:
+    """Check with a model. If it leaves out arguments or results that another model checks, that one must agree.
+
+    Raises:
+        AmbiguousHistoryError: it does not.
+    """
+    judged = _by_target(history, model, request)
+    parts = _parts_unused_by(judged)
+    if parts and judged.model is not None and judged.verdicts[0].valid == "valid":
+        choice = choose_by_shape(history)
+        if choice.target in _FULLER_MODELS.get(judged.model.name, ()):
+            fuller = _decided(history, choice, request)
+            if fuller.verdicts[0].valid != "valid":
+                raise refusal(
+                    history,
+                    f"the model {judged.model.name} does not use {' and '.join(part.subject for part in parts)}, and "
+                    f"the verdict depends on them. The history is {fuller.verdicts[0].valid} with "
+                    f"{option_of(choice.target)}: give that, or --field ignore={','.join(part.part for part in parts)}",
+                )
+    return judged.noting(_note_on(parts))
+
+
+#: For a model, those that check the same object and use more of its operations.
+_FULLER_MODELS = {
+    "counter": ("add-and-get",),
+    "set": ("set-with-results",),
+    "mutex": ("owned-mutex", "fenced-mutex"),
+    "owned-mutex": ("fenced-mutex",),
+}
+
+
+def _decided(history: History, choice: Choice, request: _Request) -> Judged:
+    """Check with the chosen target, or with its other convention or its fallback where those apply."""
+    judged = replace(_by_target(history, choice.target, request), why=choice.why)
+    verdict = judged.verdicts[0]
+    if choice.convention is not None and verdict.valid != "valid":
+        other = _by_target(history, choice.convention, request)
+        if other.verdicts[0].valid != "invalid":
+            return replace(other, why=choice.why.replace(str(choice.target), choice.convention, 1))
+    if choice.fallback is not None and verdict.valid == "unknown" and history.has_answer():
+        other = _by_target(history, choice.fallback, request)
+        if other.verdicts[0].valid != "unknown":
+            why = f"model {choice.fallback} is used, since {verdict.checker} cannot decide: {verdict.cause}"
+            return replace(other, why=why)
+    return judged
+
+
+def _by_choice(history: History, choice: Choice, request: _Request, *, is_brief: bool) -> Judged:
+    """Check with what the evidence suggests, and with its rivals.
+
+    Raises:
+        AmbiguousHistoryError: a decisive rival disagrees.
+    """
+    if choice.target == "kv":
+        history = empty_as_absent(history)
+    judged = _decided(history, choice, request)
+    verdict = as_known(judged.verdicts[0], history)
+    rivals = [
+        rival
+        for rival in choice.rivals
+        if rival.against == verdict.valid and not _is_ruled_out(rival, verdict)
+    ]
+    for rival in (rival for rival in rivals if rival.is_decisive):
+        other = _validity_with(history, rival, request)
+        if other not in {verdict.valid, None}:
+            raise refusal(
+                history,
+                f"the verdict depends on what the operations mean. The history is {_reading(rival, other)}; otherwise "
+                f"it is {verdict.valid}, with {option_of(choice.target)}. Give the option that is right",
+            )
+    if not is_brief:
+        judged = judged.noting(
+            _note_on_rivals(history, [rival for rival in rivals if not rival.is_decisive], request)
+        )
+    if choice.test is not None and not is_brief:
+        judged = replace(
+            judged, verdicts=[compared_with_test(as_known(judged.verdicts[0], history), choice.test)]
+        )
+    return judged.noting(_note_on(_parts_unused_by(judged)))
+
+
+def _validity_with(history: History, rival: Rival, request: _Request) -> str | None:
+    """The rival's verdict; None if the operations or the initial value do not fit it."""
+    try:
+        return _by_target(history, rival.target, request).verdicts[0].valid
+    except ValueError:
+        return None
+
+
+def _reading(rival: Rival, validity: str | None) -> str:
+    return f"{validity} with {option_of(rival.target)}, {rival.meaning}"
+
+
+def _note_on_rivals(history: History, rivals: Sequence[Rival], request: _Request) -> list[str]:
+    """Name the first rival that disagrees, and the first that could not be decided in the time for a note."""
+    deadline_s = now_s() + min(request.budget.seconds, _RIVAL_SECONDS)
+    notes: list[str] = []
+    for rival in rivals:
+        seconds = (deadline_s - now_s()) / 2
+        validity: str | None = "unknown"
+        if seconds > 0 and len(history) <= RIVAL_LINES_MAX:
+            validity = _validity_with(
+                history, rival, replace(request, budget=replace(request.budget, seconds=seconds))
+            )
+        if validity == "unknown":
+            notes = notes or [f"not decided with {option_of(rival.target)}, {rival.meaning}"]
+        elif validity not in {rival.against, None}:
+            return [*notes, f"the history is {_reading(rival, validity)}"]
+    return notes
+
+
+def _is_ruled_out(rival: Rival, verdict: Verdict) -> bool:
+    """Whether the anomalies that were found already violate the rival's isolation level."""
+    level = rival.target.options.get("model") if isinstance(rival.target, CheckerCall) else None
+    return level in (*verdict.violated, *verdict.also_violated)
 
 
 def _told(verdicts: Sequence[Verdict]) -> list[Verdict]:
@@ -151,11 +348,11 @@ def own_model(place: str) -> Model:
         ) from error
 
 
-def _by_checker(call: CheckerCall, history: History) -> Verdict:
-    from splitbrain.checkers.catalogue import run_checker  # noqa: PLC0415 - most histories need none of these
+def _by_checker(call: CheckerCall, history: History, budget: Budget) -> Verdict:
+    from splitbrain.checkers.catalogue import CHECKERS, run_checker  # noqa: PLC0415 - most histories need none of these
 
     try:
-        return run_checker(call, history, confirm="counterexample")
+        verdict = run_checker(call, history, confirm="counterexample", seconds=budget.seconds)
     except (HistoryError, CheckerCallError):
         raise
     except MemoryError:
@@ -166,31 +363,52 @@ def _by_checker(call: CheckerCall, history: History) -> Verdict:
             "operations that it reads (docs/workloads.md)? Else this is a fault of splitbrain"
         )
         return Verdict(valid="unknown", checker=call.name, cause=cause)
+    uses = CHECKERS[call.name].uses if call.name in CHECKERS else None
+    return (
+        replace(verdict, notes=(*verdict.notes, *_note_on(unused_parts(history, uses)))) if uses else verdict
+    )
 
 
-def _history_of(given: str | Path | History | Lines) -> History:
+def _history_of(given: str | Path | History | Lines, fields: Sequence[str]) -> History:
     if isinstance(given, History):
         return given
     if isinstance(given, str | Path):
-        return read_history(given)
-    return history_of(given)
+        return read_history(given, fields=fields)
+    return history_of(given, fields)
 
 
 def as_known(verdict: Verdict, history: History) -> Verdict:
     """The verdict, as far as the history tells enough for it.
 
     The beginning of a history that is cut off may be wrong, and then the whole is, but never valid. Neither is one that
-    does not say when its operations began.
+    does not say when its operations began, if the check needs that, nor one in which nothing was answered.
     """
     if verdict.valid != "valid":
         return verdict
     if history.truncated:
         cause = "what stands before the cut is valid, and the rest is not there"
         return replace(verdict, valid="unknown", cause=cause)
-    if ALONE in history.notes:
+    if lacks_real_time(verdict, history):
         cause = "nothing contradicts it, but a stale answer would not show: write the invocation of each operation"
         return replace(verdict, valid="unknown", cause=cause)
+    if not history.has_answer():
+        return replace(verdict, valid="unknown", cause=NOTHING_ANSWERED)
     return verdict
+
+
+def lacks_real_time(verdict: Verdict, history: History) -> bool:
+    """Whether the history has only completions, and the check needs to know when operations began."""
+    if ALONE not in history.notes:
+        return False
+    from splitbrain.checkers.catalogue import CHECKERS  # noqa: PLC0415 - most histories need none of these
+
+    if verdict.parts:
+        return any(lacks_real_time(part, history) for part in verdict.parts)
+    if verdict.checker in {"list-append", "rw-register"}:
+        return any(
+            re.match("strict-|PL-SS|strong-(?!session)", model) for model in verdict.model.split(" and ")
+        )
+    return verdict.checker not in CHECKERS or CHECKERS[verdict.checker].uses_real_time
 
 
 def call_of(text: Any) -> CheckerCall:

@@ -11,11 +11,12 @@ from __future__ import annotations
 import datetime as dt
 import io
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
 from typing import IO, Any, TypeAlias
 
 from splitbrain.checkers.formats import parse_history
+from splitbrain.checkers.formats.clients import number_clients
 from splitbrain.checkers.formats.unpack import unpack
 from splitbrain.checkers.history import History, HistoryError, Op
 from splitbrain.checkers.values import freeze, number, show
@@ -27,7 +28,7 @@ _GIVE = "give lines of splitbrain.Op, dicts as in a JSON file, an open file, or 
 _SHOWN = 60
 
 
-def history_of(given: Lines) -> History:
+def history_of(given: Lines, fields: Sequence[str] = ()) -> History:
     """The history that these lines are.
 
     Raises:
@@ -38,7 +39,7 @@ def history_of(given: Lines) -> History:
     3
     """
     if hasattr(given, "read"):
-        return _of_file(given)
+        return _of_file(given, fields)
     if isinstance(given, Mapping):
         given = [given]
     if not isinstance(given, Iterable):
@@ -48,10 +49,15 @@ def history_of(given: Lines) -> History:
     for place, line in enumerate(lines):
         if not isinstance(line, kind):
             raise HistoryError(f"line {place} of the history is {_text(line)}: {_GIVE}")
-    return _of_dicts(lines) if kind is Mapping else History.of(lines)
+    if kind is Mapping:
+        return _of_dicts(lines, fields)
+    clients = number_clients(lines, frozenset())
+    history = History.of(clients.lines)
+    history.notes, history.unused = clients.notes, clients.unused
+    return history
 
 
-def _of_file(file: Any) -> History:
+def _of_file(file: Any, fields: Sequence[str]) -> History:
     name = getattr(file, "name", None)
     source = name if isinstance(name, str) else "history"
     try:
@@ -59,14 +65,14 @@ def _of_file(file: Any) -> History:
     except (OSError, ValueError, EOFError) as error:  # ValueError: it is closed, or no text
         raise HistoryError(f"{source}: cannot be read ({error}): give its path") from None
     if isinstance(data, str):
-        return parse_history(data.encode("utf-8", "surrogateescape"), source=source)
+        return parse_history(data.encode("utf-8", "surrogateescape"), source=source, fields=fields)
     text = unpack(io.BytesIO(data), source)
     if text.cut:
         raise HistoryError(f"{source}: is cut off: give its path, and what stands before the cut is checked")
-    return parse_history(text.data, source=source)
+    return parse_history(text.data, source=source, fields=fields)
 
 
-def _of_dicts(lines: Iterable[Mapping[str, Any]]) -> History:
+def _of_dicts(lines: Iterable[Mapping[str, Any]], fields: Sequence[str]) -> History:
     """By way of JSON; see rule 1."""
     texts = []
     for place, line in enumerate(lines):
@@ -76,7 +82,7 @@ def _of_dicts(lines: Iterable[Mapping[str, Any]]) -> History:
             raise HistoryError(
                 f"line {place} of the history cannot be read ({error}): use numbers, strings, lists and dicts"
             ) from None
-    return parse_history(f"[{','.join(texts)}]".encode(), "json")
+    return parse_history(f"[{','.join(texts)}]".encode(), "json", fields=fields)
 
 
 def _plain(value: Any) -> Any:

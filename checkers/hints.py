@@ -12,13 +12,13 @@ from collections.abc import Container, Hashable, Iterator, Sequence
 from typing import Any
 
 from splitbrain.checkers.calls import Call, calls_of, hashable
-from splitbrain.checkers.history import History, is_mismatch
+from splitbrain.checkers.choice import transaction_checker
+from splitbrain.checkers.history import History, is_mismatch, is_transaction
 from splitbrain.checkers.linear import Budget, check_linearizable
 from splitbrain.checkers.models import Model, model_by_name, register_code
 from splitbrain.checkers.values import show
 
 LINES_MAX = 200_000
-_SILENT_LINES_MAX = 20_000
 _SECONDS = 5.0
 _SHOWN = 3
 _WRITERS_MAX = 2
@@ -39,32 +39,9 @@ def hints(history: History, model: Model | None) -> tuple[str, ...]:
     found = [*_read_though_failed(calls, bare=history.bare_mismatch)]
     if model is not None and history.initial is None:
         found += _other_initial(history, model)
+    elif history.initial is None:
+        found += _other_initial_of_transactions(history, calls)
     return tuple(found)
-
-
-def silent_reads(history: History, model: Model | None) -> tuple[str, ...]:
-    """What a model that takes null reads for silent may have passed over; for a valid history whose model we chose.
-
-    Args:
-        history: it has been checked.
-        model: what it was checked with.
-    """
-    if (
-        model is None
-        or len(history.lines) > _SILENT_LINES_MAX
-        or model.name not in {"register", "cas-register"}
-    ):
-        return ()
-    silent = [o for o in history.operations if o.f in _READS and o.status == "ok" and o.result is None]
-    if not silent:
-        return ()
-    strict = model_by_name("etcd-register", history.initial)
-    if check_linearizable(history, strict, budget=Budget(seconds=_SECONDS), explain=False).valid != "invalid":
-        return ()
-    read = f"[{silent[0].invoke_index}..{silent[0].complete_index}]"
-    return (
-        f"it would be invalid if a read of null, such as {read}, meant an absent key: --model etcd-register",
-    )
 
 
 def _written(call: Call) -> Iterator[tuple[Hashable, Hashable]]:
@@ -164,3 +141,19 @@ def _other_initial(history: History, model: Model) -> Iterator[str]:
     other = model_by_name(model.name, candidates[0])
     if check_linearizable(history, other, budget=Budget(seconds=_SECONDS), explain=False).valid == "valid":
         yield f"with --initial {show(candidates[0], _CHARS)} the history is valid: nobody wrote that value"
+
+
+def _other_initial_of_transactions(history: History, calls: Sequence[Call]) -> Iterator[str]:
+    """The same for transactions on registers."""
+    if not calls or not all(is_transaction(call.argument) for call in calls):
+        return
+    written = {pair for call in calls for pair in _written(call)}
+    strange = {pair[1] for call in calls for pair in _seen(call) if pair not in written}
+    if len(strange) != 1 or None in strange or transaction_checker(history) != "rw-register":
+        return
+    from splitbrain.checkers.transactions.rw_register import check_rw_register  # noqa: PLC0415 - only for these
+
+    other = history.with_lines(history.lines)
+    other.initial = strange.pop()
+    if check_rw_register(other).valid == "valid":
+        yield f"with --initial {show(other.initial, _CHARS)} the history is valid: nobody wrote that value"

@@ -68,6 +68,7 @@ class Op(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         node: the node that it was sent to, where known.
         revision: of a completion, where the system tells: the number of the change of this key that the operation
             made or saw. Changes of one key have growing numbers.
+        final: whether it is a read at the end of the test, after the system had time to converge.
     """
 
     index: int
@@ -80,6 +81,25 @@ class Op(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     error: str | None = None
     node: str | None = None
     revision: int | None = None
+    final: bool = False
+
+
+class Unused(msgspec.Struct, frozen=True):
+    """A field, a line or a file that a reader did not use; `checkers.usage` decides what follows from it.
+
+    Attributes:
+        subject: what it is, such as ``the file client-1/watch.json``.
+        overturns: the verdicts that could be wrong without it: ``valid``, ``invalid``, both, or none.
+        mappings: values of ``--field`` that would use it. They are tried; without any, those verdicts are refused.
+        remedy: what else the user can do.
+        is_partly_used: it was used with one meaning, and could have another.
+    """
+
+    subject: str
+    overturns: tuple[str, ...] = ()
+    mappings: tuple[str, ...] = ()
+    remedy: str = ""
+    is_partly_used: bool = False
 
 
 class CheckerCall(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -171,7 +191,14 @@ class History:
         notes: sentences about what the reader had to leave out; they belong into the verdict.
         truncated: the file ends in the middle of a line, which was left out: its writer was stopped.
         locate: names the line of the file that has an index and a type, if it can; see `where`.
+        unused: the input that the reader did not use.
+        ignored: the names that the user declared irrelevant, with ``--field ignore=``.
+        reinterpret: reads the same file with further values of ``--field``; None where nothing is in doubt.
     """
+
+    unused: tuple[Unused, ...] = ()
+    ignored: frozenset[str] = frozenset()
+    reinterpret: Callable[[Sequence[str]], History] | None = None
 
     def __init__(  # noqa: PLR0913  (all but the first by name, each with a default)
         self,
@@ -216,14 +243,44 @@ class History:
         with collector_paused():
             return pair(self)
 
+    def with_lines(self, lines: Sequence[Op]) -> History:
+        """Return a history that has other lines and is otherwise the same."""
+        other = History(())
+        vars(other).update(vars(self), lines=lines)
+        vars(other).pop("operations", None)
+        return other
+
+    def client_fs(self) -> set[str]:
+        """Return the names of the operations that clients asked for."""
+        lines: Any = self.lines
+        if hasattr(lines, "client_fs"):
+            return set(lines.client_fs())
+        return {op.f for op in lines if type(op.process) is int}
+
+    def has_answer(self) -> bool:
+        """Whether any operation of a client ended ``ok``, or was a cas that the system compared and refused."""
+        lines: Any = self.lines
+        if hasattr(lines, "has_answer") and lines.has_answer():
+            return True
+        return any(
+            op.type == "ok" or (op.type == "fail" and is_mismatch(op, bare=self.bare_mismatch))
+            for op in lines
+            if type(op.process) is int
+        )
+
     def where(self, index: int, type_: str = "invoke") -> str:
         """Name an operation for an error message, as ``h.edn: line 7, index 5``; this may read the whole text again."""
         line = self.locate and self.locate(index, type_)
         return f"{f'{self.source}: ' if self.source else ''}{f'{line}, ' if line else ''}index {index}"
 
     def __getstate__(self) -> dict[str, Any]:
-        """Leave out `locate`, which cannot be pickled and may hold the text of the file."""
-        return vars(self) | {"locate": None}
+        """Leave out the functions, which cannot be pickled and may hold the text of the file."""
+        return vars(self) | {"locate": None, "reinterpret": None}
+
+    def __copy__(self) -> History:
+        other = History(())
+        vars(other).update(vars(self))
+        return other
 
     def __len__(self) -> int:
         return len(self.lines)

@@ -8,16 +8,15 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from splitbrain.checkers.formats.stores import is_archive
+from splitbrain.checkers.formats.stored_test import StoredTest
+from splitbrain.checkers.formats.stores import place_of
 from splitbrain.checkers.formats.unpack import PACKED
 from splitbrain.checkers.verdict import Validity, Verdict
 from splitbrain.checkers.words import BEFORE
-
-if TYPE_CHECKING:
-    from splitbrain.checkers.formats.stores import Place
 
 _PLAN, _HISTORY, _RESULTS = "plan.json", "history.jsonl", "results.json"
 #: The checks of a run that need more than its history.
@@ -39,19 +38,9 @@ _INVALID: dict[Any, Validity] = {False: "invalid", "unknown": "unknown"}
 _LINES = 20
 
 
-def _place(file: Path) -> Place:
-    """That file, also where it is in an archive."""
-    archive = next((one for one in file.parents if one.is_file()), None)
-    if archive is None or not is_archive(archive):
-        return file
-    from zipfile import Path as Member  # noqa: PLC0415  (see `is_archive`)
-
-    return Member(archive, file.relative_to(archive).as_posix())
-
-
 def said_of_the_run(source: str) -> Iterator[Verdict]:
     """The checks that were not valid, of the run whose history that file is; none where it is of no run."""
-    history = _place(Path(source))
+    history = place_of(Path(source))
     run: Any = history.parent
     plans = (run / _PLAN, run / (_PLAN + PACKED))
     if history.name.removesuffix(PACKED) != _HISTORY or not any(plan.is_file() for plan in plans):
@@ -74,3 +63,21 @@ def said_of_the_run(source: str) -> Iterator[Verdict]:
         lines = tuple(str(line).partition(BEFORE)[0].strip() for line in check.get("lines", ()))[:_LINES]
         cause = f"reported by the run: {'; '.join(lines)}"
         yield Verdict(valid=valid, checker=name, cause=cause)
+
+
+def compared_with_test(verdict: Verdict, test: StoredTest) -> Verdict:
+    """Set a verdict beside the one that Jepsen recorded. A history that did not pass there does not pass here."""
+    recorded, failed = test.recorded()
+    if recorded == verdict.valid == "valid" and failed:
+        note = f"other checks of the run did not pass, as its results.edn says: {', '.join(failed)}"
+        return replace(verdict, notes=(*verdict.notes, note))
+    if recorded in {None, verdict.valid}:
+        return verdict
+    parts = f" because of {', '.join(failed)}" if failed else ""
+    sentence = f"the run's own results.edn says {recorded}{parts}"
+    if verdict.valid == "valid":
+        cause = (
+            f"this check found no violation, but {sentence}; --model or --checker judges the history alone"
+        )
+        return replace(verdict, valid="unknown", cause=cause)
+    return replace(verdict, notes=(*verdict.notes, sentence))

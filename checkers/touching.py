@@ -40,21 +40,7 @@ def apart(history: History) -> History:
         for at, op in sorted(zip(later, group, strict=True), key=lambda one: one[0]):
             time_ns = op.time_ns * factor + at
             lines.append(op if time_ns == op.time_ns else msgspec.structs.replace(op, time_ns=time_ns))
-    told = {
-        name: getattr(history, name)
-        for name in (
-            "source",
-            "bare_mismatch",
-            "model",
-            "initial",
-            "checkers",
-            "format",
-            "notes",
-            "truncated",
-            "locate",
-        )
-    }
-    return History(lines, timed=True, **told)
+    return history.with_lines(lines)
 
 
 def _has_ties(lines: Sequence[Op]) -> bool:

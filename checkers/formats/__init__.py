@@ -18,13 +18,24 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.formats import stores, table, unpack
+from splitbrain.checkers.formats import plume, stores, table, unpack
+from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
 from splitbrain.checkers.formats.jepsen import is_log, is_old_edn, read_edn, read_jepsen_log
 from splitbrain.checkers.formats.jsonl import Header, decode_line, is_cut, read_json, read_jsonl, split_header
 from splitbrain.checkers.formats.order import ORDERS
 from splitbrain.checkers.formats.reading import Reading
-from splitbrain.checkers.formats.records import TAKE_VALUES
-from splitbrain.checkers.history import CheckerCall, History, HistoryError, NoHistoryError, Op
+from splitbrain.checkers.formats.records import TAKE_VALUES, field_of
+from splitbrain.checkers.formats.suggestions import suggest_missing
+from splitbrain.checkers.history import (
+    CheckerCall,
+    History,
+    HistoryError,
+    NoHistoryError,
+    Op,
+    Unused,
+    collector_paused,
+)
+from splitbrain.checkers.usage import VALID, field_options
 
 __all__ = [
     "FORMATS",
@@ -40,7 +51,7 @@ __all__ = [
     "write_history",
 ]
 
-FORMATS = ("jsonl", "json", "edn", "jepsen-log", "csv")
+FORMATS = ("jsonl", "json", "edn", "jepsen-log", "csv", "plume")
 
 DIGITS_MAX = 4300  # of an integer that Python reads
 _TOO_MANY_DIGITS = re.compile(rb"(?<![0-9])[0-9]{%d}" % (DIGITS_MAX + 1))
@@ -84,13 +95,20 @@ def write_history(path: str | Path, history: History | Iterable[Op]) -> None:
         file.writelines(map(encode_op, lines))
 
 
-def read_history(path: str | Path, format: str = "auto", *, order: str = "auto") -> History:  # noqa: A002  (the word of the documentation)
+def read_history(
+    path: str | Path,
+    format: str = "auto",  # noqa: A002  (the word of the documentation)
+    *,
+    order: str = "auto",
+    fields: Sequence[str] = (),
+) -> History:
     """The history stored in a file.
 
     Args:
         path: file to read, packed or not; the folder or the zip file of a run; or ``-`` for standard input.
         format: one of `FORMATS`, or ``auto`` to look at the file.
         order: what tells the order of events, one of `ORDERS` (see `checkers.formats.order`).
+        fields: the meaning of the file's own fields, each as ``ROLE=FIELD`` (docs/history-format.md).
 
     Raises:
         HistoryError: for a file that is missing, or is no history, or has a fault; one sentence that names
@@ -98,16 +116,24 @@ def read_history(path: str | Path, format: str = "auto", *, order: str = "auto")
     """
     source = str(path)
     if source == _STANDARD_INPUT:
-        return _parse(unpack.unpack(sys.stdin.buffer, "standard input"), format, "standard input", order)
+        return _parse(
+            unpack.unpack(sys.stdin.buffer, "standard input"), format, "standard input", order, fields
+        )
     try:
         folder = Path(path).is_dir() or stores.is_archive(Path(path))
         files = stores.only_history(Path(path), source) if folder else (Path(path),)
     except OSError as error:
         raise _unreadable(source, error) from None
-    return read_files(files, format, order=order)
+    return read_files(files, format, order=order, fields=fields)
 
 
-def read_files(files: Sequence[stores.Place], format: str = "auto", *, order: str = "auto") -> History:  # noqa: A002
+def read_files(
+    files: Sequence[stores.Place],
+    format: str = "auto",  # noqa: A002
+    *,
+    order: str = "auto",
+    fields: Sequence[str] = (),
+) -> History:
     """The history that is stored in one file, or in several together (`checkers.formats.stores`)."""
     texts = []
     for file in files:
@@ -117,10 +143,17 @@ def read_files(files: Sequence[stores.Place], format: str = "auto", *, order: st
             raise _unreadable(str(file), error) from None
         if sum(len(text.data) for text in texts) > unpack.TEXT_BYTES_MAX:
             raise unpack.long_text(str(stores.run_of(files)))
-    if len(texts) == 1:
-        return _parse(texts[0], format, str(files[0]), order)
-    whole = unpack.Text(b"\n".join(text.data for text in texts), any(text.cut for text in texts))
-    return _parse(whole, format, str(stores.run_of(files)), order)
+    whole = texts[0]
+    if len(texts) > 1:
+        whole = unpack.Text(b"\n".join(text.data for text in texts), any(text.cut for text in texts))
+    history = _parse(whole, format, str(stores.run_of(files)), order, fields)
+    for file in stores.unread_files(files):
+        if field_of(file.name) not in history.ignored:
+            remedy = f"give --field ignore={file.name} to check the rest"
+            history.unused += (
+                Unused(f"the file {'/'.join(Path(str(file)).parts[-2:])}", VALID, remedy=remedy),
+            )
+    return history
 
 
 def _unreadable(source: str, error: OSError) -> Exception:
@@ -135,22 +168,26 @@ def parse_history(
     source: str = "history",
     *,
     order: str = "auto",
+    fields: Sequence[str] = (),
 ) -> History:
     """The history in the bytes of a file; see `read_history`. ``source`` is its name in messages."""
-    return _parse(unpack.decode(data), format, source, order)
+    return _parse(unpack.decode(data), format, source, order, fields)
 
 
-def _parse(text: unpack.Text, form: str, source: str, order: str) -> History:
+def _parse(text: unpack.Text, form: str, source: str, order: str, fields: Sequence[str]) -> History:
+    mapping = NO_MAPPING.extended([fields] if isinstance(fields, str) else fields)
     data = text.data
     if not data or data.isspace():
         raise NoHistoryError(f"{source}: is empty: a history has at least one line; did the run record any?")
     if form == "auto":
-        form = _sniff(data, source)
+        form = _sniff(data, source, mapping)
     reader = _READERS.get(form)
     if reader is None:
         raise HistoryError(f"{source}: unknown format {form!r}: use auto, {', '.join(FORMATS)}")
     try:
-        history = reader(data, source).history(source, order)
+        with collector_paused():
+            reading = reader(data, source, mapping)
+            history = _history_of(reading, source, order, mapping)
     except ValueError as error:
         # Processes, indexes and times become integers in many places, and Python rejects the longest ones.
         digits = None if isinstance(error, HistoryError) else _TOO_MANY_DIGITS.search(data)
@@ -160,13 +197,25 @@ def _parse(text: unpack.Text, form: str, source: str, order: str) -> History:
         raise HistoryError(
             f"{source}: line {line} has a number of more than {DIGITS_MAX} digits, which only a value may have"
         ) from None
-    _expect_values(history, source)
     if text.cut and not history.truncated:
         history.truncated = True
         history.notes = (
             *history.notes,
             f"{source}: the file is cut off; the operations before the cut were checked",
         )
+    return history
+
+
+def _history_of(reading: Reading, source: str, order: str, mapping: FieldMapping) -> History:
+    """Build the history. If it lacks its processes or values, the error suggests the fields that may hold them."""
+    try:
+        history = reading.history(source, order, mapping)
+        _expect_values(history, source)
+    except HistoryError as error:
+        suggested = [] if reading.regular else suggest_missing(reading.lines, reading.extras)
+        if not suggested:
+            raise
+        raise HistoryError(f"{error}, or give {field_options(suggested)}") from None
     return history
 
 
@@ -179,9 +228,10 @@ def _expect_values(history: History, source: str) -> None:
     writes = False
     for place in range(len(history.lines)):  # an iterator decodes them all, where they are in columns
         op = history.lines[place]
-        if op.value is not None:
+        is_write = op.f in TAKE_VALUES and type(op.process) is int
+        if op.value is not None and (is_write or not history.unused):
             return
-        writes = writes or (op.f in TAKE_VALUES and type(op.process) is int)
+        writes = writes or is_write
     if writes:
         raise HistoryError(
             f"{source}: no line has a value, though values are written: what was written and what was read belongs in "
@@ -189,7 +239,7 @@ def _expect_values(history: History, source: str) -> None:
         )
 
 
-def _sniff(data: bytes, source: str) -> str:
+def _sniff(data: bytes, source: str, mapping: FieldMapping) -> str:
     head = data[:_SNIFF_BYTES]
     if b"\0" in head:
         hint = "; Jepsen stores history.edn beside it" if head.startswith(b"JEPSEN") else ""
@@ -197,16 +247,24 @@ def _sniff(data: bytes, source: str) -> str:
         raise NoHistoryError(
             f"{source}: is a binary file, not a history: give one of {', '.join(FORMATS)}{hint}"
         )
-    form = _form_of(head.decode("utf-8", "replace"))
+    text = head.decode("utf-8", "replace")
+    form = _form_of(text)
     if form is not None:
         return form
+    if table.header_of(text, mapping):
+        return "csv"
     if is_log(data.decode("utf-8", "replace")):  # after much else
         return "jepsen-log"
-    first = head.decode("utf-8", "replace").strip().partition("\n")[0]
+    first = text.strip().partition("\n")[0]
     if table.is_row(first):
         raise NoHistoryError(
             f"{source}: is a table without a header, since it begins with {first[:40]!r}: write the names of the "
             "columns above them, such as process,type,f,value"
+        )
+    suggested = table.suggest_columns(text)
+    if suggested:
+        raise HistoryError(
+            f"{source}: is a table whose columns have other names: give {field_options(suggested)}"
         )
     raise NoHistoryError(
         f"{source}: does not look like a history, since it begins with {first[:40]!r}: it should be JSON, EDN maps, "
@@ -224,6 +282,7 @@ def _form_of(text: str) -> str | None:
         ("edn", lambda: re.match(r"(?:#_\s*\S+\s*)*[\[(]?\s*(?:#[\w.:]+\s*)?\{\s*:|[\[(]\s*[\])]", body)),
         ("edn", lambda: is_old_edn(body)),
         ("jepsen-log", lambda: is_log(text)),
+        ("plume", lambda: plume.is_plume(body)),
         ("csv", lambda: table.header_of(text)),
     )
     return next((form for form, fits in forms if fits()), None)
@@ -235,10 +294,11 @@ def _over_lines(body: str) -> bool:
     return first.rstrip().endswith(("{", "[", ",")) and rest[:1] in {" ", "\t", '"', "}"}
 
 
-_READERS: dict[str, Callable[[bytes, str], Reading]] = {
+_READERS: dict[str, Callable[[bytes, str, FieldMapping], Reading]] = {
     "jsonl": read_jsonl,
     "json": read_json,
     "edn": read_edn,
     "jepsen-log": read_jepsen_log,
     "csv": table.read_table,
+    "plume": plume.read_plume,
 }

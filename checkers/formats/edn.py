@@ -43,6 +43,7 @@ _ATOM = re.compile(r"[\s,]*([^\s,;\"\[\](){}\\#^][^\s,;\"\[\](){}\\]*)")
 _BLANK = re.compile(r"[\s,]*+(?:;[^\n]*+[\s,]*+)*+")
 _LIST = re.compile(_BLANK.pattern + r"[\[(]")
 _NUMBER = re.compile(r"[-+]?[0-9]+(?:N|(?:\.[0-9]*)?(?:[eE][-+]?[0-9]+)?M?)\Z")
+_HEXADECIMAL = re.compile(r"[-+]?0[xX][0-9A-Fa-f]{1,1000}N?\Z")
 _CONSTANTS: dict[str, Any] = {"nil": None, "true": True, "false": False}
 _CLOSERS = {"[": "]", "(": ")", "{": "}", "#{": "}"}
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", '"': '"', "\\": "\\", "b": "\b", "f": "\f"}
@@ -266,6 +267,8 @@ def _atom(token: str) -> Any:
             return number(token.rstrip("NM"))
         except ValueError:  # an exponent that is too large for any number
             return token
+    if _HEXADECIMAL.match(token):
+        return int(token.removesuffix("N"), 16)
     return token
 
 

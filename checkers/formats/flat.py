@@ -19,6 +19,7 @@ from functools import lru_cache
 from typing import Any
 
 from splitbrain.checkers.formats.edn import EdnError, read_first, read_members
+from splitbrain.checkers.formats.maps import add_extras
 from splitbrain.checkers.formats.reading import Reading
 from splitbrain.checkers.formats.records import (
     FIELDS,
@@ -30,7 +31,7 @@ from splitbrain.checkers.formats.records import (
     says_nothing,
 )
 from splitbrain.checkers.formats.spans import is_span
-from splitbrain.checkers.formats.times import Column, columns_in
+from splitbrain.checkers.formats.times import Column, column_of, columns_in
 from splitbrain.checkers.history import HistoryError, Op
 
 _STRING = r'"(?:[^"\\]++|\\.)*+"'
@@ -146,17 +147,43 @@ def _merged(columns: dict[str, list[str | None]], odd: dict[int, list[Any]], sou
             column(columns.get("error", nothing), _error),
         )
     )
-    for place in sorted(odd, reverse=True):
-        fields = [plain(form) for form in odd[place]]
-        at = place + sum(len(forms) for other, forms in odd.items() if other < place)
-        lines[place:place] = [operation(one, at + n, source) for n, one in enumerate(fields)]
-        times[place:place] = [one.get(field_of(named.name)) for one in fields]
-        indexes[place:place] = [one.get("index") for one in fields]
-    return Reading(lines, "edn", times=times, unit=named.unit, numbered=None not in indexes)
+    extras = {
+        field_of(name): column(texts, _value)
+        for name, texts in columns.items()
+        if field_of(name) not in FIELDS and column_of(name) is None
+    }
+    if odd:
+        fields = {place: [plain(form) for form in forms] for place, forms in odd.items()}
+        at = _odd_places(fields)
+        lines = _inserted(lines, at, [operation(record, place, source) for place, record in at.items()])
+        times = _inserted(times, at, [record.get(field_of(named.name)) for record in at.values()])
+        indexes = _inserted(indexes, at, [record.get("index") for record in at.values()])
+        extras = {name: _inserted(values, at, [None] * len(at)) for name, values in extras.items()}
+        for place, record in at.items():
+            add_extras(extras, record, place, len(lines))
+    return Reading(lines, "edn", times=times, unit=named.unit, numbered=None not in indexes, extras=extras)
+
+
+def _odd_places(odd: dict[int, list[dict[str, Any]]]) -> dict[int, dict[str, Any]]:
+    """Key the maps between those of the pattern by their place among all maps."""
+    places: dict[int, dict[str, Any]] = {}
+    for before in sorted(odd):
+        for record in odd[before]:
+            places[before + len(places)] = record
+    return places
+
+
+def _inserted(values: list[Any], places: Iterable[int], others: Sequence[Any]) -> list[Any]:
+    """Merge the other values into a column, at these rising places."""
+    merged: list[Any] = []
+    for count, (place, other) in enumerate(zip(places, others, strict=True)):
+        merged += values[len(merged) - count : place - count]
+        merged.append(other)
+    return merged + values[len(merged) - len(others) :]
 
 
 def _value(text: str) -> Any:
-    return read_first(text)[0]
+    return int(text) if len(text) < 19 and text.isdecimal() and text.isascii() else read_first(text)[0]
 
 
 def _integer(text: str) -> int | None:

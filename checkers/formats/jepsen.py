@@ -29,18 +29,22 @@ from splitbrain.checkers.formats.edn import (
     read_forms,
     read_members,
 )
+from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
 from splitbrain.checkers.formats.flat import read_flat
 from splitbrain.checkers.formats.maps import read_maps
 from splitbrain.checkers.formats.positions import line_of_record
 from splitbrain.checkers.formats.reading import Reading
 from splitbrain.checkers.formats.records import TYPES, column, process_of, word_of
 from splitbrain.checkers.formats.unpack import text_of
-from splitbrain.checkers.history import HistoryError, Op
+from splitbrain.checkers.history import HistoryError, Op, Unused
+from splitbrain.checkers.usage import EITHER
+from splitbrain.checkers.words import counted
 
 _LOG_LINE = re.compile(
     r"(?:^|(\bjepsen\.util(?: -|:)?[ \t]+))(\d+|:[\w-]+)[ \t]+(:\w+)[ \t]+(:\S+)(?:[ \t]+([^\n]*))?",
     re.MULTILINE,
 )
+_LIKE_AN_OPERATION = re.compile(r"\t:(?:invoke|ok)\t:")
 #: Knossos once wrote an operation as ``[process :type :f value]``.
 _OLD = re.compile(r"\s*+[\[(]?\s*+\[\s*+(?:\d+|:[\w-]+)[\s,]++:(?:invoke|ok|fail|info)[\s,]++:")
 _COLUMNS = ("process", "type", "f", "value", "error")
@@ -58,20 +62,20 @@ def is_log(text: str) -> bool:
     return next(_log_lines(text), None) is not None
 
 
-def read_edn(data: bytes, source: str) -> Reading:
+def read_edn(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:
     """The history in a file of EDN.
 
     Raises:
         HistoryError: it is none; with the place.
     """
     text = text_of(data, source)
-    reading = read_flat(text, source)
+    reading = None if mapping.needs_records else read_flat(text, source)
     if reading is not None:
         return replace(reading, where=partial(_where, text), bare_mismatch=True)
-    return _read_any_edn(text, source)
+    return _read_any_edn(text, source, mapping)
 
 
-def _read_any_edn(text: str, source: str) -> Reading:
+def _read_any_edn(text: str, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:
     """Value by value, whatever stands there."""
     records: list[dict[Any, Any]] = []
     notes: tuple[str, ...] = ()
@@ -92,9 +96,14 @@ def _read_any_edn(text: str, source: str) -> Reading:
             raise HistoryError(f"{source}: {error}: correct the EDN there") from None
         notes = (_cut(source, len(records)),)
     reading = read_maps(
-        records, "edn", source, partial(_where, text), where_inside=partial(_where_inside, text)
+        records,
+        "edn",
+        source,
+        partial(_where, text),
+        mapping=mapping,
+        where_inside=partial(_where_inside, text),
     )
-    return replace(reading, bare_mismatch=True, notes=notes, truncated=bool(notes))
+    return replace(reading, bare_mismatch=True, notes=(*reading.notes, *notes), truncated=bool(notes))
 
 
 def _where(text: str, place: int) -> str:
@@ -117,7 +126,7 @@ def _record_offsets(text: str) -> Iterator[int]:
             yield at
 
 
-def read_jepsen_log(data: bytes, source: str) -> Reading:
+def read_jepsen_log(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:
     """The history in a log.
 
     Raises:
@@ -147,7 +156,26 @@ def read_jepsen_log(data: bytes, source: str) -> Reading:
             f"{source}: has no line of an operation (PROCESS :type :f value): give a log of Jepsen, or another --format"
         )
     notes = () if whole is text else (_cut(source, len(lines)),)
-    return Reading(lines, "jepsen-log", where=where, bare_mismatch=True, notes=notes, truncated=bool(notes))
+    reading = Reading(lines, "jepsen-log", where=where)
+    if mapping.needs_records:
+        records = [{name: getattr(op, name) for name in _COLUMNS} for op in lines]
+        reading = read_maps(records, "jepsen-log", source, where, mapping=mapping)
+    unused = () if "lines" in mapping.ignored else _skipped_lines(whole, len(lines))
+    return replace(reading, bare_mismatch=True, notes=notes, truncated=bool(notes), unused=unused)
+
+
+def _skipped_lines(text: str, read: int) -> tuple[Unused, ...]:
+    """Report the lines that were not read: those that look like an operation could change the verdict."""
+    skipped = text.count("\n") - text.count("\n\n") - read
+    if skipped <= 0:
+        return ()
+    for match in _LIKE_AN_OPERATION.finditer(text):
+        start = text.rfind("\n", 0, match.start()) + 1
+        if _LOG_LINE.search(text[start : match.end() + 1]) is None:
+            number = text.count("\n", 0, start) + 1
+            remedy = "write it as PROCESS :type :f value with a number for the process, or give --field ignore=lines"
+            return (Unused(f"line {number}, which looks like an operation,", EITHER, remedy=remedy),)
+    return (Unused(f"{counted(skipped, 'line')} without an operation"),)
 
 
 def _cut(source: str, count: int) -> str:

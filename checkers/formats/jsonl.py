@@ -25,11 +25,13 @@ import msgspec
 
 from splitbrain.checkers.compiled import jit
 from splitbrain.checkers.formats import nesting
-from splitbrain.checkers.formats.maps import read_maps, told_times
+from splitbrain.checkers.formats.extras import column_for
+from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
+from splitbrain.checkers.formats.maps import add_extras, read_maps, told_times
 from splitbrain.checkers.formats.positions import Where, json_offsets, line_of_record
 from splitbrain.checkers.formats.reading import Reading, Told
 from splitbrain.checkers.formats.records import FIELDS, READS, field_of, operation, plain, says_nothing
-from splitbrain.checkers.formats.times import columns_in
+from splitbrain.checkers.formats.times import column_of, columns_in
 from splitbrain.checkers.formats.unpack import not_utf8, text_of
 from splitbrain.checkers.history import (
     CheckerCall,
@@ -88,6 +90,7 @@ class _Line(msgspec.Struct, frozen=True, gc=False):
     error: str | None = None
     node: str | None = None
     revision: int | None = None
+    final: bool = False
 
 
 #: Names of times that `_Line` has, or that are ours.
@@ -96,9 +99,19 @@ _TIMES = frozenset({"time_ns", "time", "timestamp", "ts"})
 _op_decoder = msgspec.json.Decoder(Op, float_hook=number)
 _line_decoder = msgspec.json.Decoder(_Line, float_hook=number)
 _any_decoder = msgspec.json.Decoder(float_hook=number)
+#: Skips all values, and fails at a name that is not one of `Op`.
+_known_names_decoder = msgspec.json.Decoder(
+    msgspec.defstruct(
+        "KnownNames",
+        [(name, msgspec.Raw, msgspec.Raw()) for name in sorted(FIELDS)],
+        forbid_unknown_fields=True,
+        gc=False,
+    )
+)
+_CHUNK_BYTES = 1 << 20
 
 
-def read_jsonl(data: bytes, source: str) -> Reading:
+def read_jsonl(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:
     """The history in JSON lines.
 
     Raises:
@@ -108,19 +121,51 @@ def read_jsonl(data: bytes, source: str) -> Reading:
     notes: tuple[str, ...] = ()
     if body and not body.endswith(b"\n"):
         body, notes = _drop_cut_line(body, first_line, source)
-    return replace(
-        _read_lines(body, first_line, source),
-        notes=notes,
-        truncated=bool(notes),
-        told=_told(header),
-    )
+    reading = _with_header(_read_lines(body, first_line, source, mapping), header)
+    return replace(reading, notes=(*reading.notes, *notes), truncated=bool(notes))
 
 
-def _read_lines(body: bytes, first_line: int, source: str) -> Reading:
+def _read_lines(body: bytes, first_line: int, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:
     """By the fastest reader that gets them right: see rule 3."""
     nesting.check_json_lines(body, source, first_line)
-    if not _usual_names(body):
-        return _read_one_by_one(body, first_line, source)
+    is_usual = not mapping.needs_records and _usual_names(body)
+    reading = _read_at_once(body, first_line, source) if is_usual else None
+    if reading is not None and not reading.regular:
+        extras = _extras(body, len(reading.lines))
+        reading = None if extras is None else replace(reading, extras=extras)
+    return reading or _read_one_by_one(body, first_line, source, mapping)
+
+
+def _extras(body: bytes, count: int) -> dict[str, list[Any]] | None:
+    """Collect the fields that are not those of `Op`; None if one of those is spelled in another way."""
+    columns: dict[str, list[Any]] = {}
+    start = place = 0
+    while start < len(body):
+        end = body.find(b"\n", start + _CHUNK_BYTES) + 1 or len(body)
+        chunk, start = body[start:end], end
+        try:
+            place += len(_known_names_decoder.decode_lines(chunk))
+        except msgspec.ValidationError:
+            try:
+                records = _any_decoder.decode_lines(chunk)
+            except _UNREADABLE:
+                return None
+            names = set().union(*records) - FIELDS
+            if any(field_of(name) in FIELDS for name in names):
+                return None
+            for name in sorted(names):
+                values = [record.get(name) for record in records]
+                if dict in set(map(type, values)):
+                    for at, value in enumerate(values, place):
+                        add_extras(columns, {name: value}, at, count)
+                elif column_of(name) is None:
+                    column_for(columns, field_of(name), count)[place : place + len(values)] = values
+            place += len(records)
+    return columns
+
+
+def _read_at_once(body: bytes, first_line: int, source: str) -> Reading | None:
+    """By compiled code or by msgspec; None if the lines need the general reader."""
     scanned = _scanned(body, source)
     if scanned is not None:
         return Reading(
@@ -140,9 +185,9 @@ def _read_lines(body: bytes, first_line: int, source: str) -> Reading:
         try:
             loose: list[_Line] = _line_decoder.decode_lines(body)
         except _UNREADABLE:
-            return _read_one_by_one(body, first_line, source)
+            return None
     if len(loose) != _filled(body) or _as_elsewhere(loose) or _has_results(loose, body):
-        return _read_one_by_one(body, first_line, source)
+        return None
     lines = [_op_of(line, place) for place, line in enumerate(loose)]
     numbered = all(line.index is not None for line in loose)
     columns = [line.time for line in loose], [line.timestamp for line in loose], [line.ts for line in loose]
@@ -207,11 +252,13 @@ def _as_elsewhere(lines: Sequence[Op | _Line]) -> bool:
 
 def _op_of(line: _Line, place: int) -> Op:
     index = place if line.index is None else line.index
-    told = (line.key, line.value, line.error, line.node, line.revision)
+    told = (line.key, line.value, line.error, line.node, line.revision, line.final)
     return Op(index, line.time_ns or 0, line.process, line.type, line.f, *told)
 
 
-def _read_one_by_one(body: bytes, first_line: int, source: str) -> Reading:
+def _read_one_by_one(
+    body: bytes, first_line: int, source: str, mapping: FieldMapping = NO_MAPPING
+) -> Reading:
     """As maps of any names, for what is written in another way or has a fault: then to say where."""
     numbers: list[int] = []
     records: list[dict[Any, Any]] = []
@@ -222,6 +269,8 @@ def _read_one_by_one(body: bytes, first_line: int, source: str) -> Reading:
     rows = [raw for raw in body.split(b"\n") if raw.strip()]
 
     def fault(place: int, error: HistoryError) -> HistoryError:
+        if mapping.needs_records:
+            return error
         try:
             _line_decoder.decode(rows[place])
         except _UNREADABLE as found:
@@ -233,6 +282,7 @@ def _read_one_by_one(body: bytes, first_line: int, source: str) -> Reading:
         "jsonl",
         source,
         lambda place: f"line {numbers[place]}",
+        mapping=mapping,
         fault=fault,
         where_inside=lambda place: f"line {numbers[0]}, operation {place}",
     )
@@ -256,7 +306,7 @@ def _object(raw: bytes, line: int, source: str) -> dict[Any, Any]:
     raise AssertionError("what is no object is no line")
 
 
-def read_json(data: bytes, source: str) -> Reading:
+def read_json(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:
     """The history in an array of objects, or in objects one after another that take several lines each.
 
     Raises:
@@ -287,12 +337,20 @@ def read_json(data: bytes, source: str) -> Reading:
                 f"{source}: {where(place)}: element {place} is {show(freeze(record), 40)}: a history in JSON is made "
                 "of objects"
             )
-    reading = read_maps(records, "json", source, where, where_inside=where_inside)
-    return replace(reading, told=_told(header)) if header.model or header.checkers else reading
+    return _with_header(
+        read_maps(records, "json", source, where, mapping=mapping, where_inside=where_inside), header
+    )
 
 
-def _told(header: Header) -> Told:
-    return Told(model=header.model, initial=header.initial, checkers=header.checkers)
+def _with_header(reading: Reading, header: Header) -> Reading:
+    """What the header says replaces what the format implies."""
+    implied = reading.told
+    told = Told(
+        model=header.model or (None if header.checkers else implied.model),
+        initial=implied.initial if header.initial is None else header.initial,
+        checkers=header.checkers or (() if header.model else implied.checkers),
+    )
+    return replace(reading, told=told)
 
 
 def _values(text: str, source: str) -> Iterator[Any]:
@@ -409,7 +467,9 @@ def _drop_cut_line(body: bytes, first_line: int, source: str) -> tuple[bytes, tu
     return body, ()
 
 
-def decode_line(raw: bytes, number: int, source: str, place: int) -> tuple[Op, bool]:
+def decode_line(
+    raw: bytes, number: int, source: str, place: int, mapping: FieldMapping = NO_MAPPING
+) -> tuple[Op, bool]:
     """The operation on one line, and whether the line has a time.
 
     Args:
@@ -417,24 +477,42 @@ def decode_line(raw: bytes, number: int, source: str, place: int) -> tuple[Op, b
         number: of the line, for messages.
         source: name of the file, for messages.
         place: index of the operation where the line has none.
+        mapping: the user's names of fields.
 
     Raises:
         HistoryError: where it is none.
     """
     nesting.check_json_lines(raw, source, number)
-    if b'"result"' not in raw:
+    if not mapping.needs_records and _has_known_names(raw):
         try:
-            return _op_decoder.decode(raw), True
+            op, has_time = _op_decoder.decode(raw), True
         except _UNREADABLE:
-            pass
+            try:
+                line = _line_decoder.decode(raw)
+            except _UNREADABLE as error:
+                raise _bad_line(source, number, raw, error) from None
+            op, has_time = _op_of(line, place), line.time_ns is not None
+        if type(op.process) is int and not op.f.startswith(":"):
+            return op, has_time
+    fields = plain(mapping.renamed(_object(raw, number, source)))
+    has_time = fields.get("time_ns") is not None
+    return operation(fields | {"time": None}, place, f"{source}: line {number}"), has_time
+
+
+def extra_fields(raw: bytes, mapping: FieldMapping) -> dict[str, Any]:
+    """The fields of a line that `decode_line` has read, other than those of `Op`."""
+    if not mapping.needs_records and b'"time"' not in raw and _has_known_names(raw):
+        return {}
+    fields = plain(mapping.renamed(_object(raw, 0, "")))
+    return {name: value for name, value in fields.items() if name == "time" or name not in FIELDS}
+
+
+def _has_known_names(raw: bytes) -> bool:
     try:
-        line = _line_decoder.decode(raw)
-    except _UNREADABLE as error:
-        raise _bad_line(source, number, raw, error) from None
-    if line.result is not None:
-        op = operation(plain(_any_decoder.decode(raw)), place, f"{source}: line {number}")
-        return op, line.time_ns is not None
-    return _op_of(line, place), line.time_ns is not None
+        _known_names_decoder.decode(raw)
+    except _UNREADABLE:
+        return False
+    return True
 
 
 def _bad_line(source: str, number: int, raw: bytes, error: Exception) -> HistoryError:

@@ -17,6 +17,7 @@ from splitbrain.checkers.history import Op
 
 KEYED = "all values are pairs of a key and a value, as in Jepsen's independent tests: each key is an object of its own"
 _READS = frozenset({"read", "get"})
+_WITHOUT_ARGUMENT = frozenset({"acquire", "release", "lock", "unlock", "dequeue", "pop", "drain", "generate"})
 
 
 def by_key(lines: Sequence[Op]) -> list[Op] | None:
@@ -47,7 +48,7 @@ def _tells(op: Op) -> bool | None:
         return True if value[1] is None else None
     if op.f == "cas":
         return True if _is_list(value[1], 2) else None
-    return False
+    return op.f in _WITHOUT_ARGUMENT and value[1] is None
 
 
 def _is_list(value: Any, size: int) -> bool:

@@ -6,12 +6,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
+from splitbrain.checkers.formats.extras import column_for
+from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping, leaves
 from splitbrain.checkers.formats.positions import Position, Where
 from splitbrain.checkers.formats.reading import Reading
-from splitbrain.checkers.formats.records import Record, field_of, operation, plain, says_nothing
+from splitbrain.checkers.formats.records import FIELDS, Record, field_of, operation, plain, says_nothing
 from splitbrain.checkers.formats.spans import is_span, read_spans
-from splitbrain.checkers.formats.times import columns_in
-from splitbrain.checkers.history import HistoryError, Op
+from splitbrain.checkers.formats.suggestions import suggest_layout
+from splitbrain.checkers.formats.times import column_of, columns_in
+from splitbrain.checkers.history import HistoryError, Op, Unused
+from splitbrain.checkers.usage import EITHER, field_options
 
 
 def read_maps(
@@ -20,6 +24,7 @@ def read_maps(
     source: str,
     where: Where,
     *,
+    mapping: FieldMapping = NO_MAPPING,
     where_inside: Where = "operation {}".format,
     fault: Callable[[int, HistoryError], HistoryError] = lambda _, error: error,
 ) -> Reading:
@@ -30,6 +35,7 @@ def read_maps(
         form: name of the format.
         source: name of the file, for messages.
         where: what to call the record of a place in messages.
+        mapping: the user's names of fields.
         where_inside: the same for the operations of a file that is one map around them.
         fault: a better error for the record of that place, where the reader knows one.
 
@@ -38,9 +44,27 @@ def read_maps(
     """
     inside = _inside(records)
     if inside is not None:
-        return read_maps(inside, form, source, where_inside)
-    if records and is_span(records[0]):
-        return read_spans(records, form, source, where)
+        reading = read_maps(inside, form, source, where_inside, mapping=mapping)
+        return _with_envelope(reading, records[0], mapping)
+    records = mapping.apply(records, source)
+    try:
+        if records and is_span(records[0]):
+            return read_spans(records, form, source, where)
+        return _read_events(records, form, source, where, fault)
+    except HistoryError as error:
+        suggested = suggest_layout(records)
+        if not suggested:
+            raise
+        raise HistoryError(f"{error}; or name the fields: {field_options(suggested)}") from None
+
+
+def _read_events(
+    records: Sequence[Record],
+    form: str,
+    source: str,
+    where: Where,
+    fault: Callable[[int, HistoryError], HistoryError],
+) -> Reading:
     fields = [plain(record) for record in records]
     lines: list[Op] = []
     for place, one in enumerate(fields):
@@ -51,8 +75,49 @@ def read_maps(
     numbered = not any(says_nothing(one.get("index")) for one in fields)
     times, unit = _times(fields)
     times_ns = [None if says_nothing(time) else time for time in (one.get("time_ns") for one in fields)]
-    reading = Reading(lines, form, times=times, unit=unit, where=where, numbered=numbered)
+    reading = Reading(
+        lines, form, times=times, unit=unit, where=where, numbered=numbered, extras=_extras_of(fields)
+    )
     return told_times(reading, times_ns, source)
+
+
+def _extras_of(records: Sequence[Record]) -> dict[str, list[Any]]:
+    columns: dict[str, list[Any]] = {}
+    for place, record in enumerate(records):
+        if not record.keys() <= FIELDS:
+            add_extras(columns, record, place, len(records))
+    return columns
+
+
+def add_extras(columns: dict[str, list[Any]], record: Record, place: int, count: int) -> None:
+    """Put the extra fields of one record into columns of `count` lines."""
+    for raw_name, value in record.items():
+        name = field_of(raw_name)
+        if value is None or name in FIELDS:
+            continue
+        is_nested = isinstance(value, dict) and name not in {"result", "exception"}
+        for path, inner in leaves({name: value}) if is_nested else ((name, value),):
+            if path in columns or column_of(path) is None:
+                column_for(columns, path, count)[place] = inner
+
+
+def _with_envelope(reading: Reading, envelope: Record, mapping: FieldMapping) -> Reading:
+    """Use the initial value of a file that is one map around its operations, and report its other fields."""
+    fields = {
+        field_of(name): value for name, value in envelope.items() if not isinstance(value, list) or not value
+    }
+    initial = fields.pop("initial", None)
+    unused = [
+        Unused(
+            f"the field {name} beside the operations",
+            EITHER if name.startswith("init") else (),
+            remedy=f"give its value with --initial, and add --field ignore={name}",
+        )
+        for name in fields
+        if name not in mapping.ignored
+    ]
+    told = reading.told if initial is None else replace(reading.told, initial=initial)
+    return replace(reading, told=told, unused=(*reading.unused, *unused))
 
 
 def _times(fields: Sequence[dict[str, Any]]) -> tuple[list[Any], int]:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
+from splitbrain.checkers.formats.clients import number_clients
+from splitbrain.checkers.formats.extras import Columns, interpret
+from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
 from splitbrain.checkers.formats.keyed import KEYED, by_key
 from splitbrain.checkers.formats.order import Ordered, in_order
 from splitbrain.checkers.formats.positions import Where, locate
 from splitbrain.checkers.formats.records import complete, named_txn
 from splitbrain.checkers.formats.times import NoTimeError, moments
-from splitbrain.checkers.history import CheckerCall, History, HistoryError, Op
+from splitbrain.checkers.history import CheckerCall, History, HistoryError, Op, Unused
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,6 +45,9 @@ class Reading:
         notes: see `History`.
         truncated: see `History`.
         told: the rest.
+        extras: the fields that are not those of `Op`, for `checkers.formats.extras`.
+        is_whole: whether an invocation and its completion come from one record.
+        unused: other input that the reader did not use; see `checkers.usage`.
     """
 
     lines: Sequence[Op]
@@ -56,9 +62,33 @@ class Reading:
     notes: tuple[str, ...] = ()
     truncated: bool = False
     told: Told = Told()
+    extras: Columns = field(default_factory=dict)
+    is_whole: bool = False
+    unused: tuple[Unused, ...] = ()
 
-    def history(self, source: str, order: str) -> History:
-        """The history: in the order of events, complete, with keys and values apart."""
+    def history(self, source: str, order: str, mapping: FieldMapping = NO_MAPPING) -> History:
+        """The history: with its extra fields applied, in the order of events, complete, with keys and values apart."""
+        if self.regular:
+            history = self.ordered(source, order)
+        else:
+            clients = number_clients(self.lines, mapping.ignored)
+            extras = interpret(
+                clients.lines, self.extras, mapping, source=source, where=self.where, is_whole=self.is_whole
+            )
+            interpreted = replace(
+                self,
+                lines=extras.lines,
+                notes=(*self.notes, *clients.notes, *extras.notes),
+                unused=(*self.unused, *clients.unused, *extras.unused),
+            )
+            history = interpreted.ordered(source, order)
+        history.ignored = mapping.ignored
+        if any(unused.mappings for unused in history.unused):
+            history.reinterpret = lambda more: self.history(source, order, mapping.extended(more))
+        return history
+
+    def ordered(self, source: str, order: str) -> History:
+        """The history of the lines as they are, without regard to extra fields."""
         found = Ordered(self.lines)
         notes: tuple[str, ...] = ()
         locator = partial(locate, self.lines, self.where)
@@ -75,7 +105,7 @@ class Reading:
             apart = by_key(whole)
             found = found._replace(lines=named_txn(whole) if apart is None else apart)
             notes = notes if apart is None else (*notes, KEYED)
-        return History(
+        history = History(
             found.lines,
             source=source,
             timed=self.timed or found.by_time,
@@ -88,6 +118,8 @@ class Reading:
             truncated=self.truncated,
             locate=locator,
         )
+        history.unused = self.unused
+        return history
 
     def _moments(self, source: str) -> Sequence[int | None]:
         """When each line was, None where it does not say.

@@ -2,7 +2,7 @@
 
 Rules of this module
     1. Names count without a colon and case, and with a blank or a hyphen for an underscore; those that are not of
-       `checkers.history.Op` are passed over.
+       `checkers.history.Op` are for `checkers.formats.extras`.
     2. Whole numbers may be written as programs for tables do: ``1.0``, ``"1"``.
     3. What is left out is put in where only one reading is possible: the ``f`` of transactions, the process where
        each completion fits one invocation only, and all invocations where there are completions alone.
@@ -145,6 +145,7 @@ def operation(fields: dict[str, Any], place: int, where: Position | str) -> Op:
         error=None if error is None else str(error).removeprefix(":"),
         node=None if fields.get("node") is None else str(word_of(fields["node"])),
         revision=whole["revision"],
+        final=fields.get("final") is True,
     )
 
 
@@ -205,6 +206,11 @@ def process_of(value: Any) -> int | str:
         return int(value)
     name = str(word_of(value))
     return int(name) if name.isdecimal() and name.isascii() else name
+
+
+def is_client(op: Op) -> bool:
+    """Whether the line is of a client, whose process may have been left out."""
+    return type(op.process) is int or op.process == _NOBODY
 
 
 def column(texts: Sequence[str | None], read: Callable[[str], Any]) -> list[Any]:

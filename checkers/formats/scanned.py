@@ -25,8 +25,9 @@ import msgspec
 import numpy as np
 
 from splitbrain.checkers.compiled import jit
+from splitbrain.checkers.formats.clients import may_be_client
 from splitbrain.checkers.history import Op, collector_paused
-from splitbrain.checkers.values import freeze, number
+from splitbrain.checkers.values import FALSE, freeze, number
 
 kernel_lines = jit.kernels("compiled.lines")
 
@@ -141,7 +142,9 @@ class ScannedLines(Sequence[Op]):
         if (index[1:] <= index[:-1]).any() or (process == kernel_lines.ABSENT).any():
             return False
         notes = np.flatnonzero(process == kernel_lines.NOTE)
-        if any(str(name).isdecimal() for name in {self[note].process for note in notes.tolist()}):
+        if any(
+            str(op.process).isdecimal() or may_be_client(op) for op in map(self.__getitem__, notes.tolist())
+        ):
             return False
         mine = slice(None) if len(notes) == 0 else process != kernel_lines.NOTE
         told = {column: self._told(column, mine) for column in (kernel_lines.TYPE, kernel_lines.F)}
@@ -151,7 +154,26 @@ class ScannedLines(Sequence[Op]):
             and all(isinstance(f, str) and f[:1] != ":" for f in told[kernel_lines.F])
             and all(word is None or isinstance(word, str) for word in words)
             and not self._needs_a_look()
+            and not self._contradicts_ok()
         )
+
+    def _contradicts_ok(self) -> bool:
+        """Whether an ``ok`` line has an error, or is a cas with the answer false."""
+        c = self.columns
+        is_ok = c[kernel_lines.TYPE] == self._number_in(kernel_lines.TYPE, "ok")
+        is_cas = c[kernel_lines.F] == self._number_in(kernel_lines.F, "cas")
+        is_scalar = c[kernel_lines.SECOND] == kernel_lines.ABSENT
+        errors = self._told(kernel_lines.ERROR, is_ok) - {None}
+        return bool(errors) or FALSE in self._told(kernel_lines.VALUE, is_ok & is_cas & is_scalar)
+
+    def _number_in(self, column: int, word: str) -> int:
+        """The number of a word in a column of few different scalars; one that no scalar has if it is not there."""
+        numbers = np.flatnonzero(np.bincount(self.columns[column] + 1)[1:]).tolist()
+        return next((number for number in numbers if self.scalar(number) == word), len(self.starts))
+
+    def has_answer(self) -> bool:
+        """Whether any operation of a client ended ``ok``."""
+        return "ok" in self._told(kernel_lines.TYPE, self.clients())
 
     def _needs_a_look(self) -> bool:
         """Whether keys may stand in values, or invocations be missing: the first line of a client tells, or all do."""

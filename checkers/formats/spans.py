@@ -7,7 +7,8 @@ Rules of this module
        have happened or not.
     3. Operations of one client that overlap are of as many processes.
     4. ``Input.Op`` as a number means what it means in Porcupine's key-value model: 0 get, 1 put, 2 append.
-    5. Evidence names an operation by its place in the file, from 0.
+    5. Fields that say nothing of the above are left for `checkers.formats.extras`.
+    6. Evidence names an operation by its place in the file, from 0.
 """
 
 from __future__ import annotations
@@ -18,11 +19,15 @@ from typing import Any
 
 from splitbrain.checkers.formats import etcd
 from splitbrain.checkers.formats.etcd import Span
+from splitbrain.checkers.formats.extras import RESULT_NAMES, Columns, column_for
+from splitbrain.checkers.formats.fields import RESERVED, leaves
 from splitbrain.checkers.formats.positions import Position, Where
 from splitbrain.checkers.formats.reading import Reading, Told
 from splitbrain.checkers.formats.records import FIELDS, OUTCOMES, TYPES, Record, field_of, process_of
 from splitbrain.checkers.formats.times import NoTimeError, column_of, end_of, moments
+from splitbrain.checkers.formats.vocabulary import leaf, outcome_of
 from splitbrain.checkers.history import HistoryError, Op, OpType
+from splitbrain.checkers.usage import field_options
 from splitbrain.checkers.values import freeze, show
 
 _CLIENTS = ("process", "clientid", "client_id", "client", "thread", "worker")
@@ -38,6 +43,20 @@ _KNOWN = FIELDS.union(
     ("input", "result"), _CLIENTS, _ASKED, _WRITTEN, _ANSWERED, _ERRORS, _STATES,
     ("old", "from", "expected", "new", "to"),
 )  # fmt: skip
+_REQUESTS, _RESPONSES = ("input", "request", "args"), ("output", "response", "result", "reply")
+_GROUPS = (*_REQUESTS, *_RESPONSES)
+
+
+def _paths(groups: Sequence[str], names: Sequence[str]) -> tuple[str, ...]:
+    return (*(f"{group}.{name}" for group in groups for name in names), *names)
+
+
+_ASKED_PATHS = ("f", *_paths(_REQUESTS, _ASKED))
+_KEY_PATHS = _paths(_REQUESTS, ("key",))
+_WRITTEN_PATHS = _paths(_REQUESTS, _WRITTEN)
+_OLD_PATHS, _NEW_PATHS = _paths(_REQUESTS, ("old", "from", "expected")), _paths(_REQUESTS, ("new", "to"))
+_ANSWER_PATHS = _paths(_RESPONSES, _ANSWERED)
+_ERROR_PATHS = _paths(_RESPONSES, _ERRORS)
 _ENDS = (True, False)  # whether it is the call
 #: A return from that time on (the largest number of 64 bits) never came.
 _NEVER = (1 << 63) - 1
@@ -70,15 +89,74 @@ def read_spans(records: Sequence[Record], form: str, source: str, where: Where) 
     calls, returns = _times(rows, source, where)
     notes: dict[str, None] = {}
     of_etcd = etcd.is_request(rows[0].get("input"))
+    rests = [] if of_etcd else [_flattened(row) for row in rows]
+    written = {
+        value
+        for rest in rests
+        for name in _WRITTEN_PATHS
+        if isinstance(value := rest.get(name), str) and not _is_read(rest)
+    }
     spans: list[Span | None] = []
     for place, row in enumerate(rows):
         at = Position(source, where, place)
-        spans.append(etcd.span_of(row, at, notes) if of_etcd else _span(row, at, notes))
+        spans.append(etcd.span_of(row, at, notes) if of_etcd else _span(rests[place], written, at, notes))
     told = Told(model=etcd.MODEL) if of_etcd else Told()
     lines = _lines(rows, spans, calls, returns)
     return Reading(
-        lines, form, where=lambda place: where(lines[place].index), timed=True, notes=tuple(notes), told=told
+        lines,
+        form,
+        where=lambda place: where(lines[place].index),
+        timed=True,
+        notes=tuple(notes),
+        told=told,
+        extras=_extras(rests, lines),
+        is_whole=True,
     )
+
+
+def _flattened(row: Mapping[str, Any]) -> dict[str, Any]:
+    """The fields of a record, except its client and times, with those of its request and response by their paths."""
+    fields: dict[str, Any] = {}
+    client = next((name for name in _CLIENTS if row.get(name) is not None), None)
+    for name, value in row.items():
+        if value is None or name == client or end_of(name) is not None:
+            continue
+        if not isinstance(value, dict) or name in _WRITTEN or name in _ERRORS or name.startswith(RESERVED):
+            fields[name] = value
+        elif name in _GROUPS and (
+            name in {"input", "output"} or any(is_known(field_of(inner)) for inner in value)
+        ):
+            fields.update(
+                (f"{name}.{field_of(inner)}", one) for inner, one in value.items() if one is not None
+            )
+        elif name in _KNOWN:
+            fields[name] = value
+        else:
+            fields.update(leaves({name: value}))
+    return fields
+
+
+def _extras(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Columns:
+    """The fields that `_span` left: those of a request on the invocation, those of a response on the completion."""
+    columns: dict[str, list[Any]] = {}
+    for place, op in enumerate(lines if any(rests) else ()):
+        others = _RESPONSES if op.type == "invoke" else _REQUESTS
+        for name, value in rests[op.index].items():
+            group, _, inner = name.partition(".")
+            is_filler = value in ("", 0) and not isinstance(value, bool) and (inner or group) in _KNOWN
+            if not (inner and group in others) and not is_filler:
+                column_for(columns, name, len(lines))[place] = value
+    return columns
+
+
+def _take(fields: dict[str, Any], paths: Sequence[str]) -> Any:
+    """Remove the first of these fields that is there, and return its value."""
+    return next((fields.pop(path) for path in paths if path in fields), None)
+
+
+def _is_read(fields: Mapping[str, Any]) -> bool:
+    f = _first(fields, _ASKED_PATHS)
+    return f == 0 or field_of(f) in _READS
 
 
 def _times(
@@ -128,71 +206,101 @@ def _columns(names: Iterable[str], *, is_call: bool) -> tuple[list[str], int]:
     return [name for end, name in found if end.unit == unit], unit
 
 
-def _span(row: Mapping[str, Any], where: Position, notes: dict[str, None]) -> Span:
-    """An operation of Porcupine, or one that is written plainly."""
-    given, output = row.get("input"), row.get("output")
-    asked = {field_of(name): value for name, value in given.items()} if isinstance(given, Mapping) else row
-    answered = (
-        {field_of(name): value for name, value in output.items()} if isinstance(output, Mapping) else row
+def _span(fields: dict[str, Any], written: set[str], where: Position, notes: dict[str, None]) -> Span:
+    """An operation of Porcupine, or one that is written plainly. The fields that it uses are removed."""
+    f = _operation(fields, where, notes)
+    key, revision = (
+        _take(fields, _KEY_PATHS),
+        fields.pop("revision") if type(fields.get("revision")) is int else None,
     )
-    f = _first(asked, _ASKED)
+    is_refused = fields.get("success") is False
+    kind, error = _ending(fields, where)
+    if f in _READS:
+        answers = [path for path in _ANSWER_PATHS if not _is_outcome(path, fields.get(path), written)]
+        result = _take(fields, answers)
+        if outcome_of(error) == "absent":
+            return Span(f, key, revision=revision)
+        return Span(f, key, None, result, kind, error, revision)
+    argument = _take(fields, _WRITTEN_PATHS)
+    if f == "cas" and not isinstance(argument, list):
+        new = _take(fields, _NEW_PATHS)
+        if argument is None or any(path in fields for path in _OLD_PATHS) or new is not None:
+            argument = [_take(fields, _OLD_PATHS), argument if new is None else new]
+    if f == "cas" and error is None and is_refused:
+        return Span(f, key, argument, None, "fail", "mismatch")
+    if f == "cas" and kind == "info" and outcome_of(error) == "mismatch":
+        return Span(f, key, argument, None, "fail", "mismatch")
+    return Span(f, key, argument, argument, kind, error, revision)
+
+
+def _operation(fields: dict[str, Any], where: Position, notes: dict[str, None]) -> str:
+    f = _take(fields, _ASKED_PATHS)
+    if f is None and field_of(fields.get("type")) not in OUTCOMES:
+        f = fields.pop("type", None)
     if type(f) is int and 0 <= f < len(_NUMBERS):
         notes.setdefault(NUMBERED)
         f = _NUMBERS[f]
     if not isinstance(f, str):
+        given = (
+            ""
+            if f is None
+            else f" ({show(freeze(f), 60)}; name it with --field f=FIELD:{show(freeze(f), 20)}=put,...)"
+        )
         raise HistoryError(
-            f"{where} does not say what was asked ({show(freeze(given), 60)}): give f, or Input with Op, Key and Value "
+            f"{where} does not say what was asked{given}: give f, or Input with Op, Key and Value "
             "(Go writes only fields whose names begin with a capital)"
         )
     f = f.strip().removeprefix(":").lower()
-    f = _WORDS.get(f, f)
-    written = _first(asked, _WRITTEN)
-    if f == "cas" and written is None:
-        written = [_first(asked, ("old", "from", "expected")), _first(asked, ("new", "to"))]
-    result = output if output is not None and not isinstance(output, Mapping) else _first(answered, _ANSWERED)
-    kind, error = _ending(row, answered, where)
-    happened = kind == "ok" or (row.get("success") is False and error is None)
-    if f == "cas" and happened and (result is False or answered.get("ok") is False):
-        return Span(f, asked.get("key"), written, None, "fail", "mismatch")
-    argument = None if f in _READS else written
-    return Span(
-        f, asked.get("key"), argument, result if f in _READS or argument is None else argument, kind, error
-    )
+    return _WORDS.get(f, f)
 
 
-def _ending(
-    row: Mapping[str, Any], answered: Mapping[str, Any], where: Position
-) -> tuple[OpType, str | None]:
+def _is_outcome(path: str, value: Any, written: set[str]) -> bool:
+    """Whether a field such as ``result`` holds a word for how the read ended, rather than its answer."""
+    return leaf(path) in RESULT_NAMES and outcome_of(value) is not None and value not in written
+
+
+def _ending(fields: dict[str, Any], where: Position) -> tuple[OpType, str | None]:
     """Whether it happened: as a word says, else as an error does, after which nobody knows."""
-    state = _state(row, where)
-    error = next(
-        (answered[name] for name in _ERRORS if answered.get(name) not in (None, "", False, 0, "OK")), None
-    )
+    state = _state(fields, where)
+    errors = [
+        fields.pop(path) for path in _ERROR_PATHS if path in fields and _may_be_error(path, fields[path])
+    ]
+    error = next((one for one in errors if one not in ("", False, 0) and outcome_of(one) != "ok"), None)
     told = None if error is None else str(error)
     if state in TYPES:
         return TYPES[state], told
+    if state in {"absent", "mismatch"}:
+        return "info", "not_found" if state == "absent" else state
     return ("info" if told is not None else OUTCOMES.get(state, "ok")), told
 
 
-def _state(row: Mapping[str, Any], where: Position) -> str:
-    """The word that says how the operation ended, one of `OUTCOMES`; empty where there is none.
+def _may_be_error(path: str, value: Any) -> bool:
+    """A number in the field ``timeout`` is the client's time limit, unless it is 0 or 1."""
+    return leaf(path) != "timeout" or not isinstance(value, int | float) or value in (0, 1)
+
+
+def _state(fields: dict[str, Any], where: Position) -> str:
+    """The word that says how the operation ended: one of `OUTCOMES`, ``absent``, ``mismatch``, or empty.
 
     Raises:
         HistoryError: nobody knows the word.
     """
     for name in _STATES:
-        told = row.get(name)
+        told = fields.get(name)
         word = "" if told is None else field_of(str(told))
         if name == "success":
             word = {"1": "true", "0": "false"}.get(word, word)
-        if word in OUTCOMES:
-            return word
         if word.isdecimal() and word[:1] == "2" and len(word) == 3:  # of HTTP
-            return "ok"
+            word = "ok"
+        state = word if word in OUTCOMES else outcome_of(word)
+        if state is not None:
+            del fields[name]
+            return state
         if word and name != "type":  # which may say what was asked
             raise HistoryError(
                 f"{where} has the {name} {show(freeze(told), 40)}, which is no known word: write ok, fail (it "
-                "certainly did not happen) or info (nobody knows)"
+                f"certainly did not happen) or info (nobody knows), or say which it is: "
+                f"{field_options([f'outcome={name}:{word}=info'])}"
             )
     return ""
 

@@ -45,6 +45,16 @@ def is_archive(path: Path) -> bool:
     return zipfile.is_zipfile(path)
 
 
+def place_of(file: Path) -> Place:
+    """Return that file, also where it is in an archive."""
+    archive = next((one for one in file.parents if one.is_file()), None)
+    if archive is None or not is_archive(archive):
+        return file
+    from zipfile import Path as Member  # noqa: PLC0415  (see `is_archive`)
+
+    return Member(archive, file.relative_to(archive).as_posix())
+
+
 def history_of_run(folder: Place) -> tuple[Place, ...]:
     """The files that are the history of the run in that folder; none where it is no folder of a run."""
     names = {one.name for one in folder.iterdir()}
@@ -64,6 +74,24 @@ def _clients(folder: Place) -> Iterator[Place]:
     for client in _sorted(folder):
         if client.name.startswith("client-") and (client / _OF_CLIENT).is_file():
             yield client / _OF_CLIENT
+
+
+def unread_files(files: Sequence[Place]) -> list[Place]:
+    """Return the files that clients of a report recorded, that hold something, and that are not among `files`."""
+    folders: list[Any] = [file.parent for file in files if file.name == _OF_CLIENT]
+    if not folders or not folders[0].name.startswith("client-"):
+        return []
+    read = set(map(str, files))
+    clients = [one for one in _sorted(folders[0].parent) if one.name.startswith("client-") and one.is_dir()]
+    return [
+        file
+        for client in clients
+        for file in _sorted(client)
+        if file.is_file()
+        and file.name != _OF_CLIENT
+        and str(file) not in read
+        and _size(file) > len("null\n")
+    ]
 
 
 def _sorted(folder: Place) -> list[Place]:

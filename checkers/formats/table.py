@@ -19,10 +19,12 @@ from dataclasses import replace
 from typing import Any
 
 from splitbrain.checkers.formats import nesting
+from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
 from splitbrain.checkers.formats.maps import read_maps
 from splitbrain.checkers.formats.reading import Reading
 from splitbrain.checkers.formats.records import FIELDS, TYPES, field_of
 from splitbrain.checkers.formats.spans import is_known, is_span
+from splitbrain.checkers.formats.suggestions import suggest_layout
 from splitbrain.checkers.formats.unpack import text_of
 from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.values import number
@@ -34,16 +36,28 @@ _NOTHING = frozenset({"nil", "None", "NULL", "NaN", "nan", "<NA>"})
 _CELL_BYTES_MAX = 1 << 30
 
 
-def header_of(text: str) -> tuple[int, str] | None:
+def header_of(text: str, mapping: FieldMapping = NO_MAPPING) -> tuple[int, str] | None:
     """The line of the header, from 0, and its separator; None where the text is no table of operations."""
     for place, line in enumerate(text.split("\n", _HEADER_LINES)[:_HEADER_LINES]):
         for separator in _SEPARATORS:
-            names = _names(line, separator)
+            roles = {source.path: source.role for source in mapping.sources}
+            names = [roles.get(name, name) for name in _names(line, separator)]
             ours = FIELDS.intersection(names)
             events = len(ours) >= _NEEDED and "type" in ours and bool(ours & {"f", "value"})
             if events or (len(set(names)) > _NEEDED and is_span(dict.fromkeys(names, ""))):
                 return place, separator
     return None
+
+
+def suggest_columns(text: str) -> list[str]:
+    """Suggest a mapping for a table whose header has names of its own."""
+    head = text.split("\n")[:-1]
+    separator = max(_SEPARATORS, key=head[0].count) if head else ","
+    try:
+        rows = list(csv.reader(head, delimiter=separator))
+    except csv.Error:
+        return []
+    return suggest_layout(_records(list(map(field_of, rows[0])), rows[1:])) if rows else []
 
 
 def is_row(line: str) -> bool:
@@ -58,14 +72,14 @@ def _names(line: str, separator: str) -> list[str]:
     return [field_of(name) for name in next(csv.reader([line], delimiter=separator), [])]
 
 
-def read_table(data: bytes, source: str) -> Reading:
+def read_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:
     """The history in a table.
 
     Raises:
         HistoryError: it is none; with the row.
     """
     text = text_of(data, source)
-    found = header_of(text)
+    found = header_of(text, mapping)
     if found is None:
         raise HistoryError(
             f"{source}: has no header with process, type, f and value: write their names above the columns"
@@ -92,8 +106,8 @@ def read_table(data: bytes, source: str) -> Reading:
             raise nesting.too_deep(source, line)
     names = _each_once(names, filled, source)
     records = _records(names, [row for _, row in filled])
-    reading = read_maps(records, "csv", source, lambda place: f"row {filled[place][0]}")
-    return replace(reading, notes=notes, truncated=True) if notes else reading
+    reading = read_maps(records, "csv", source, lambda place: f"row {filled[place][0]}", mapping=mapping)
+    return replace(reading, notes=(*reading.notes, *notes), truncated=True) if notes else reading
 
 
 def _is_too_deep(cell: str) -> bool:
@@ -164,6 +178,8 @@ def _value(cell: str) -> Any:
     text = cell.strip()
     if not text:
         return None
+    if text in {"True", "False", "TRUE", "FALSE"}:  # as pandas and spreadsheets write them
+        return text[0] == "T"
     if text[0] not in '-0123456789"[{tfn':  # nothing else begins JSON
         return text
     try:

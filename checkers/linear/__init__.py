@@ -32,7 +32,7 @@ from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.linear.problem import Budget
 from splitbrain.checkers.models import Model, MultiRegister, Register, StringKv, model_by_name
 from splitbrain.checkers.models.objects import Counter
-from splitbrain.checkers.models.vetted import ModelError, remarks_of, returning, vetted
+from splitbrain.checkers.models.vetted import ModelError, ProcessUsedError, remarks_of, returning, vetted
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import KEY_CHARS, ConfirmationScope, Verdict
 
@@ -108,6 +108,10 @@ def check_linearizable(
             return confirmed(verdict, history, model, confirm)
     except HistoryError:
         raise
+    except ProcessUsedError:  # at most once: the model remembers it
+        return check_linearizable(
+            history, model, budget=budget, algorithm=algorithm, explain=explain, confirm=confirm
+        )
     except Exception as error:  # noqa: BLE001  (rule 3: a crash is never a pass)
         return _crashed(history, model, error)
 

@@ -30,7 +30,7 @@ from splitbrain.checkers.linear.search import Outcome, search
 from splitbrain.checkers.linear.witness import WitnessError, replay, verify
 from splitbrain.checkers.linear.zones import FITS, VIOLATION
 from splitbrain.checkers.models import Model, Register, by_key, reaches_of, uses_revisions
-from splitbrain.checkers.models.vetted import Endless, ImpureError, look_back, remarks_of
+from splitbrain.checkers.models.vetted import Endless, ImpureError, ProcessUsedError, look_back, remarks_of
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import KEY_CHARS, Validity, Verdict
 
@@ -431,7 +431,7 @@ class Check:
                     problem, Meter(2 * self.budget.configurations, self.budget.bytes_max, NEVER)
                 )
             return explain(self.operations(key), self.model, name, outcome)
-        except ImpureError:  # then the verdict does not stand either
+        except (ImpureError, ProcessUsedError):  # then the verdict does not stand either
             raise
         except (Exception, Endless) as error:  # noqa: BLE001  (the verdict stands, even if it cannot be explained)
             return Explanation((f"the counterexample could not be made: {type(error).__name__}: {error}",))

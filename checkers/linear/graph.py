@@ -268,8 +268,8 @@ def _pending_at_each_return(required: Sequence[Operation]) -> Iterator[list[int]
 
 
 def _interchangeable(optional: Sequence[Operation], model: Model) -> list[list[int]]:
-    """Indexes of optional operations that differ only in process and time. A user's model may read those too."""
-    if isinstance(model, OwnModel):
+    """Indexes of optional operations that differ only in process and time. Some models read those too."""
+    if isinstance(model, OwnModel) or getattr(model, "uses_process", False):
         return [[index] for index in range(len(optional))]
     groups: dict[Hashable, list[int]] = {}
     for index, op in enumerate(optional):

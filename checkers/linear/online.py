@@ -37,14 +37,29 @@ invalid: not linearizable with model register: 3 operations, zones-online
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from splitbrain.checkers.formats import decode_line, is_cut, split_header
-from splitbrain.checkers.history import History, HistoryError, Op, backwards, nobody_asked
+import msgspec
+
+from splitbrain.checkers.formats import is_cut, split_header
+from splitbrain.checkers.formats.fields import NO_MAPPING
+from splitbrain.checkers.formats.stream import LineReader
+from splitbrain.checkers.history import (
+    History,
+    HistoryError,
+    Op,
+    Unused,
+    backwards,
+    check_answer,
+    invoked_twice,
+    nobody_asked,
+    unpaired,
+)
 from splitbrain.checkers.linear.problem import NEVER
 from splitbrain.checkers.models import Register, model_by_name
+from splitbrain.checkers.usage import NOTHING_ANSWERED, notes_on
 from splitbrain.checkers.values import freeze, show
 from splitbrain.checkers.verdict import Verdict
 
@@ -54,6 +69,7 @@ _SHOWN = 48
 _HELD_MAX = 1_000
 #: As for a stored history of reads and writes in JSON lines.
 _DEFAULT_MODEL = "etcd-register"
+_ROLES = ("process", "type", "f", "key", "value", "index", "time", "node", "revision")
 
 
 @dataclass(slots=True)
@@ -97,6 +113,7 @@ class Online:
     model: str = "register"
     timed: bool = True
     operations: int = 0
+    answers: int = 0
     evidence: str | None = None
     unfit: str | None = None
     _keys: dict[Hashable, _Key] = field(default_factory=dict)
@@ -186,6 +203,7 @@ class Online:
         op, asked, call = ended.op, ended.asked, ended.call
         blocks = self._key(ended.name).blocks
         if op.type == "ok":
+            self.answers += 1
             silent = asked.f in _READS and op.value is None and self.silent_nil
             if not silent:
                 self._extend(
@@ -221,7 +239,13 @@ class Online:
 
 
 def check_stream(
-    lines: Iterable[bytes], source: str, model: str | None = None, initial: Any = None
+    lines: Iterable[bytes],
+    source: str,
+    model: str | None = None,
+    initial: Any = None,
+    *,
+    fields: Sequence[str] = (),
+    is_finite: bool = False,
 ) -> Verdict:
     """Checks lines of a ``jsonl`` history as they come, up to the first violation.
 
@@ -230,15 +254,23 @@ def check_stream(
         source: what to call them in messages.
         model: name of a register; the default is that of a stored history.
         initial: what every key holds before.
+        fields: as for `checkers.formats.read_history`, without the roles that need all lines.
+        is_finite: whether the lines end. After a violation, the rest is then read to see that none belongs before it.
 
     Raises:
-        HistoryError: for a line that is none, times that run backwards, or a model that is no register.
+        HistoryError: for a line that is none, lines that do not pair or are out of order, fields that could change the
+            verdict, or a model that is no register.
         ValueError: for a model that there is not.
     """
-    stream = _Stream(source, model, initial)
+    mapping = NO_MAPPING.extended(fields)
+    role = next((one.role for one in mapping.sources if one.role not in _ROLES), None)
+    if role is not None:
+        raise HistoryError(f"--field {role} needs the whole history: leave out --online")
+    stream = _Stream(source, model, initial, LineReader(source, mapping))
     for number, line in enumerate(lines, 1):
         stream.take(number, line)
-        if stream.check is not None and (stream.check.evidence or stream.check.unfit):
+        is_over = stream.check is not None and (stream.check.evidence or stream.check.unfit)
+        if is_over and (stream.reader.is_order_certain or not is_finite):
             break
     return stream.verdict()
 
@@ -254,18 +286,21 @@ class _Stream:
     source: str
     model: str | None
     initial: Any
+    reader: LineReader
     check: Online | None = None
     held: list[Op] = field(default_factory=list)
     before: Op | None = None
-    count: int = 0
     headed: bool = False
-    name: Op | None = None
+    running: dict[int | str, Op] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
 
     def take(self, number: int, line: bytes) -> None:
         """The next line."""
         if number == 1:
             header, line, first = split_header(line, self.source)
             self.headed = first > 1
+            if self.model is None:
+                self._take_checkers([call.name for call in header.checkers])
             self.model = header.model if self.model is None else self.model
             self.initial = header.initial if self.initial is None else self.initial
         if not line.strip():
@@ -275,10 +310,11 @@ class _Stream:
                 f"{self.source}: line {number} is cut off (its writer was stopped): check it without --online to judge "
                 "what stands before it"
             )
-        op, has_time = decode_line(line, number, self.source, self.count)
-        self.count += 1
-        if type(op.process) is not int and op.type == "invoke":
-            self.name = self.name or op
+        op, has_time = self.reader.read(number, line)
+        if type(op.process) is int:
+            self._pair(op, number)
+            if self.model is None and self.initial is None and op.value == "" and op.f in {"get", "put"}:
+                op = msgspec.structs.replace(op, value=None)  # as the model string-kv has it
         if self.check is not None:
             if has_time < self.check.timed:
                 raise HistoryError(
@@ -289,6 +325,34 @@ class _Stream:
         self.held.append(op)
         if op.time_ns or not has_time or len(self.held) > _HELD_MAX:
             self._begin(timed=op.time_ns != 0)
+
+    def _take_checkers(self, names: Sequence[str]) -> None:
+        others = [name for name in names if name != "revisions"]
+        if others:
+            raise HistoryError(
+                f"{self.source}: the header names the checker {others[0]}, and --online checks registers: leave it out"
+            )
+        if names:
+            self.notes.append("not used: the checker revisions of the header, which needs the whole history")
+
+    def _pair(self, op: Op, number: int) -> None:
+        """Refuse a line that does not pair, in the words of a stored history."""
+        invocation = self.running.pop(op.process, None)
+        if op.type == "invoke" and invocation is None:
+            self.running[op.process] = op
+            return
+        if (
+            op.type != "invoke"
+            and invocation is not None
+            and (op.f, op.key) == (invocation.f, invocation.key)
+        ):
+            return
+        history = History((), source=self.source, locate=lambda _index, _type: f"line {number}")
+        if invocation is None:
+            raise unpaired(history, op)
+        if op.type == "invoke":
+            raise invoked_twice(history, invocation, op)
+        check_answer(history, invocation, op)
 
     def _begin(self, *, timed: bool) -> Online:
         name = self.model or _DEFAULT_MODEL
@@ -311,19 +375,20 @@ class _Stream:
 
     def verdict(self) -> Verdict:
         """What is known at the end."""
-        if self.count == 0 and not self.headed:
+        if self.reader.count == 0 and not self.headed:
             raise HistoryError(
                 f"{self.source}: is empty: a history has at least one line; did the run record any?"
             )
         check = self.check or self._begin(timed=False)
         verdict = check.verdict()
-        if check.operations or check.unfit:
+        if verdict.valid == "invalid":
+            self.reader.check_violation()
+        unused = [Unused(f"the field {name}") for name in self.reader.unused]
+        verdict = replace(verdict, notes=(*self.notes, *notes_on(unused)))
+        if verdict.valid != "valid" or check.answers:
             return verdict
-        return replace(
-            verdict,
-            valid="unknown",
-            cause=nobody_asked(History([self.name] if self.name else [], source=self.source)),
-        )
+        cause = NOTHING_ANSWERED if check.operations else nobody_asked(History([]))
+        return replace(verdict, valid="unknown", cause=cause)
 
 
 def _forget(blocks: dict[Hashable, _Block], earliest: int) -> None:

@@ -1,7 +1,8 @@
 """One object's operations as small integers: what the searches work on.
 
 Rules of this module
-    1. A *kind* is a transition: operations with equal f, argument, result and status have one kind.
+    1. A *kind* is a transition: operations with equal f, argument, result and status have one kind, unless
+       the model uses their process.
        States and kinds are interned, and ``step`` of the model is asked once for each pair of them.
     2. What is left out here is left out soundly: `compile_problem` never changes the verdict.
 
@@ -37,6 +38,7 @@ from splitbrain.checkers.models import (
     reaches_of,
     register_code,
     uses_mismatch,
+    uses_process,
     uses_revisions,
 )
 from splitbrain.checkers.models.effects import Effect, Inconsistent
@@ -157,9 +159,17 @@ def _without_pure_infos(operations: Sequence[Operation], model: Model) -> tuple[
 
 def _compile_any(kept: Sequence[Operation], effects: Sequence[int], model: Model) -> Problem:
     told = uses_revisions(model)
-    apart = by_key(model)
+    apart, is_owned = by_key(model), uses_process(model)
     keys = [
-        (o.f, o.argument, o.result, o.status, o.revision if told else None, None if apart else o.key)
+        (
+            o.f,
+            o.argument,
+            o.result,
+            o.status,
+            o.revision if told else None,
+            None if apart else o.key,
+            is_owned and o.process,
+        )
         for o in kept
     ]
     return Problem(kept, keys, effects, model.initial(), lambda state, at: model.step(state, kept[at]))

@@ -12,6 +12,8 @@ Rules of this module
        compare-and-set says that the value differed), ``uses_revisions``
        (`Operation.revision` counts), ``effect`` (see `Effect`), ``register_code``
        (the object is a register, see `RegisterCode`). Leave out what you are not sure of.
+    4. ``uses`` declares which arguments and results `step` looks at (`checkers.usage`), and ``uses_process`` that it
+       looks at `Operation.process`.
 
 A user's own model is a class of ten lines:
 
@@ -36,10 +38,13 @@ from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass
 from typing import Any, Protocol, runtime_checkable
 
-from splitbrain.checkers.history import History, HistoryError, Operation, is_transaction, nobody_asked
+from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
+from splitbrain.checkers.models.locks import LOCKS
 from splitbrain.checkers.models.objects import OBJECTS
 from splitbrain.checkers.models.revisions import REVISION_MODELS
+from splitbrain.checkers.models.versioned import versioned_kv
+from splitbrain.checkers.usage import Use
 from splitbrain.checkers.values import Map, freeze, show, show_apart
 
 
@@ -82,6 +87,17 @@ def uses_revisions(model: Model) -> bool:
     return bool(getattr(model, "uses_revisions", False))
 
 
+def uses_process(model: Model) -> bool:
+    """Whether ``step`` looks at the process of an operation; False unless it says so."""
+    return bool(getattr(model, "uses_process", False))
+
+
+def uses_of(model: Model) -> Mapping[str, Use] | None:
+    """The operations that the model knows and the parts of them that it uses; None if it does not say."""
+    uses = getattr(model, "uses", None)
+    return uses if isinstance(uses, Mapping) else None
+
+
 def effect_of(model: Model, operation: Operation) -> Effect:
     """The model's word on the operation's effect; GENERAL, which is always sound, where it is silent."""
     if operation.status == "mismatch" and not uses_revisions(model):
@@ -116,6 +132,7 @@ _MISFIT = Inconsistent("is not an operation of this model")
 
 _READS = frozenset({"read", "get"})
 _WRITES = frozenset({"write", "put"})
+_READS_AND_WRITES = {**dict.fromkeys(_READS, Use.RESULT), **dict.fromkeys(_WRITES, Use.ARGUMENT)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,6 +163,11 @@ class Register:
     def by_key(self) -> bool:
         """Each key is an object of its own."""
         return True
+
+    @property
+    def uses(self) -> Mapping[str, Use]:
+        """The parts of each operation that `step` looks at."""
+        return {**_READS_AND_WRITES, "cas": Use.ARGUMENT, "delete": Use.NOTHING}
 
     def initial(self) -> State:
         """The state before the first operation."""
@@ -229,6 +251,11 @@ class StringKv:
     start: str = ""
     name: str = "string-kv"
     by_key: bool = True
+
+    @property
+    def uses(self) -> Mapping[str, Use]:
+        """The parts of each operation that `step` looks at."""
+        return {**_READS_AND_WRITES, "append": Use.ARGUMENT}
 
     def initial(self) -> State:
         """The state before the first operation."""
@@ -369,11 +396,17 @@ def _string_kv(initial: Any) -> Model:
     return StringKv(initial or "")
 
 
-def _multi_register(initial: Any) -> Model:
+def _multi_register(initial: Any) -> MultiRegister:
     if not isinstance(initial, Mapping):
         return MultiRegister(default=ANYTHING if initial is None else freeze(initial))
     pairs = [(_plain(freeze(key)), freeze(value)) for key, value in initial.items()]
     return MultiRegister(start=Map(sorted(pairs, key=lambda pair: show(pair[0]))))
+
+
+def _strict_multi_register(initial: Any) -> Model:
+    start = _multi_register(initial).start if isinstance(initial, Mapping) else _NO_VALUES
+    default = None if isinstance(initial, Mapping) else freeze(initial)
+    return MultiRegister(start, default, "strict-multi-register", strict_nil=True)
 
 
 #: Models by name: each makes the model from an initial value (None: the model's own).
@@ -383,7 +416,10 @@ MODELS: dict[str, Callable[[Any], Model]] = {
     "kv": _register("kv", cas=True, strict_nil=True, uses_mismatch=True, delete=True),
     "multi-register": _multi_register,
     "register": _register("register"),
+    "strict-multi-register": _strict_multi_register,
     "string-kv": _string_kv,
+    "versioned-kv": versioned_kv,
+    **LOCKS,
     **OBJECTS,
     **REVISION_MODELS,
 }
@@ -416,90 +452,14 @@ def model_by_name(name: str, initial: Any = None) -> Model:
     return make(initial)
 
 
-_MODEL_BY_FS: tuple[tuple[frozenset[str], str], ...] = (
-    (frozenset({"read", "write"}), "register"),
-    (frozenset({"read", "write", "cas"}), "cas-register"),
-    (frozenset({"get", "put", "append"}), "string-kv"),
-    (frozenset({"get", "put", "read", "write", "cas", "delete"}), "kv"),
-    (frozenset({"txn"}), "multi-register"),
-    (frozenset({"enqueue", "dequeue"}), "fifo-queue"),
-    (frozenset({"push", "pop"}), "stack"),
-    (frozenset({"acquire", "release"}), "mutex"),
-    (frozenset({"acquire", "renew", "release"}), "lease"),
-    (frozenset({"read", "append"}), "append-list"),
-    (frozenset({"read", "add", "remove"}), "set"),
-    (frozenset({"read", "add", "subtract"}), "counter"),
-)
-
-
-#: Where no model fits: operations that only one workload has, and the checker that is for it (docs/workloads.md).
-_CHECKER_BY_F: tuple[tuple[frozenset[str], str], ...] = (
-    (frozenset({"transfer"}), "bank"),
-    (frozenset({"generate"}), "unique-ids"),
-    (frozenset({"broadcast"}), "set-full"),
-    (frozenset({"send", "poll", "subscribe", "assign"}), "log"),
-    (frozenset({"drain"}), "total-queue"),
-    (frozenset({"insert"}), "g2"),
-    (frozenset({"watch"}), "watch"),
-    (frozenset({"hold", "renew", "drop", "look"}), "lease"),
-)
-
-
 def default_model(history: History) -> tuple[str, str]:
     """The name of the model to check a history with when the user named none, and why, in a sentence.
 
+    `checkers.check.check` makes a wider choice, which includes the checkers.
+
     Raises:
-        HistoryError: where nothing in the history tells.
+        HistoryError: no model fits the operations.
     """
-    if history.model is not None:
-        return history.model, f"model {history.model}: the history's header names it"
-    lines: Any = history.lines
-    fs = sorted(
-        lines.client_fs()
-        if hasattr(lines, "client_fs")
-        else {op.f for op in history.lines if type(op.process) is int}
-    )
-    name = next((name for known, name in _MODEL_BY_FS if fs and known.issuperset(fs)), None)
-    if fs and _only_transactions(lines):
-        name = "multi-register"  # whatever the operations are called
-    if name is None:
-        where = f"{history.source}: " if history.source else ""
-        if nobody_asked(history) is not None:
-            return "register", ""  # of any model the answer is that nothing was checked
-        there = ", ".join(fs) or "(none)"
-        checker = next((name for known, name in _CHECKER_BY_F if known.intersection(fs)), None)
-        if checker is not None:
-            raise HistoryError(
-                f"{where}no model fits the operations {there}: --checker {checker} is for them"
-            )
-        known_names = ", ".join(sorted(MODELS))
-        from splitbrain.checkers.catalogue import checkers_that_know  # noqa: PLC0415 - it knows the models
+    from splitbrain.checkers.choice import model_for  # noqa: PLC0415 - it imports the models
 
-        checkers = " or ".join(checkers_that_know(fs))
-        remedy = f"give --checker {checkers}" if checkers else f"name one of {known_names}"
-        raise HistoryError(f"{where}no model fits the operations {there}: {remedy}")
-    nil = ""
-    if name in {"register", "cas-register"}:
-        # Knossos takes a nil read for one that says nothing, and Jepsen stores one history as EDN and as a log.
-        silent = history.format in {"edn", "jepsen-log"}
-        name = name if silent else "etcd-register"
-        nil = (
-            "; an ok read of null matches any value"
-            if silent
-            else "; a read of null means that the key is absent"
-        )
-    if name == "set" and not _reads_lists(history):
-        name = "counter"
-    return name, f"model {name} fits the operations ({', '.join(fs)}){nil}; --model chooses another"
-
-
-def _only_transactions(lines: Any) -> bool:
-    """Whether all that clients asked for are lists of reads and writes; lines that were scanned never are."""
-    if hasattr(lines, "client_fs"):
-        return False
-    return all(is_transaction(op.value) for op in lines if op.type == "invoke" and type(op.process) is int)
-
-
-def _reads_lists(history: History) -> bool:
-    reads = (op.value for op in history.lines if op.f == "read" and op.type == "ok" and op.value is not None)
-    return isinstance(next(reads, ()), list | tuple | set | frozenset)
+    return model_for(history)

@@ -16,7 +16,8 @@ from typing import Any
 
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
-from splitbrain.checkers.values import freeze, show, show_apart
+from splitbrain.checkers.usage import Use
+from splitbrain.checkers.values import FALSE, TRUE, freeze, show, show_apart
 
 _SHOWN = 60
 
@@ -42,6 +43,11 @@ class Machine:
     by_key: bool = True
     optional: frozenset[str] = frozenset()
 
+    @property
+    def uses(self) -> Mapping[str, Use]:
+        """The parts of each operation that `step` looks at."""
+        return {f: _USES.get(step, Use.BOTH) for f, (_, step) in self.steps.items()}
+
     def initial(self) -> State:
         """The state before the first operation."""
         return self.start
@@ -55,6 +61,8 @@ class Machine:
         if operation.f not in self.steps:
             return f"the model {self.name} knows {', '.join(self.steps)} only, not {operation.f!r}"
         asked = operation.argument
+        if operation.f == "contains" and operation.status == "ok" and operation.result not in (TRUE, FALSE):
+            return f"contains must return true or false, not {show(operation.result, _SHOWN)}"
         if (
             self.numeric
             and self.effect(operation) is Effect.GENERAL
@@ -100,6 +108,38 @@ def _add_number(state: Any, argument: Any, _result: Any, _known: bool) -> State 
 
 def _take_number(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
     return state - (1 if argument is None else argument)  # type: ignore[no-any-return]
+
+
+def _returning(change: Step, *, is_new: bool) -> Step:
+    """A step of a counter that returns its value after the change, or before it."""
+
+    def step(state: Any, argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
+        after = change(state, argument, result, known)
+        expected = after if is_new else state
+        return _saw(result, expected) if isinstance(result, int | float) and result != expected else after
+
+    return step
+
+
+def _reporting(change: Step) -> Step:
+    """A step of a set that returns whether it changed the set."""
+
+    def step(state: Any, argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
+        after = change(state, argument, result, known)
+        if result in (TRUE, FALSE) and bool(result) != (after != state):
+            return _membership(state, argument, result)
+        return after
+
+    return step
+
+
+def _contains(state: Any, argument: Any, result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
+    return state if bool(result) == (argument in state) else _membership(state, argument, result)
+
+
+def _membership(state: Any, element: Any, result: Any) -> Inconsistent:
+    where = "in" if element in state else "not in"
+    return Inconsistent(f"got {show(result)} while {show(element, _SHOWN)} was {where} the set")
 
 
 def _add_element(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
@@ -204,7 +244,13 @@ _smallest: Callable[[Any], int] = lambda state: min(range(len(state)), key=state
 
 _GENERAL, _PURE = Effect.GENERAL, Effect.PURE
 _COUNTER = {"read": (_PURE, _read), "add": (_GENERAL, _add_number), "subtract": (_GENERAL, _take_number)}
-_SET = {"read": (_PURE, _read_set), "add": (_GENERAL, _add_element), "remove": (_GENERAL, _remove_element)}
+_SET = {
+    "read": (_PURE, _read_set),
+    "add": (_GENERAL, _add_element),
+    "remove": (_GENERAL, _remove_element),
+    "contains": (_PURE, _contains),
+}
+_REPORTING_SET = _SET | {f: (_GENERAL, _reporting(_SET[f][1])) for f in ("add", "remove")}
 _LIST = {"read": (_PURE, _read), "append": (Effect.BLIND, _at_end)}
 _STACK = {"push": (_GENERAL, _at_end), "pop": (_GENERAL, _taking(_last))}
 _BAG = {"enqueue": (_GENERAL, _to_bags), "dequeue": (_GENERAL, _from_bags)}
@@ -215,6 +261,23 @@ _LEASE = {
     "release": (_GENERAL, _holding_lease(after=False)),
 }
 _SEMAPHORE = {"acquire": (_GENERAL, _acquire), "release": (_GENERAL, _add_number)}
+
+
+#: The steps that do not look at both the argument and the result.
+_USES: Mapping[Step, Use] = {
+    **dict.fromkeys(
+        (_add_number, _take_number, _add_element, _remove_element, _at_end, _to_bags, _acquire), Use.ARGUMENT
+    ),
+    **dict.fromkeys((_read, _read_set, _from_bags), Use.RESULT),
+    **dict.fromkeys((_lock, _unlock), Use.NOTHING),
+}
+
+
+def _returning_counter(name: str, *, is_new: bool) -> Callable[[Any], Machine]:
+    steps = _COUNTER | {f: (_GENERAL, _returning(_COUNTER[f][1], is_new=is_new)) for f in ("add", "subtract")}
+    return lambda initial: Machine(
+        name, _number(name, initial, 0), steps, numeric=True, optional=frozenset(steps)
+    )
 
 
 def _queue(choose: Callable[[Any], int]) -> Mapping[str, tuple[Effect, Step]]:
@@ -257,6 +320,8 @@ def _holding(
 
 #: Models by name, from an initial value (None: empty, 0, or one permit).
 OBJECTS: dict[str, Callable[[Any], Machine]] = {
+    "add-and-get": _returning_counter("add-and-get", is_new=True),
+    "get-and-add": _returning_counter("get-and-add", is_new=False),
     "append-list": lambda initial: GrowingList("append-list", _elements("append-list", initial), _LIST),
     "counter": lambda initial: Counter(
         "counter", _number("counter", initial, 0), _COUNTER, numeric=True, optional=frozenset(_COUNTER)
@@ -281,6 +346,7 @@ OBJECTS: dict[str, Callable[[Any], Machine]] = {
         optional=frozenset(_SEMAPHORE),
     ),
     "set": _holding("set", _SET, frozenset),
+    "set-with-results": _holding("set-with-results", _REPORTING_SET, frozenset),
     "stack": _holding("stack", _STACK),
     "unordered-queue": _holding("unordered-queue", _BAG, lambda elements: frozenset({elements})),
 }

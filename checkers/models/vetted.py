@@ -17,6 +17,8 @@ from contextlib import contextmanager
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
@@ -37,6 +39,10 @@ class ModelError(Exception):
 
 class ImpureError(ModelError):
     """The step does not answer the same to the same, so that no verdict stands that rests on it."""
+
+
+class ProcessUsedError(Exception):
+    """The step looks at the process, which the model did not declare. It is declared now: check again."""
 
 
 def vetted(model: Any) -> Model:
@@ -86,6 +92,7 @@ class OwnModel:
         self._model = model
         self.name = str(model.name)
         self.remarks: dict[str, str] = {}
+        self.uses_process = bool(getattr(model, "uses_process", False))
         self._written: dict[Any, State] = {}
         self._first: list[State] = []
         self._sample = Sample()
@@ -124,6 +131,9 @@ class OwnModel:
             after, again = self._model.step(state, operation), self._model.step(state, operation)
         except (Exception, SystemExit) as error:
             raise ModelError(f"step of the model {self.name} failed {at} with {_words(error)}") from error
+        if not self.uses_process and self._depends_on_process(state, operation, after, again):
+            self.uses_process = True
+            raise ProcessUsedError
         if isinstance(after, Inconsistent) and isinstance(again, Inconsistent):
             if self._says(operation) is Effect.OVERWRITE:
                 raise ModelError(
@@ -147,6 +157,16 @@ class OwnModel:
         self._look_at_effect(operation, state, after, at)
         self._sample.add((state, operation, after))
         return after
+
+    def _depends_on_process(self, state: State, operation: Operation, after: State, again: State) -> bool:
+        """Whether the same step of another process has another answer. Searches treat such steps as equal."""
+        try:
+            other = self._model.step(state, msgspec.structs.replace(operation, process=operation.process + 1))
+        except Exception:  # noqa: BLE001 - it did not fail for the real process
+            return True
+        if isinstance(after, Inconsistent):
+            return isinstance(again, Inconsistent) and not isinstance(other, Inconsistent)
+        return after == again and after != other
 
     def look_at_text(self, state: State, operation: Operation, after: State) -> None:
         """Whether a text, or None, that a valid order rests on is a state; see `checkers.models.reasons`.
@@ -213,7 +233,14 @@ class OwnModel:
     def _look_at_effect(self, operation: Operation, state: State, after: State, at: _At) -> None:
         """Whether the step did what the model says of it; the searches rest on that."""
         says = self._says(operation)
-        kind = (operation.f, operation.key, operation.argument, operation.result, operation.revision)
+        kind = (
+            operation.f,
+            operation.key,
+            operation.argument,
+            operation.result,
+            operation.revision,
+            self.uses_process and operation.process,
+        )
         if says is Effect.PURE and after != state:
             wrong = f"PURE, which changes no state, but step made it {_text(after)}"
         elif says is Effect.OVERWRITE and self._written.setdefault(kind, after) != after:

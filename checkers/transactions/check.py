@@ -9,17 +9,20 @@ Theory of operation
 
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any, Protocol
 
 from splitbrain.checkers.compiled import jit
-from splitbrain.checkers.history import History, collector_paused
+from splitbrain.checkers.history import CheckerCallError, History, collector_paused
 from splitbrain.checkers.transactions import (
     EVIDENCE_LINES,
     Anomalies,
     Anomaly,
     Transaction,
+    causal,
     transactions_of,
     without_retried,
 )
@@ -36,7 +39,15 @@ from splitbrain.checkers.transactions.decide import (
     violations,
 )
 from splitbrain.checkers.transactions.graph import PROCESS, REALTIME, RW
-from splitbrain.checkers.transactions.isolation import ALIASES, SUFFIXES, forbids, violated
+from splitbrain.checkers.transactions.isolation import (
+    ALIASES,
+    CYCLES,
+    SUFFIXES,
+    anomalies_named,
+    forbids,
+    is_model,
+    violated,
+)
 from splitbrain.checkers.transactions.parts import PAIRS, Kind, Meter, Undecided
 from splitbrain.checkers.transactions.passes import OK
 from splitbrain.checkers.transactions.versions import Versions, versions_of
@@ -102,7 +113,9 @@ class Data(Protocol):
         """Why one transaction comes before another."""
 
 
-def check_transactions(history: History, model: str, checker: str, data: type[Data]) -> Verdict:
+def check_transactions(
+    history: History, model: str, checker: str, data: type[Data], allow: str = "", seconds: float = math.inf
+) -> Verdict:
     """Whether a history of transactions fits consistency models.
 
     Args:
@@ -110,16 +123,39 @@ def check_transactions(history: History, model: str, checker: str, data: type[Da
         model: one of `checkers.transactions.isolation`; several are joined by ``+``.
         checker: its name.
         data: what the transactions read and write.
+        allow: anomalies that are no violation, joined by ``+``.
+        seconds: processor time after which the search for an order of versions gives up.
 
     Raises:
         HistoryError: the history is none of such transactions.
         ValueError: there is no such model.
     """
-    return check_models(history, [model], checker, data)[0]
+    names = model.split("+")
+    bases = [causal.BASE if name == causal.MODEL else name for name in names]
+    allowed = anomalies_named(filter(None, allow.split("+")))
+    if history.format == "plume" and any(is_model(name) and level_of(name).extra == 2 for name in bases):
+        cause = f"{model} needs real time, which Plume's format does not have: choose a strong-session model"
+        return Verdict(valid="unknown", checker=checker, model=model, cause=cause)
+    if allowed and causal.MODEL in names:
+        raise CheckerCallError("the option allow does not go with the model causal: leave one of them out")
+    verdict = check_models(history, ["+".join(bases)], checker, data, allowed=allowed, seconds=seconds)[0]
+    if causal.MODEL not in names:
+        return verdict
+    notes = tuple(note.replace(causal.BASE, causal.MODEL) for note in verdict.notes)
+    verdict = replace(verdict, model=" and ".join(names), notes=notes)
+    with collector_paused():
+        return causal.with_causality(verdict, history) if verdict.valid == "valid" else verdict
 
 
 def check_models(
-    history: History, models: Sequence[str], checker: str, data: type[Data], *, notes: bool = True
+    history: History,
+    models: Sequence[str],
+    checker: str,
+    data: type[Data],
+    *,
+    notes: bool = True,
+    allowed: frozenset[str] = frozenset(),
+    seconds: float = math.inf,
 ) -> list[Verdict]:
     """The verdict of `check_transactions` for each of some models; the history is read once.
 
@@ -144,7 +180,7 @@ def check_models(
                 checker,
                 data,
                 known,
-            ).verdict(notes=notes)
+            ).verdict(notes=notes, allowed=allowed, seconds=seconds)
             for place, model in enumerate(models, 1)
         ]
 
@@ -192,8 +228,11 @@ class _Check:
         self.meter = Meter(STEPS_MAX)
         self.figures: dict[str, Any] = {}
 
-    def verdict(self, *, notes: bool = True) -> Verdict:
+    def verdict(
+        self, *, notes: bool = True, allowed: frozenset[str] = frozenset(), seconds: float = math.inf
+    ) -> Verdict:
         """The whole check."""
+        self.meter.deadline_s = time.process_time() + seconds
         wrong = [int(place) for place in self.versions.tools.where(self.versions.odd, 1)]
         if wrong or self.versions.forced or self.versions.early:
             self.versions.as_lists()
@@ -203,7 +242,9 @@ class _Check:
             self.data.look_at_keys()
         levels = dict.fromkeys(map(level_of, self.models))
         undecided: NotDecided | None = None
-        ruled_out = frozenset[str]().union(*map(forbids, self.models))
+        ruled_out = frozenset[str]().union(*map(forbids, self.models)) - allowed
+        if any(name.startswith(CYCLES) for name in allowed):
+            return self._verdict_allowing_cycles(ruled_out, allowed)
         for level in levels:
             try:
                 self._explain(violations(self.versions, level, self.meter), ruled_out)
@@ -212,12 +253,44 @@ class _Check:
         bad = {name: found for name, found in self.findings.examples.items() if name in ruled_out}
         if notes and not bad and _STRONGEST not in levels:
             self._look_for_allowed()
-        return self._judged(bad, undecided, ruled_out)
+        return self._judged(bad, undecided, ruled_out, allowed)
+
+    def _verdict_allowing_cycles(self, ruled_out: frozenset[str], allowed: frozenset[str]) -> Verdict:
+        """Check every level that is still ruled out, the weakest first.
+
+        A level includes the cycles of weaker ones. If it is broken only by cycles that are allowed, those may hide one
+        that is not, and the verdict is unknown.
+        """
+        levels = [Level(kind, extra) for kind in Kind for extra in range(len(SUFFIXES))]
+        undecided: NotDecided | None = None
+        hidden = ""
+        for level in levels:
+            name = _NAMES[level.kind] + SUFFIXES[level.extra]
+            if name not in ruled_out or not ruled_out.isdisjoint(self.findings.examples):
+                continue
+            try:
+                found = violations(self.versions, level, self.meter)
+            except NotDecided as bound:
+                undecided = bound
+                continue
+            self._explain(found, frozenset())
+            hidden = hidden or (name if found else "")
+        bad = {name: found for name, found in self.findings.examples.items() if name in ruled_out}
+        if not bad and not hidden:
+            self._look_for_allowed()
+        verdict = self._judged(bad, undecided, ruled_out, allowed)
+        if verdict.valid != "valid" or not hidden:
+            return verdict
+        cause = f"the allowed cycles are cases of {hidden} and may hide others: allow it too, or choose a weaker model"
+        return replace(verdict, valid="unknown", cause=cause)
 
     def _look_for_allowed(self) -> None:
         """Note what only stronger models forbid, as far as it is found soon."""
         try:
-            self._explain(violations(self.versions, _STRONGEST, Meter(STEPS_MAX // 10)), frozenset())
+            self._explain(
+                violations(self.versions, _STRONGEST, Meter(STEPS_MAX // 10, self.meter.deadline_s)),
+                frozenset(),
+            )
         except NotDecided:
             return
 
@@ -265,11 +338,22 @@ class _Check:
         return _NAMES[level.kind] + SUFFIXES[level.extra]
 
     def _judged(
-        self, bad: dict[str, list[Anomaly]], undecided: NotDecided | None, ruled_out: frozenset[str]
+        self,
+        bad: dict[str, list[Anomaly]],
+        undecided: NotDecided | None,
+        ruled_out: frozenset[str],
+        excused: frozenset[str],
     ) -> Verdict:
         allowed = [name for name in self.findings.examples if name not in ruled_out]
         names = " and ".join(self.models)
-        notes = [f"also found, and allowed by {names}: {', '.join(allowed)}"] if allowed else []
+        notes = [
+            f"also found, and allowed by {by}: {', '.join(found)}"
+            for by, found in (
+                (names, [name for name in allowed if name not in excused]),
+                ("the option allow", [name for name in allowed if name in excused]),
+            )
+            if found
+        ]
         keys = len(self.versions.columns.keys)
         common: dict[str, Any] = {
             "checker": self.checker,
@@ -303,6 +387,10 @@ class _Check:
         return Verdict(valid="valid", **common)
 
     def _cause(self, undecided: NotDecided) -> str:
+        if time.process_time() > self.meter.deadline_s:
+            return (
+                "the search for an order of versions ran out of its budget of time: raise it with --seconds"
+            )
         spans = [self.everyone[place].call.span for place in undecided.members[:3]]
         more = ", ..." if len(undecided.members) > 3 else ""
         return (

@@ -59,6 +59,7 @@ class Columns:
     keys: Sequence[Any] = ()
     _numbers: dict[Any, int] = field(default_factory=dict, repr=False)
     _versions: dict[int, list[int]] = field(default_factory=dict, repr=False)
+    _by_value: dict[int, dict[Any, int]] = field(default_factory=dict, repr=False)
 
     def number(self, key: Any) -> int:
         """The number of a key."""
@@ -77,8 +78,10 @@ class Columns:
         if not self._versions:
             for version, of in enumerate(self.of):
                 self._versions.setdefault(int(of), []).append(version)
-        mine = self._versions.get(number, ())
-        return next((one for one in mine if hashable(self.value(everyone, one)) == value), None)
+        if number not in self._by_value:
+            versions = reversed(self._versions.get(number, ()))
+            self._by_value[number] = {hashable(self.value(everyone, one)): one for one in versions}
+        return self._by_value[number].get(value)
 
 
 def columns_of(  # noqa: C901

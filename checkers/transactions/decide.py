@@ -185,6 +185,7 @@ def broken_at(versions: Versions, level: Level, members: Sequence[int], meter: M
     Raises:
         Undecided: a bound was reached.
     """
+    meter.check_clock()
     if level.kind == Kind.UNCOMMITTED:
         if not versions.lists:
             found = written_over_each_other(versions, members)
@@ -201,6 +202,7 @@ def _judge(versions: Versions, level: Level, members: list[int], meter: Meter) -
     """The violation that these transactions are, or None: then their order has been corrected."""
     if len(members) > TRIED_MAX:
         raise Undecided
+    meter.check_clock()
     answer = fits(versions.part(members, level.kind, level.extra), level.kind, meter)
     if answer.order is None:
         return Violation(level, members, [_renumbered(step, members) for step in answer.proof])

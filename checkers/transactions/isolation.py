@@ -74,6 +74,8 @@ MODELS: Mapping[str, frozenset[str]] = {
 }
 """What each model rules out, the weaker ones first."""
 
+ANOMALIES = MODELS["strong-serializable"]
+
 ALIASES: Mapping[str, str] = {
     "strict-serializable": "strong-serializable",
     "PL-1": "read-uncommitted",
@@ -97,10 +99,31 @@ def forbids(model: str) -> frozenset[str]:
     """
     name = ALIASES.get(model, model)
     if name not in MODELS:
-        close = difflib.get_close_matches(model, [*MODELS, *ALIASES], n=1)
-        hint = f"did you mean {close[0]!r}?" if close else f"known: {', '.join([*_PLAIN, *ALIASES])}"
+        close = difflib.get_close_matches(model, [*MODELS, *ALIASES, "causal"], n=1)
+        hint = (
+            f"did you mean {close[0]!r}?" if close else f"known: {', '.join([*_PLAIN, *ALIASES, 'causal'])}"
+        )
         raise CheckerCallError(f"unknown consistency model {model!r}; {hint}")
     return MODELS[name]
+
+
+def is_model(name: str) -> bool:
+    """Whether the checkers of transactions know a consistency model of that name."""
+    return name == "causal" or ALIASES.get(name, name) in MODELS
+
+
+def anomalies_named(names: Iterable[str]) -> frozenset[str]:
+    """The anomalies of these names; that of a cycle includes its forms with process order and real time.
+
+    Raises:
+        CheckerCallError: there is no anomaly of one of the names.
+    """
+    named = frozenset(names)
+    unknown = sorted(named - ANOMALIES)
+    if unknown:
+        known = ", ".join(sorted(name for name in _SER if not name.endswith("cycle-exists")))
+        raise CheckerCallError(f"unknown anomaly {unknown[0]!r}; known: {known}")
+    return _with(named, ("-process", "-realtime"))
 
 
 def violated(anomalies: Iterable[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:

@@ -27,6 +27,7 @@ Rules of this module
 from __future__ import annotations
 
 import itertools
+import math
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -43,9 +44,11 @@ from splitbrain.checkers.verdict import Verdict
 NAME = "list-append"
 
 
-def check_list_append(history: History, *, model: str = "strict-serializable") -> Verdict:
+def check_list_append(
+    history: History, *, model: str = "strict-serializable", allow: str = "", seconds: float = math.inf
+) -> Verdict:
     """Whether the history fits a consistency model; see `checkers.transactions.check.check_transactions`."""
-    return check_transactions(history, model, NAME, Lists)
+    return check_transactions(history, model, NAME, Lists, allow, seconds)
 
 
 class Lists:

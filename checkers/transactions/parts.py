@@ -12,11 +12,13 @@ Theory of operation
 
 Rules of this module
     1. Exact, or the bound is reached and `Undecided` is raised: nothing is passed over.
-    2. The bound counts steps, never seconds.
+    2. The bound counts steps. Seconds count only where the caller gives a deadline.
 """
 
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
@@ -28,6 +30,7 @@ from splitbrain.checkers.transactions.graph import RW, WW
 Pair = tuple[int, int]
 #: In the search for a cycle: the node at which it is closed, and the length of an edge that rests on a choice.
 _CLOSED, _CHOICE_WEIGHT = (-1, 0), 1000
+_CLOCK_STEPS = 10_000
 _DEPTH_MAX = 300  # choices tried within each other
 
 
@@ -54,9 +57,11 @@ class Undecided(Exception):
 
 @dataclass(slots=True)
 class Meter:
-    """Steps that are left."""
+    """Steps that are left, and the processor time at which to stop."""
 
     left: int
+    deadline_s: float = math.inf
+    _clock_at: float = math.inf
 
     def step(self, steps: int = 1) -> None:
         """Count steps.
@@ -67,6 +72,18 @@ class Meter:
         self.left -= steps
         if self.left < 0:
             raise Undecided
+        if self.left < self._clock_at:
+            self.check_clock()
+
+    def check_clock(self) -> None:
+        """Look at the time, and again after some steps.
+
+        Raises:
+            Undecided: the deadline has passed.
+        """
+        if time.process_time() > self.deadline_s:
+            raise Undecided
+        self._clock_at = self.left - _CLOCK_STEPS
 
 
 @dataclass(slots=True)

@@ -16,6 +16,7 @@ Rules of this module
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from typing import Any
 
@@ -31,9 +32,11 @@ from splitbrain.checkers.verdict import Verdict
 NAME = "rw-register"
 
 
-def check_rw_register(history: History, *, model: str = "strict-serializable") -> Verdict:
+def check_rw_register(
+    history: History, *, model: str = "strict-serializable", allow: str = "", seconds: float = math.inf
+) -> Verdict:
     """Whether the history fits a consistency model; see `checkers.transactions.check.check_transactions`."""
-    return check_transactions(history, model, NAME, Registers)
+    return check_transactions(history, model, NAME, Registers, allow, seconds)
 
 
 class Registers:

@@ -5,6 +5,8 @@ Rules of this module
     2. Wrong are: a sum other than `total` (wrong-total), an account that is not one of the accounts (unexpected-key),
        a balance that is null, or no number (null-balance) or, unless `negative` is allowed, below 0 (negative-value).
     3. Keys are banks of their own.
+    4. Without `total`, the history's initial balances give it. Else reads with different sums are wrong whatever it is,
+       and reads that all have `USUAL_TOTAL` are right. If they all have another sum, the verdict is ``unknown``.
 
 A read of the sum is a check of atomicity and of snapshots: a transfer that is half seen changes the sum, and so do
 two transfers of which one overwrites what the other did.
@@ -12,6 +14,7 @@ two transfers of which one overwrites what the other did.
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Any
 
 from splitbrain.checkers.calls import Call, calls_of, hashable
@@ -20,14 +23,18 @@ from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings, some
 
 NAME = "bank"
+#: The total of Jepsen's bank test.
+USUAL_TOTAL = 100
 
 
-def check_bank(history: History, *, total: int = 100, accounts: int = 0, negative: bool = False) -> Verdict:
+def check_bank(
+    history: History, *, total: int | None = None, accounts: int = 0, negative: bool = False
+) -> Verdict:
     """Whether every read of a bank adds up.
 
     Args:
         history: with operations ``read`` and ``transfer``.
-        total: what the balances of a bank sum up to.
+        total: what the balances of a bank sum up to; see rule 4 for None.
         accounts: how many accounts there are, named 0 to this; 0 for any.
         negative: whether balances may be below 0.
 
@@ -37,11 +44,30 @@ def check_bank(history: History, *, total: int = 100, accounts: int = 0, negativ
     calls = calls_of(history)
     findings = Findings()
     reads = [call for call in calls if call.f == "read" and call.status == "ok"]
+    cause = "" if reads else "no read succeeded: there is nothing to check"
+    notes = []
+    if total is None and isinstance(history.initial, dict):
+        total = _sum(history.initial)
+    if total is None:
+        sums = Counter(found for call in reads if (found := _sum(call.result)) is not None)
+        total = USUAL_TOTAL if USUAL_TOTAL in sums or not sums else sums.most_common(1)[0][0]
+        notes.append(f"the total was not given, and is taken to be {total}; --checker bank:total=N states it")
+        if total != USUAL_TOTAL:
+            cause = f"every read adds up to {total}; if the bank started with that, give --checker bank:total={total}"
     for call in reads:
         _judge(call, findings, total, accounts, negative=negative)
+    if "negative-value" in findings.wrong:
+        notes.append("if balances may be negative, give the option negative=true")
     keys = {hashable(call.key) for call in calls}
-    cause = "" if reads else "no read succeeded: there is nothing to check"
-    return findings.verdict(NAME, len(calls), len(keys), cause)
+    return findings.verdict(NAME, len(calls), len(keys), cause, notes)
+
+
+def _sum(balances: Any) -> Any:
+    """The sum of a read; None if it does not hold numbers."""
+    try:
+        return sum(balance for _, balance in (balances.items() if isinstance(balances, dict) else balances))
+    except (TypeError, ValueError):
+        return None
 
 
 def _judge(call: Call, findings: Findings, total: int, accounts: int, *, negative: bool) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from splitbrain.checkers.calls import calls_of, hashable
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
@@ -20,7 +22,7 @@ def check_echo(history: History) -> Verdict:
     calls = [call for call in calls_of(history) if call.f == ECHO]
     answered = [call for call in calls if call.status == "ok"]
     for call in answered:
-        if hashable(call.result) != hashable(call.argument):
+        if hashable(call.argument) not in map(hashable, _payloads(call.result)):
             came, sent = some([call.result]), some([call.argument])
             findings.add(
                 "altered",
@@ -29,3 +31,9 @@ def check_echo(history: History) -> Verdict:
             )
     cause = "" if answered else "nothing was echoed: there is nothing to check"
     return findings.verdict(ECHO, len(calls), 1, cause)
+
+
+def _payloads(answer: Any) -> list[Any]:
+    """The answer itself, and its field ``echo``: Maelstrom records the whole body of the reply."""
+    fields = answer if isinstance(answer, dict) else {}
+    return [answer, *(fields[name] for name in (":echo", "echo") if name in fields)]

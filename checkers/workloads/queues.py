@@ -20,7 +20,7 @@ Rules of this module
     1. A dequeue of unknown outcome may have taken an element out. Our clients say which it was (the value of the
        ``info`` line): that element is not lost. Where a history does not say, each such dequeue may have taken any
        element, and a drain all of them: if no more than that are missing, the answer is ``unknown``.
-    2. An ok dequeue of null found the queue empty.
+    2. An ok dequeue of null found the queue empty. So did ``exhausted`` or ``empty``, unless that was enqueued.
     3. Keys are queues of their own.
 """
 
@@ -31,6 +31,8 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+import msgspec
+
 from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
@@ -38,6 +40,7 @@ from splitbrain.checkers.workloads.findings import Findings, some
 
 QUEUE = "queue"
 TOTAL_QUEUE = "total-queue"
+_EMPTY_WORDS = (":exhausted", "exhausted", ":empty", "empty")
 
 
 def check_queue(history: History, *, fifo: bool = False) -> Verdict:
@@ -265,8 +268,12 @@ def _taken(call: Call) -> list[Any]:
 
 
 def _by_key(history: History) -> dict[Any, list[Call]]:
+    calls = calls_of(history)
+    enqueued = {call.argument for call in calls if call.f == "enqueue" and isinstance(call.argument, str)}
+    empty = [word for word in _EMPTY_WORDS if word not in enqueued]
     groups: dict[Any, list[Call]] = {}
-    for call in calls_of(history):
+    for call in calls:
         if call.f in ("enqueue", "dequeue", "drain"):
-            groups.setdefault(hashable(call.key), []).append(call)
+            plain = msgspec.structs.replace(call, result=None) if call.result in empty else call
+            groups.setdefault(hashable(call.key), []).append(plain)
     return groups

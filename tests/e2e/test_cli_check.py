@@ -457,16 +457,21 @@ def test_usual_mistakes_are_told(capsys, tmp_path):
     code, out, _ = check(capsys, history(tmp_path, *STALE))
     assert (code, "fail" in out, "--initial" in out) == (1, False, False)
     for f, checker in (("transfer", "bank"), ("generate", "unique-ids"), ("broadcast", "set-full")):
-        code, _, err = check(capsys, history(tmp_path, line(0, "invoke", f)))
-        assert (code, f"--checker {checker} is for them" in err) == (254, True)
+        code, out, _ = check(capsys, history(tmp_path, line(0, "invoke", f)))
+        assert (code, out.startswith(f"note: checker {checker}")) == (2, True)
 
 
 def test_a_read_of_nothing_that_was_passed_over(capsys, tmp_path):
-    """Knossos' models take it for silent; who means an absent key is told what would be found."""
+    """Knossos' models take it for silent, others for an absent key: the user is asked which is meant."""
     file = tmp_path / "history.txt"
     file.write_text("0\t:invoke\t:write\t3\n0\t:ok\t:write\t3\n1\t:invoke\t:read\tnil\n1\t:ok\t:read\tnil\n")
-    code, out, _ = check(capsys, file)
-    assert (code, "such as [2..3], meant an absent key: --model etcd-register" in out) == (0, True)
+    code, _, err = check(capsys, file)
+    assert (code, "invalid with --model etcd-register" in err, "valid, with --model register" in err) == (
+        254,
+        True,
+        True,
+    )
+    assert check(capsys, file, "--model", "register")[0] == 0
     assert check(capsys, file, "--model", "etcd-register")[0] == 1
 
 

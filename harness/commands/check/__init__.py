@@ -11,7 +11,7 @@ from splitbrain.checkers import ALGORITHMS, MODELS, Budget
 from splitbrain.checkers.compiled import jit
 from splitbrain.checkers.formats import FORMATS, ORDERS, stores, unpack
 from splitbrain.harness.commands.check import one
-from splitbrain.harness.commands.check.folder import check_folder
+from splitbrain.harness.commands.check.folder import check_folder, check_several
 from splitbrain.harness.errors import ConfigError
 
 #: Where a run keeps its history (`harness.record.store`, which is not imported for that).
@@ -29,10 +29,18 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "it, or - for standard input",
     )
     add(
+        "more",
+        type=Path,
+        nargs="*",
+        metavar="PATH",
+        help="further histories or directories, each checked by itself",
+    )
+    add(
         "--model",
         metavar="NAME",
-        help=f"how a correct object behaves (default: named by the header, else guessed from the operations): "
-        f"{', '.join(sorted(MODELS))}, or your own as FILE.py:CLASS; see docs/models.md",
+        help=f"how a correct object behaves (default: chosen from the header, the stored test and the "
+        f"operations): {', '.join(sorted(MODELS))}, an isolation level such as snapshot-isolation, or your "
+        "own as FILE.py:CLASS; see docs/models.md",
     )
     add(
         "--checker",
@@ -45,6 +53,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         choices=("auto", *FORMATS),
         default="auto",
         help="format of the file (default: detected); see docs/history-format.md",
+    )
+    add(
+        "--field",
+        action="append",
+        metavar="ROLE=FIELD[:WORD=MEANING,...]",
+        help="what a field of the file means, repeatable, e.g. key=register, outcome=rc:0=ok,*=info or ignore=FIELD; "
+        "see docs/history-format.md",
     )
     add(
         "--order",
@@ -117,6 +132,10 @@ def main(args: argparse.Namespace) -> int:
     """Read, check, explain."""
     jit.announce = _announce
     path: Path = args.file
+    return check_several(args, [path, *args.more]) if args.more else _check_path(args, path)
+
+
+def _check_path(args: argparse.Namespace, path: Path) -> int:
     if args.online:
         from splitbrain.harness.commands.check.online import check_online  # noqa: PLC0415 - few ask
 

@@ -22,30 +22,60 @@ _EXPECTED = {"linearizable": "valid", "nonlinearizable": "invalid", "valid": "va
 
 def check_folder(args: argparse.Namespace, path: Path) -> int:
     """Check them all; returns the exit code."""
+    tasks = list(_tasks(args, path))  # a fault of the table is told before anything is checked
+    return _check_all(args, tasks, path)
+
+
+def check_several(args: argparse.Namespace, paths: Sequence[Path]) -> int:
+    """Check each of these files, and the histories in each of these folders; returns the exit code.
+
+    Raises:
+        ConfigError: an option is for one history only, or a folder holds none.
+    """
+    for option in ("online", "drawing", "expect", "report"):
+        if getattr(args, option, None):
+            raise ConfigError(
+                f"--{option} is for one path, and {len(paths)} are given; leave it out, or give one"
+            )
+    tasks: list[Task] = []
+    for path in paths:
+        found = list(_tasks(args, path)) if path.is_dir() or stores.is_archive(path) else [Task(path)]
+        if not found:
+            raise ConfigError(f"{path} holds no history; leave it out")
+        tasks += found
+    return _check_all(args, tasks, None)
+
+
+def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | None) -> int:
+    """Print a line for each history and a total. A file that was named is never skipped."""
     stream = sys.stderr if args.json else sys.stdout
     done: list[Checked] = []
     skipped: list[str] = []
     faulty: list[str] = []
     surprises: list[str] = []
-    for task in list(_tasks(args, path)):  # a fault of the table is told before anything is checked
-        name = task.path.relative_to(path)
+    noted: set[str] = set()
+    for task in tasks:
+        name = task.path if folder is None else task.path.relative_to(folder)
         try:
             checked = check(args, task)
         except HistoryError as error:
             if task.expected is not None:
                 raise
             told = f"{name} ({str(error).removeprefix(f'{task.path}: ')})"
-            (skipped if isinstance(error, NoHistoryError) else faulty).append(told)
+            (skipped if isinstance(error, NoHistoryError) and task.files else faulty).append(told)
             continue
         done.append(checked)
         stream.write(f"{checked.verdict.valid:8} {checked.wall_s:7.3f} s  {one_line(str(name))}\n")
         if task.expected not in {None, checked.verdict.valid}:
             surprises.append(f"{name}: expected {task.expected}, found {checked.verdict.valid}")
         if checked.verdict.has_disagreement or (task.expected is None and checked.verdict.valid != "valid"):
-            stream.writelines(f"    {line}\n" for line in checked.verdict.lines())
+            choice = [f"note: {one_line(checked.why)}"] if checked.why else []
+            stream.writelines(f"    {line}\n" for line in (*choice, *checked.verdict.lines()))
+        elif task.expected is None:
+            stream.writelines(f"    note: {one_line(note)}\n" for note in _new_notes(checked, noted))
     if not done and not faulty:
         raise ConfigError(
-            f"{path} holds no history that could be read; give a file, or a directory with "
+            f"{folder or 'what was given'} holds no history that could be read; give a file, or a directory with "
             f"{', '.join(stores.SUFFIXES)} files"
         )
     total = {valid: sum(checked.verdict.valid == valid for checked in done) for valid in EXIT_CODES}
@@ -65,6 +95,13 @@ def check_folder(args: argparse.Namespace, path: Path) -> int:
         }
         sys.stdout.write(json.dumps({**summary, **total}) + "\n")
     return _code_of(done, expected=args.expect is not None, faulty=bool(faulty), surprised=bool(surprises))
+
+
+def _new_notes(checked: Checked, noted: set[str]) -> list[str]:
+    """The choice and the notes of a valid history that no earlier one had."""
+    notes = [note for note in (checked.why, *checked.verdict.notes) if note and note not in noted]
+    noted.update(notes)
+    return notes
 
 
 def _code_of(done: Sequence[Checked], *, expected: bool, faulty: bool, surprised: bool) -> int:

@@ -21,9 +21,8 @@ from splitbrain.checkers import (
     drawing,
     read_history,
 )
-from splitbrain.checkers.check import Judged, call_of, judge
+from splitbrain.checkers.check import Judged, call_of, judge, lacks_real_time
 from splitbrain.checkers.formats import read_files
-from splitbrain.checkers.formats.records import ALONE
 from splitbrain.checkers.history import CheckerCallError
 from splitbrain.checkers.own_code import is_place
 from splitbrain.checkers.text import one_line
@@ -70,7 +69,7 @@ class Checked:
     @property
     def cut_short(self) -> bool:
         """Whether the file lacks something without which nothing can be called valid."""
-        lacking = self.history.truncated or ALONE in self.history.notes
+        lacking = self.history.truncated or lacks_real_time(self.verdict, self.history)
         return lacking and self.verdict.valid != "invalid"
 
     @property
@@ -83,8 +82,12 @@ class Checked:
     def to_json(self) -> dict[str, Any]:
         """For programs."""
         order = {"order": list(self.order)} if self.order else {}
+        choice = {"choice": self.why} if self.why else {}
         return (
-            self.verdict.to_json() | {"file": str(self.path), "wall_seconds": round(self.wall_s, 3)} | order
+            self.verdict.to_json()
+            | choice
+            | {"file": str(self.path), "wall_seconds": round(self.wall_s, 3)}
+            | order
         )
 
 
@@ -101,31 +104,33 @@ def check(args: argparse.Namespace, task: Task) -> Checked:
     except ValueError as error:
         raise ConfigError(str(error).replace("bytes_max", "mib").replace("budget ", "--", 1)) from None
     if task.files:
-        history = read_files(task.files, args.format, order=args.order)
+        history = read_files(task.files, args.format, order=args.order, fields=args.field or ())
     else:
-        history = read_history(task.path, args.format, order=args.order)
+        history = read_history(task.path, args.format, order=args.order, fields=args.field or ())
     judged = _judged(args, task, history, budget)
     model, verdicts = judged.model, judged.verdicts
     if args.with_log:
         verdicts.append(_with_log(args, history, model, budget))
-    judged = replace(judged, verdicts=_hinted(verdicts, history, model, chosen=bool(judged.why)))
+    judged = replace(judged, verdicts=_hinted(verdicts, judged.history or history, model))
     verdict = judged.verdict(history)
-    order = tuple(_order(history, model, budget)) if args.show_order and verdict.valid != "invalid" else ()
+    order = (
+        tuple(_order(judged.history or history, model, budget))
+        if args.show_order and verdict.valid != "invalid"
+        else ()
+    )
     return Checked(task.path, history, verdict, judged.why, time.monotonic() - started_s, order)
 
 
-def _hinted(
-    verdicts: Sequence[Verdict], history: History, model: Model | None, *, chosen: bool
-) -> list[Verdict]:
-    """With notes on what may be behind the first verdict that needs them; ``chosen``: the model is our guess."""
+def _hinted(verdicts: Sequence[Verdict], history: History, model: Model | None) -> list[Verdict]:
+    """With notes on what may be behind the first invalid verdict."""
     wrong = next((verdict for verdict in verdicts if verdict.valid == "invalid"), None)
-    if wrong is None and not (chosen and model is not None and verdicts[0].valid == "valid"):
+    if wrong is None:
         return list(verdicts)
-    from splitbrain.checkers import hints  # noqa: PLC0415 - only for these
+    from splitbrain.checkers.hints import hints  # noqa: PLC0415 - only for these
 
-    found = hints.silent_reads(history, model) if wrong is None else hints.hints(history, model)
-    about = verdicts[0] if wrong is None else wrong
-    return [replace(one, notes=(*one.notes, *found)) if one is about else one for one in verdicts]
+    return [
+        replace(one, notes=(*one.notes, *hints(history, model))) if one is wrong else one for one in verdicts
+    ]
 
 
 def _order(history: History, model: Model | None, budget: Budget) -> Iterator[str]:

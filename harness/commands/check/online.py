@@ -8,9 +8,10 @@ import json
 import sys
 from pathlib import Path
 
-from splitbrain.checkers import HistoryError
+from splitbrain.checkers import HistoryError, merge
 from splitbrain.checkers.formats.unpack import lines_of, stored
 from splitbrain.checkers.linear.online import check_stream
+from splitbrain.checkers.recorded import said_of_the_run
 from splitbrain.harness.commands.check.one import json_value
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
 
@@ -30,19 +31,27 @@ def check_online(args: argparse.Namespace, path: Path) -> int:
     given = ", ".join(option for option, there in other.items() if there)
     if given:
         raise ConfigError(
-            f"--online goes with --model, --initial and --json only, not with {given}; leave one of them out"
+            f"--online goes with --model, --initial, --field and --json only, not with {given}; leave one of them out"
         )
     try:
         with (
             contextlib.nullcontext(sys.stdin.buffer) if str(path) == "-" else stored(path).open("rb") as file
         ):
-            verdict = check_stream(lines_of(file, str(path)), str(path), args.model, json_value(args.initial))
+            verdict = check_stream(
+                lines_of(file, str(path)),
+                str(path),
+                args.model,
+                json_value(args.initial),
+                fields=args.field or (),
+                is_finite=stored(path).is_file(),
+            )
     except OSError as error:
         raise ConfigError(f"{path} cannot be read ({error.strerror}); give the path of a history") from None
     except HistoryError:
         raise
     except ValueError as error:
         raise ConfigError(str(error)) from None
+    verdict = merge([verdict, *said_of_the_run(str(path))])
     stream = sys.stderr if args.json else sys.stdout
     stream.writelines(f"{line}\n" for line in verdict.lines())
     if args.json:

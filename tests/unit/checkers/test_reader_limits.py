@@ -28,6 +28,7 @@ from splitbrain.checkers.formats import (
 PAIR = (
     b'{"process":0,"type":"invoke","f":"write","value":1}\n{"process":0,"type":"ok","f":"write","value":1}\n'
 )
+FORMATS_WITH_VALUES = [form for form in FORMATS if form != "plume"]  # which holds only integers
 EVENTS = (("invoke", "write"), ("ok", "write"), ("invoke", "read"), ("ok", "read"))
 
 
@@ -151,7 +152,7 @@ def test_the_most_members_of_an_archive(tmp_path):
         read_history(file)
 
 
-@pytest.mark.parametrize("form", FORMATS)
+@pytest.mark.parametrize("form", FORMATS_WITH_VALUES)
 def test_the_most_digits_of_a_process(form):
     def with_digits(count):
         return re.sub(rb"\b0\b", b"1" * count, document(form, "1111"))
@@ -200,7 +201,7 @@ FRAGMENTS = st.sampled_from(
 TEXTS = st.lists(FRAGMENTS, min_size=1, max_size=3).map("".join)
 
 
-@pytest.mark.parametrize("form", FORMATS)
+@pytest.mark.parametrize("form", FORMATS_WITH_VALUES)
 @settings(max_examples=150)
 @given(TEXTS, st.sampled_from(["77", "0", "write", "ok", "value"]))
 def test_a_generated_document_is_read_or_rejected_with_its_name(form, text, replaced):

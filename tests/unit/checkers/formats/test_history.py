@@ -346,9 +346,8 @@ def test_an_index_that_stands_twice_is_a_fault():
 
 
 def test_clients_that_are_names_are_told_to_be_numbers():
-    """Lines of names are notes: a history of nothing else was meant otherwise."""
-    data = b'{"process":"a","type":"invoke","f":"write","value":1}\n{"process":"a","type":"ok","f":"write","value":1}\n'
-    history = parse_history(data, source="h.jsonl")
+    """Lines of names that did not pass through a reader are notes: a history of nothing else was meant otherwise."""
+    history = History(lines(("a", "invoke", "write", 1), ("a", "ok", "write", 1)), source="h.jsonl")
     for use in (default_model, lambda history: check_linearizable(history, "register")):
         with pytest.raises(HistoryError, match=r'h.jsonl: .*"a".* give each client an integer'):
             use(history)

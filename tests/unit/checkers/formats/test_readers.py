@@ -484,7 +484,8 @@ def test_a_cut_table_gives_no_verdict():
         except HistoryError:
             continue
         last = rows[:end].rpartition("\n")[2]
-        assert (found == "valid") is (not last or last.count(",") == 4), rows[:end]
+        is_answered = "1,ok,read,42," in rows[:end]
+        assert (found == "valid") is (is_answered and (not last or last.count(",") == 4)), rows[:end]
     short = "process,type,f,value\n0,invoke,write,42\n0,ok,write,42\n1,invoke,read,\n1,ok,read,4"
     assert parse_history(short.encode()).truncated
     assert check(parse_history(f"{short}2".encode())).valid == "valid"

@@ -21,6 +21,7 @@ from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.problem import compile_problem
 from splitbrain.checkers.linear.search import Levels, Meter, Searcher
 from splitbrain.checkers.linear.witness import replay, verify
+from splitbrain.checkers.models.locks import LOCKS
 
 ASK = {
     "append-list": lambda rng: ("append", rng.randrange(3)) if rng.random() < 0.5 else ("read", None),
@@ -192,7 +193,15 @@ def test_every_model_is_in_some_test():
     """A new model needs its random histories and its broken one."""
     registers = {"cas-register", "etcd-register", "kv", "multi-register", "register", "string-kv"}
     told = {"revision-kv", "revision-register"}  # test_revisions.py
-    assert set(ASK) == set(GOOD_AND_BAD) == set(MODELS) - registers - told
+    answering = {
+        *LOCKS,
+        "add-and-get",
+        "get-and-add",
+        "set-with-results",
+        "versioned-kv",
+    }  # test_answering_models.py
+    registers.add("strict-multi-register")
+    assert set(ASK) == set(GOOD_AND_BAD) == set(MODELS) - registers - told - answering
 
 
 def test_a_lost_dequeue_may_have_taken_something():

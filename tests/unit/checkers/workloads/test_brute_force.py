@@ -268,7 +268,7 @@ def disagreements(name, seeds):
     wrong, seen = [], dict.fromkeys(("valid", "invalid", "unknown"), 0)
     for seed in seeds:
         history, fits = CHECKERS[name](random.Random(seed))
-        verdict = run_checker(CheckerCall(name, {}), history)
+        verdict = run_checker(CheckerCall(name, {"total": 100} if name == "bank" else {}), history)
         seen[verdict.valid] += 1
         if verdict.valid not in ("valid" if fits else "invalid", "unknown"):
             wrong.append((seed, fits, verdict.lines(), history.lines))

@@ -177,7 +177,7 @@ def test_a_counter_is_a_number(value, valid):
 
 @pytest.mark.parametrize(("value", "anomaly"), [(40.0, None), (40.5, "wrong-total"), (True, "null-balance")])
 def test_balances_are_numbers(value, anomaly):
-    verdict = check("bank", *done((0, "read", None, None, {"0": value, "1": 60})))
+    verdict = check("bank", *done((0, "read", None, None, {"0": value, "1": 60})), total=100)
     assert list(verdict.anomalies) == ([anomaly] if anomaly else [])
 
 

@@ -1,0 +1,91 @@
+"""What the folder of a Jepsen or Maelstrom run says about its test: the workload, its options and its results.
+
+The test map is taken from ``test.edn`` or from the start of ``jepsen.log``, where Jepsen prints it. Only the entries
+below are read from it: it may also hold passwords.
+"""
+
+from __future__ import annotations
+
+import re
+import zlib
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from splitbrain.checkers.formats.edn import EdnError, read_first
+from splitbrain.checkers.formats.stores import place_of
+
+_HISTORIES = ("history.edn", "history.txt", "jepsen.log", "history.json")
+_TEST_BYTES, _RESULTS_BYTES = 1 << 18, 1 << 21
+_VALIDITIES = {"true": "valid", "false": "invalid", ":unknown": "unknown"}
+
+
+@dataclass(frozen=True, slots=True)
+class StoredTest:
+    """A test as its folder describes it.
+
+    Attributes:
+        name: of its workload, else of the test, else of the folder above its own.
+        settings: the text of its test map; empty if that was not stored.
+        results: the text of ``results.edn``; empty if the run has none.
+    """
+
+    name: str
+    settings: str = ""
+    results: str = ""
+
+    def setting(self, name: str) -> Any:
+        """Return an entry of the test map, or None."""
+        match = re.search(rf"[\s{{]:{re.escape(name)}\s", self.settings)
+        try:
+            return match and read_first(self.settings[match.end() :])[0]
+        except EdnError:
+            return None
+
+    def reports(self, *words: str) -> bool:
+        """Whether the results contain one of these words, which identify the checker that wrote them."""
+        return any(word in self.results for word in words)
+
+    def recorded(self) -> tuple[str | None, list[str]]:
+        """Return the verdict of the workload, else of the run, else None; and the checks that did not pass."""
+        try:
+            results = read_first(self.results)[0]
+        except EdnError:
+            results = None
+        if not isinstance(results, dict):
+            return None, []
+        failed = [
+            str(name).removeprefix(":")
+            for name, part in results.items()
+            if isinstance(part, dict) and part.get(":valid?", True) is not True
+        ]
+        workload = results.get(":workload")
+        verdict = (workload if isinstance(workload, dict) else results).get(":valid?")
+        return _VALIDITIES.get(str(verdict).lower()), failed
+
+
+def stored_test(source: str) -> StoredTest | None:
+    """Return the test whose history is this file; None if the file is not in the folder of such a run."""
+    if Path(source).name not in _HISTORIES:
+        return None
+    folder: Any = place_of(Path(source)).parent
+    results = _head(folder / "results.edn", _RESULTS_BYTES)
+    log = _head(folder / "jepsen.log", _TEST_BYTES).partition("Running test:")[2]
+    settings = _head(folder / "test.edn", _TEST_BYTES) or re.split(r"\n\d{4}-\d\d-\d\d ", log, maxsplit=1)[0]
+    if not (results or settings or (folder / "test.jepsen").exists() or (folder / "test.fressian").exists()):
+        return None
+    test = StoredTest("", settings, results)
+    names = (test.setting("workload"), test.setting("name"), Path(source).resolve().parent.parent.name)
+    return StoredTest(
+        next(name for name in names if isinstance(name, str)).removeprefix(":"), settings, results
+    )
+
+
+def _head(file: Any, size: int) -> str:
+    try:
+        if not file.is_file():
+            return ""
+        with file.open("rb") as stream:
+            return str(stream.read(size).decode("utf-8", "replace"))
+    except (OSError, EOFError, zlib.error):
+        return ""

@@ -1,0 +1,126 @@
+"""Locks that know their owner: plain, reentrant, and with fencing tokens.
+
+Rules of this module
+    1. The owner of an operation is its argument, or its process if it has no argument. Only the holder may release.
+    2. A reentrant lock may be acquired again by its holder, and is free after as many releases.
+    3. A fenced lock answers each ``acquire`` with a token, which is higher than all earlier ones. A holder that
+       acquires again gets the same token. A ``release`` may give the token in place of the owner.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Mapping
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from splitbrain.checkers.history import Operation
+from splitbrain.checkers.models.effects import Inconsistent, State
+from splitbrain.checkers.usage import Use
+from splitbrain.checkers.values import freeze, show
+
+_CHARS = 40
+
+
+class LockState(NamedTuple):
+    """The state of one lock.
+
+    Attributes:
+        holder: the argument that the holder acquired it with, or None.
+        process: the holder's process, if it gave no argument.
+        holds: how many releases make the lock free.
+        token: the holder's token; None if the lock is free or the answer was lost.
+        highest: the highest token that is known to have been granted.
+    """
+
+    holder: Hashable = None
+    process: int | None = None
+    holds: int = 0
+    token: int | None = None
+    highest: int | None = None
+
+    def describe(self) -> str:
+        """Name the holder."""
+        return f"process {self.process}" if self.holder is None else show(self.holder, _CHARS)
+
+
+@dataclass(frozen=True, slots=True)
+class OwnedLock:
+    """A lock per key, by the rules of the module."""
+
+    name: str
+    is_reentrant: bool = False
+    is_fenced: bool = False
+    by_key: bool = True
+    uses_process: bool = True
+
+    @property
+    def uses(self) -> Mapping[str, Use]:
+        """The parts of each operation that `step` looks at."""
+        return {"acquire": Use.BOTH if self.is_fenced else Use.ARGUMENT, "release": Use.ARGUMENT}
+
+    def initial(self) -> State:
+        """A free lock."""
+        return LockState()
+
+    def misfit(self, operation: Operation) -> str | None:
+        """Explain why the operation is not one of this model, if it is not."""
+        if operation.f not in self.uses:
+            return f"the model {self.name} knows acquire, release only, not {operation.f!r}"
+        is_granted = operation.f == "acquire" and operation.status == "ok"
+        if self.is_fenced and is_granted and type(operation.result) is not int:
+            return f"acquire must return a token, a whole number, not {show(operation.result, _CHARS)}"
+        return None
+
+    def step(self, state: LockState, operation: Operation, /) -> State | Inconsistent:
+        """Apply an ``acquire`` or a ``release``."""
+        return (
+            self._acquire(state, operation) if operation.f == "acquire" else self._release(state, operation)
+        )
+
+    def _acquire(self, state: LockState, operation: Operation) -> State | Inconsistent:
+        holder, process = operation.argument, operation.process if operation.argument is None else None
+        token = operation.result if self.is_fenced and type(operation.result) is int else None
+        if state.holds and not (self.is_reentrant and (holder, process) == (state.holder, state.process)):
+            return Inconsistent(f"acquired the lock while {state.describe()} held it")
+        if token is None:
+            return LockState(holder, process, state.holds + 1, state.token, state.highest)
+        if state.token is not None and token != state.token:
+            return Inconsistent(f"got the token {token} while it held the lock with {state.token}")
+        if state.token is None and state.highest is not None and token <= state.highest:
+            return Inconsistent(f"got the token {token} after {state.highest} had been granted")
+        return LockState(holder, process, state.holds + 1, token, token)
+
+    def _release(self, state: LockState, operation: Operation) -> State | Inconsistent:
+        if not state.holds:
+            return Inconsistent("released the lock while it was free")
+        if not self._is_holder(state, operation):
+            return Inconsistent(f"released the lock while {state.describe()} held it")
+        return state._replace(holds=state.holds - 1) if state.holds > 1 else LockState(highest=state.highest)
+
+    def _is_holder(self, state: LockState, operation: Operation) -> bool:
+        named = operation.argument
+        if named is None:
+            return state.process in (None, operation.process)
+        if self.is_fenced and type(named) is int and named != state.holder:
+            is_new = state.highest is None or named > state.highest
+            return named == state.token or (state.token is None and is_new)
+        return named == state.holder or (state.holder is None and state.process == operation.process)
+
+
+def _factory(name: str, *, is_reentrant: bool = False, is_fenced: bool = False) -> Callable[[Any], OwnedLock]:
+    def make(initial: Any) -> OwnedLock:
+        if initial is not None:
+            raise ValueError(
+                f"initial value {show(freeze(initial), _CHARS)} of {name}: give none, it starts free"
+            )
+        return OwnedLock(name, is_reentrant, is_fenced)
+
+    return make
+
+
+LOCKS = {
+    "owned-mutex": _factory("owned-mutex"),
+    "reentrant-mutex": _factory("reentrant-mutex", is_reentrant=True),
+    "fenced-mutex": _factory("fenced-mutex", is_fenced=True),
+    "reentrant-fenced-mutex": _factory("reentrant-fenced-mutex", is_reentrant=True, is_fenced=True),
+}

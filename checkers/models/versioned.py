@@ -1,0 +1,95 @@
+"""The key-value store of MIT's 6.5840 labs, where a put names the version that it replaces.
+
+Rules of this module
+    1. An absent key has version 0. A put is applied if and only if it names the current version, and adds 1 to it.
+    2. ``versioned-put`` has the argument ``[value, version]``. Its result is true if it was applied, false if it was
+       refused, and ``"maybe"`` if the client could not tell after it had sent the request again.
+    3. ``get`` returns ``[value, version]``, or null for an absent key. A version of null is not checked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from splitbrain.checkers.history import Operation
+from splitbrain.checkers.models.effects import Effect, Inconsistent, State
+from splitbrain.checkers.usage import Use
+from splitbrain.checkers.values import FALSE, freeze, show
+
+PUT = "versioned-put"
+_CHARS = 40
+
+
+@dataclass(frozen=True, slots=True)
+class VersionedKv:
+    """A value and a version per key; the state is the pair of them."""
+
+    name: str = "versioned-kv"
+    by_key: bool = True
+
+    @property
+    def uses(self) -> Mapping[str, Use]:
+        """The parts of each operation that `step` looks at."""
+        return {"get": Use.RESULT, PUT: Use.BOTH}
+
+    def initial(self) -> State:
+        """An absent key."""
+        return (None, 0)
+
+    def effect(self, operation: Operation) -> Effect:
+        """Reads and refused puts change nothing."""
+        return Effect.PURE if operation.f == "get" or operation.result is FALSE else Effect.GENERAL
+
+    def misfit(self, operation: Operation) -> str | None:
+        """Explain why the operation is not one of this model, if it is not."""
+        if operation.f not in self.uses:
+            remedy = "--field version=FIELD names the version of a put"
+            return f"the model {self.name} knows get, {PUT} only, not {operation.f!r} ({remedy})"
+        pair = _pair(operation)
+        if not isinstance(pair, tuple) or len(pair) != 2 or not isinstance(pair[1], int | None):
+            return f"{operation.f} needs [value, version], not {show(pair, _CHARS)}"
+        return None
+
+    def step(self, state: tuple[Hashable, int], operation: Operation, /) -> State | Inconsistent:
+        """Apply a ``get`` or a put."""
+        pair = _pair(operation)
+        value, version = pair
+        if operation.f == "get":
+            is_absent = state[1] == 0 and value in (None, "")
+            if (value == state[0] or is_absent) and version in (None, state[1]):
+                return state
+            return Inconsistent(
+                f"got {show(pair, _CHARS)} while the value and version were {show(state, _CHARS)}"
+            )
+        if operation.result is FALSE:
+            return (
+                Inconsistent(f"was refused though the version was {version}")
+                if version == state[1]
+                else state
+            )
+        if version == state[1]:
+            return (value, version + 1)
+        if operation.status == "info" or operation.result == "maybe":
+            return state
+        return Inconsistent(f"expected version {version} while the version was {state[1]}")
+
+
+def _pair(operation: Operation) -> Any:
+    """The value and version that a put names or a get returned."""
+    pair = operation.argument if operation.f == PUT else operation.result
+    return (None, 0) if pair is None and operation.f != PUT else pair
+
+
+def versioned_kv(initial: Any) -> VersionedKv:
+    """Make the model.
+
+    Raises:
+        ValueError: an initial value is given.
+    """
+    if initial is not None:
+        raise ValueError(
+            f"initial value {show(freeze(initial), _CHARS)} of versioned-kv: keys start absent; give none"
+        )
+    return VersionedKv()

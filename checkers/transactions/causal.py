@@ -1,0 +1,178 @@
+"""Transactional causal consistency, as Biswas and Enea define it (OOPSLA 2019).
+
+Theory of operation
+    A transaction causes the next one of its process, those that read from it, and whatever these cause. If T reads a
+    key from W, every other cause of T that wrote the key must commit before W. The history is causally consistent if
+    these constraints and the causal order together have no cycle. A vector clock holds the causes of a transaction, and
+    of each process only the last writer of the key among them needs a constraint. A list shows its writers, so there
+    the rule is direct: a read contains every append to its key among its causes.
+
+Rules of this module
+    1. The history has passed ``strong-session-read-atomic``, so values are unique and every read has one writer.
+    2. A transaction of unknown outcome counts only if it was read from, and does not cause the next of its process.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Hashable, Iterator, Sequence
+from dataclasses import replace
+from typing import Any
+
+from splitbrain.checkers.calls import hashable
+from splitbrain.checkers.history import History
+from splitbrain.checkers.transactions import (
+    EVIDENCE_LINES,
+    Transaction,
+    show_value,
+    shown,
+    transactions_of,
+    without_retried,
+)
+from splitbrain.checkers.transactions.graph import find_cycle, sorted_by
+from splitbrain.checkers.verdict import Verdict
+
+MODEL = "causal"
+#: The model that is checked first; causal consistency implies it.
+BASE = "strong-session-read-atomic"
+#: Transactions times processes.
+CLOCK_ENTRIES_MAX = 50_000_000
+
+_ANOMALY = "causality-violation"
+
+
+def with_causality(verdict: Verdict, history: History) -> Verdict:
+    """Turn a valid verdict of `BASE` into the verdict of causal consistency."""
+    order = _CausalOrder(without_retried(transactions_of(history)))
+    if len(order.nodes) * len(order.sessions) > CLOCK_ENTRIES_MAX:
+        cause = (
+            f"{len(order.nodes)} transactions of {len(order.sessions)} processes are too many: check fewer"
+        )
+        return replace(verdict, valid="unknown", cause=cause)
+    violation = order.violation()
+    if violation is None:
+        return verdict
+    members, reasons = violation
+    described = [f"  {shown(order.everyone[node])}" for node in dict.fromkeys(members)]
+    return replace(
+        verdict,
+        valid="invalid",
+        evidence=(f"not {MODEL}: {_ANOMALY}", *(f"  {line}" for line in reasons), *described)[
+            :EVIDENCE_LINES
+        ],
+        at=(max(order.everyone[node].call.complete.index for node in members),),
+        anomalies={**verdict.anomalies, _ANOMALY: 1},
+        violated=(MODEL,),
+        notes=(),
+    )
+
+
+class _CausalOrder:
+    def __init__(self, everyone: Sequence[Transaction]) -> None:
+        self.everyone = everyone
+        self.writers: dict[tuple[Any, Hashable], int] = {
+            (key, hashable(value)): node
+            for node, transaction in enumerate(everyone)
+            if transaction.call.status != "fail"
+            for f, key, value in transaction.ops
+            if f != "r"
+        }
+        self.is_of_lists = any(f == "append" for transaction in everyone for f, _, _ in transaction.ops)
+        committed = [node for node, transaction in enumerate(everyone) if transaction.committed]
+        read_from = [
+            (writer, node) for node in committed for _, _, writers in self._reads(node) for writer in writers
+        ]
+        self.nodes = sorted({*committed, *(writer for writer, _ in read_from)})
+        self.effects: dict[int, list[int]] = {node: [] for node in self.nodes}
+        for writer, reader in dict.fromkeys(read_from):
+            self.effects[writer].append(reader)
+        self.sessions: dict[Hashable, int] = {}
+        self.session_of: dict[int, int] = {}
+        #: For each key and session, the transactions that wrote the key, in order.
+        self.writes: dict[Any, dict[int, list[int]]] = {}
+        self._link_sessions()
+
+    def _link_sessions(self) -> None:
+        last: dict[int, int] = {}
+        for node in self.nodes:
+            transaction = self.everyone[node]
+            process = transaction.call.process
+            name = process if transaction.committed else (process, node)
+            session = self.session_of[node] = self.sessions.setdefault(name, len(self.sessions))
+            if process in last:
+                self.effects[last[process]].append(node)
+            if transaction.committed:
+                last[process] = node
+            for key in dict.fromkeys(key for f, key, _ in transaction.ops if f != "r"):
+                self.writes.setdefault(key, {}).setdefault(session, []).append(node)
+
+    def _reads(self, node: int) -> Iterator[tuple[Any, Any, list[int]]]:
+        """Yield the key and value of each read that shows other transactions, and the writers that it shows."""
+        written = set()
+        for f, key, value in self.everyone[node].ops:
+            if f == "w":
+                written.add(key)
+            elif f == "r" and key not in written:
+                values = (value or ()) if self.is_of_lists else (value,)
+                writers = (self.writers.get((key, hashable(one)), node) for one in values)
+                yield key, value, [writer for writer in writers if writer != node]
+
+    def violation(self) -> tuple[list[int], list[str]] | None:
+        """Return the transactions of a violation and the reasons, or None."""
+        order = sorted_by(self.effects)
+        if len(order) < len(self.nodes):
+            return find_cycle(self.effects), ["each of these transactions causes the next"]
+        constraints: dict[tuple[int, int], tuple[int, Any]] = {}
+        for node, clock in self._clocks(order):
+            for key, value, writers in self._reads(node) if self.everyone[node].committed else ():
+                for cause in self._last_writers(key, clock):
+                    if cause in writers:
+                        continue
+                    if not writers or self.is_of_lists:
+                        return [cause, node], [self._reason(node, key, value, cause)]
+                    constraints.setdefault((cause, writers[0]), (node, key))
+        for first, second in constraints:
+            self.effects[first].append(second)
+        cycle = find_cycle(self.effects)
+        return self._explained(cycle, constraints) if cycle else None
+
+    def _explained(
+        self, cycle: list[int], constraints: dict[tuple[int, int], tuple[int, Any]]
+    ) -> tuple[list[int], list[str]]:
+        members, reasons = list(cycle), []
+        for first, second in zip(cycle, [*cycle[1:], cycle[0]], strict=True):
+            if (first, second) in constraints:
+                reader, key = constraints[first, second]
+                value = next(
+                    value for read, value, writers in self._reads(reader) if read == key and second in writers
+                )
+                members.append(reader)
+                reasons.append(
+                    f"{self._span(first)} before {self._span(second)}: "
+                    + self._reason(reader, key, value, first)
+                )
+            else:
+                reasons.append(f"{self._span(first)} causes {self._span(second)}")
+        return members, reasons
+
+    def _clocks(self, order: Sequence[int]) -> Iterator[tuple[int, list[int]]]:
+        """Yield each transaction with the last of its causes in each session, -1 for none."""
+        clocks: dict[int, list[int]] = {}
+        for node in order:
+            clock = clocks.pop(node, None) or [-1] * len(self.sessions)
+            yield node, clock
+            clock[self.session_of[node]] = node
+            for effect in self.effects[node]:
+                clocks[effect] = list(map(max, clocks[effect], clock)) if effect in clocks else list(clock)
+
+    def _last_writers(self, key: Any, clock: Sequence[int]) -> Iterator[int]:
+        for session, writers in self.writes.get(key, {}).items():
+            count = bisect_right(writers, clock[session])
+            if count:
+                yield writers[count - 1]
+
+    def _reason(self, reader: int, key: Any, value: Any, cause: int) -> str:
+        return f"{self._span(reader)} read {key} as {show_value(value)}, and its cause {self._span(cause)} wrote {key}"
+
+    def _span(self, node: int) -> str:
+        return self.everyone[node].call.span
