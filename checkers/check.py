@@ -136,6 +136,11 @@ def judge(
         return _judge(other, request, is_brief=True).verdict(other).valid
 
     judged = _judge(history, request)
+    if not history.names_processes and _needs_processes(judged):
+        raise refusal(
+            history,
+            "no field says whose operation each is, and this check depends on that: give --field process=FIELD",
+        )
     return judged.noting(settle(history, judged.verdict(history).valid, recheck))
 
 
@@ -147,6 +152,12 @@ class _Request:
     checkers: tuple[CheckerCall, ...]
     budget: Budget
     algorithm: str
+
+
+def _needs_processes(judged: Judged) -> bool:
+    """Whether a verdict rests on the order of each client's operations, rather than on real time."""
+    names = (name for verdict in judged.verdicts for name in (verdict.checker, verdict.model))
+    return any("session" in name or name.endswith("causal") for name in names)
 
 
 def _as_checker(request: _Request, name: str, history: History) -> _Request:

@@ -193,11 +193,13 @@ class History:
         locate: names the line of the file that has an index and a type, if it can; see `where`.
         unused: the input that the reader did not use.
         ignored: the names that the user declared irrelevant, with ``--field ignore=``.
+        names_processes: False if the file does not say whose operations they are, and the reader assigned processes.
         reinterpret: reads the same file with further values of ``--field``; None where nothing is in doubt.
     """
 
     unused: tuple[Unused, ...] = ()
     ignored: frozenset[str] = frozenset()
+    names_processes: bool = True
     reinterpret: Callable[[Sequence[str]], History] | None = None
 
     def __init__(  # noqa: PLR0913  (all but the first by name, each with a default)

@@ -45,6 +45,7 @@ RESULT_NAMES = ("result", "output", "response")
 
 _EMPTY = (None, "", 0)
 _CODES = 8
+_CONDITIONAL = frozenset({"cas", "acquire", "lock"})
 _CODE_NAMES = frozenset({*RESULT_NAMES, "status", "state", "outcome", "code", "rc", "ret", "res"})
 _TAKERS = READS | {"dequeue", "pop", "generate", "contains", "drain"}
 
@@ -131,6 +132,10 @@ class _Fields:
         self.notes: list[str] = []
         self.doubts: list[Unused] = []
         self.version: Sequence[Any] | None = None
+        #: Columns that are false where a read found no key. They are applied after the answers.
+        self.absences: list[Sequence[Any]] = []
+        #: The outcomes by the user's mapping. They are applied with the others, since an unknown one goes first.
+        self.mapped: dict[str, dict[int, str]] = {}
         self.clients = [place for place, op in enumerate(lines) if is_client(op)]
         self.columns = {name.removeprefix(RESERVED): column for name, column in columns.items()}
         errors = [op.error if op.type == "ok" and outcome_of(op.error) != "ok" else None for op in lines]
@@ -158,14 +163,14 @@ class _Fields:
             "key": self._set_key,
             "result": self._set_result,
             "error": self._set_error,
-            "found": self._set_found,
+            "found": self.absences.append,
             "version": self._set_version,
             "final": self._set_final,
         }
         for one in sorted(sources, key=lambda one: ("error", *EXTRA_ROLES).index(one.role)):
             column = self.columns.get(one.path, [None] * len(self.lines))
             if one.role == "outcome":
-                self._set_outcomes(one.path, self._mapped_outcomes(one, column))
+                self.mapped[one.path] = self._mapped_outcomes(one, column)
             else:
                 setters[one.role](list(map(one.translate, column)))
         claimed = mapping.ignored | {one.path for one in sources}
@@ -184,6 +189,8 @@ class _Fields:
                 outcome: str | None = _flag_outcome(source.path, value)
             elif value == "fail" and column[place] is False:
                 outcome = "refused"
+            elif value == "mismatch" and column[place] is False and self._is_about_conditions(column):
+                outcome = value if self.lines[place].f in _CONDITIONAL else "ok"
             else:
                 outcome = value if value in MEANINGS else _plain_outcome(source.path, value)
             if outcome is None:
@@ -193,6 +200,17 @@ class _Fields:
                 )
             outcomes[place] = outcome
         return outcomes
+
+    def _is_about_conditions(self, column: Sequence[Any]) -> bool:
+        """Whether a flag is true only on conditional operations. Go writes it as false on all others."""
+        places = [place for place in self._answered() if isinstance(column[place], bool)]
+        others = [place for place in places if self.lines[place].f not in _CONDITIONAL]
+        is_filler = len(others) == sum(self.lines[place].f not in _CONDITIONAL for place in self._answered())
+        return (
+            len(others) < len(places)
+            and (is_filler or not others)
+            and not any(column[place] for place in others)
+        )
 
     def _set_outcomes(self, name: str, outcomes: Mapping[int, str]) -> None:
         """Rule 4. A ``refused`` cas compared its value, unless plain writes are refused in the same way."""
@@ -227,14 +245,16 @@ class _Fields:
                 self.lines[place] = _with_result(self.lines[place], column[place])
 
     def _set_error(self, column: Sequence[Any]) -> None:
+        found: list[bool | None] = [None] * len(column)
         for place in self._answered():
             error, op = column[place], self.lines[place]
             if error in _EMPTY or outcome_of(error) == "ok":
                 continue
-            is_absent = op.f in READS and outcome_of(error) == "absent"
-            self.lines[place] = (
-                _with_result(op, None) if is_absent else replace(op, type="info", error=str(error))
-            )
+            if op.f in READS and outcome_of(error) == "absent":
+                found[place] = False
+            else:
+                self.lines[place] = replace(op, type="info", error=str(error))
+        self.absences.append(found)
 
     def _set_found(self, column: Sequence[Any]) -> None:
         for place in self._answered():
@@ -255,10 +275,17 @@ class _Fields:
     def apply_certain(self) -> None:
         """Rule 2."""
         self._take("final", lambda name: name == "final?", self._set_final, is_noted=False)
-        self._take("found", vocabulary.is_found_flag, self._set_found)
+        self._take_errors()
         self._take_results()
+        found = {
+            name: self.columns.pop(name) for name in list(self.columns) if vocabulary.is_found_flag(name)
+        }
         self._take_outcomes()
         self._take_answers()
+        self.columns |= found
+        self._take("found", found.__contains__, self._set_found)
+        for column in self.absences:
+            self._set_found(column)
         refused = {
             p: "refused"
             for p in self._answered()
@@ -283,6 +310,32 @@ class _Fields:
             if is_noted:
                 self.notes.append(f"read with {field_options([f'{role}={name}'])}")
 
+    def _take_errors(self) -> None:
+        """Apply the errors that say that a key is absent, and those on lines that a flag also marks as not ok."""
+        flags = [
+            (name, column)
+            for name, column in self.columns.items()
+            if vocabulary.flag_outcome(name) is not None
+        ]
+        for name in [name for name in self.columns if vocabulary.is_error_name(name)]:
+            errors = list(self.columns[name])
+            certain: list[Any] = [None] * len(errors)
+            for place in self._answered():
+                error = errors[place]
+                if not isinstance(error, str):
+                    continue
+                is_absent = self.lines[place].f in READS and outcome_of(error) == "absent"
+                is_flagged = any(mapped.get(place, "ok") != "ok" for mapped in self.mapped.values()) or any(
+                    isinstance(flag[place], bool) and _flag_outcome(path, flag[place]) != "ok"
+                    for path, flag in flags
+                )
+                if is_absent or (is_flagged and outcome_of(error) in {None, "info"}):
+                    certain[place], errors[place] = error, None
+            self._set_error(certain)
+            self.columns[name] = errors
+            if all(errors[place] is None for place in self.clients):
+                del self.columns[name]
+
     def _take_results(self) -> None:
         """Use a field such as ``result`` where it holds an answer; keep it where it may hold an outcome."""
         for name in [
@@ -292,39 +345,44 @@ class _Fields:
                 continue
             rest: list[Any] = [None] * len(self.lines)
             for place in self._answered():
-                op, value = self.lines[place], self.columns[name][place]
-                is_word = op.f in OPERATIONS and outcome_of(value) is not None and value not in self._written
-                if is_word or (isinstance(value, bool) and op.f in REFUSABLE):
-                    rest[place] = value
-                elif (
-                    value is None
-                    or value == ""
-                    or _with_result(op, value) == op
-                    or _is_keyed_result(op, value)
-                ):
-                    continue
-                elif op.f in ACKNOWLEDGED or op.f in READS:
-                    rest[place] = value
-                else:
-                    self.lines[place] = replace(op, value=value)
+                rest[place] = self._take_result(place, self.columns[name][place])
             self.columns[name] = rest
             if all(value is None for value in rest):
                 del self.columns[name]
 
+    def _take_result(self, place: int, value: Any) -> Any:
+        """Make the value the answer of a line, or return it if it may be something else."""
+        op = self.lines[place]
+        if op.f in OPERATIONS and outcome_of(value) is not None and value not in self._written:
+            if op.value == value:  # the reader took the word for the answer
+                self.lines[place] = replace(op, value=None)
+            return value
+        if isinstance(value, bool) and op.f in REFUSABLE:
+            return value
+        if value is None or value == op.value or _is_keyed_result(op, value):
+            return None
+        if op.f in ACKNOWLEDGED or (
+            op.f in READS and op.value is not None and not _is_keyed_result(op, None)
+        ):
+            return None if value == "" else value
+        if value != "" or op.f in READS:
+            self.lines[place] = _with_result(op, value)
+        return None
+
     def _take_outcomes(self) -> None:
         """Apply the fields of which every value is an outcome, those with unknown outcomes first."""
         answered = self._answered()
-        certain = {}
+        certain = dict(self.mapped)
         for name, column in self.columns.items():
-            is_error = name == "error" and any(
-                outcome_of(column[place]) != "absent" for place in answered if column[place]
-            )
-            if is_error or vocabulary.is_annotation(name) or self._is_known_early(column):
+            if name == "error" or vocabulary.is_annotation(name) or self._is_known_early(column):
                 continue
             outcomes = self._certain_outcomes(name, answered)
             if outcomes is not None:
                 certain[name] = outcomes
         for name, outcomes in sorted(certain.items(), key=lambda item: "info" not in item[1].values()):
+            if name in self.mapped:
+                self._set_outcomes(name, outcomes)
+                continue
             self._doubt_refusals(name, outcomes)
             self._set_outcomes(name, outcomes)
             del self.columns[name]
@@ -334,13 +392,17 @@ class _Fields:
     def _certain_outcomes(self, name: str, answered: Sequence[int]) -> dict[int, str] | None:
         column, outcomes = self.columns[name], {}
         is_flag = vocabulary.flag_outcome(name) is not None or leaf(name) in RESULT_NAMES
+        is_conditional = (
+            is_flag
+            and vocabulary.flag_outcome(name) == "ok"
+            and ("swap" in name or self._is_about_conditions(column))
+        )
         for place in answered:
             value, op = column[place], self.lines[place]
             if value is None or value == "":
                 continue
             if isinstance(value, bool) and is_flag:
-                # Go writes every field of a struct, so a flag about compare-and-set is false on other operations.
-                is_filler = op.f != "cas" and ("swap" in name or "cas" in leaf(name))
+                is_filler = is_conditional and op.f not in _CONDITIONAL
                 outcomes[place] = "ok" if is_filler else _flag_outcome(name, value)
             elif (outcome := outcome_of(value)) is not None and value not in self._written:
                 outcomes[place] = outcome
@@ -359,15 +421,21 @@ class _Fields:
         failed, unknown = f"outcome={name}:false=fail", f"outcome={name}:false=info"
         absent, ignored = f"found={name}", f"ignore={name}"
         succeeded = {lines[place].f for place, outcome in outcomes.items() if outcome == "ok"}
+        found = [place for place, outcome in outcomes.items() if outcome == "ok" and lines[place].f in READS]
+        succeeded |= {lines[place].f for place in self._answered() if place not in outcomes}
         if any(lines[place].f not in succeeded for place in writes):
             # Go writes every field of a struct, so the flag may be false only because these operations never set it.
-            self._doubt(name, writes[0], EITHER, (failed, unknown, absent), ignored)
+            mappings = (absent, failed, unknown) if succeeded & READS else (failed, unknown, absent)
+            self._doubt(name, writes[0], EITHER, mappings, ignored)
         elif writes:
-            self._doubt(name, writes[0], ("invalid",), (failed, unknown), ignored)
+            if all(
+                lines[place].type != "info" for place in self.clients
+            ):  # else timeouts are reported otherwise
+                self._doubt(name, writes[0], ("invalid",), (failed, unknown), ignored)
         elif reads and all(lines[place].f in READS for place in outcomes):
             outcomes.update(dict.fromkeys(reads, "absent"))
             self._doubt(name, reads[0], ("invalid",), (absent, failed), ignored)
-        elif reads:
+        elif reads and leaf(name) == "ok" and not any(lines[place].value in _EMPTY for place in found):
             self._doubt(name, reads[0], VALID, (failed, absent), ignored)
 
     def _doubt(
@@ -466,16 +534,26 @@ class _Fields:
         if vocabulary.is_error_name(name):
             place = next((place for place in answered if column[place] not in _EMPTY), None)
             return place, [] if place is None else [f"error={name}"]
-        if self._is_known_early(column) or not _is_code([column[place] for place in answered]):
+        if (
+            self._is_known_early(column)
+            or not _is_code([column[place] for place in answered])
+            or self._is_on_failures(column)
+        ):
             return None, []
+        if self._is_about_conditions(column):
+            refused = next(
+                (p for p in answered if column[p] is False and self.lines[p].f in _CONDITIONAL), None
+            )
+            return refused, [] if refused is None else [f"outcome={name}:false=mismatch,*=ok"]
         words = {place: word(column[place]) for place in answered}
         known = {words[place]: _plain_outcome(name, column[place]) for place in answered}
         choices = self._failure_words(words, known)
         if not choices:
             return None, []
         first = next(place for place in answered if words[place] in choices[0])
-        if len(choices[0]) > _CODES or not all(_is_spellable(one) for choice in choices for one in choice):
-            return first, [f"error={name}"]
+        is_spellable = len(choices[0]) <= _CODES and all(
+            _is_spellable(one) for choice in choices for one in choice
+        )
         mappings = [
             f"outcome={name}:{','.join(f'{one}={known[one] or meaning}' for one in choice)},*=ok"
             for choice in choices
@@ -486,7 +564,14 @@ class _Fields:
             column[place] for place in answered if self.lines[place].f not in READS
         ):
             mappings.insert(0, f"found={name}")
-        return first, list(dict.fromkeys(mappings))
+        return first, list(dict.fromkeys(mappings)) if is_spellable else [f"error={name}"]
+
+    def _is_on_failures(self, column: Sequence[Any]) -> bool:
+        """Whether known failures have the same value as reads with an answer, so that the field is no outcome."""
+        lines = self.lines
+        failed = {word(column[p]) for p in self.clients if lines[p].type == "fail" and lines[p].f != "cas"}
+        reads = (p for p in self._answered() if lines[p].f in READS and lines[p].value not in _EMPTY)
+        return any(column[place] is not None and word(column[place]) in failed for place in reads)
 
     def _failure_words(self, words: Mapping[int, str], known: Mapping[str, str | None]) -> list[list[str]]:
         """Return each set of a field's values that may mean a failure. The value of a read with an answer does not."""
@@ -509,7 +594,8 @@ class _Fields:
         if not has_success_word and self._covers_an_operation(words, good):
             usual = next((one for one, _ in counts.most_common() if known[one] is None), "")
             del counts[usual]
-        return [list(counts)] if counts else []
+        is_rare = 2 * counts.total() <= len(words) or any(known[one] for one in counts)
+        return [list(counts)] if counts and is_rare else []
 
     def _is_uniform(self, words: Mapping[int, str]) -> bool:
         """Whether the field follows from the kind of operation."""

@@ -17,6 +17,9 @@ from splitbrain.checkers.formats.records import complete, named_txn
 from splitbrain.checkers.formats.times import NoTimeError, moments
 from splitbrain.checkers.history import CheckerCall, History, HistoryError, Op, Unused
 
+#: Processes are left out on all lines of clients or on none, so the first lines tell.
+_SAMPLE = 100
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Told:
@@ -47,6 +50,7 @@ class Reading:
         told: the rest.
         extras: the fields that are not those of `Op`, for `checkers.formats.extras`.
         is_whole: whether an invocation and its completion come from one record.
+        names_processes: see `History`.
         unused: other input that the reader did not use; see `checkers.usage`.
     """
 
@@ -64,6 +68,7 @@ class Reading:
     told: Told = Told()
     extras: Columns = field(default_factory=dict)
     is_whole: bool = False
+    names_processes: bool = True
     unused: tuple[Unused, ...] = ()
 
     def history(self, source: str, order: str, mapping: FieldMapping = NO_MAPPING) -> History:
@@ -119,6 +124,8 @@ class Reading:
             locate=locator,
         )
         history.unused = self.unused
+        is_nameless = not self.regular and any(op.process == "" for op in self.lines[:_SAMPLE])
+        history.names_processes = self.names_processes and not is_nameless
         return history
 
     def _moments(self, source: str) -> Sequence[int | None]:

@@ -111,6 +111,7 @@ def read_spans(records: Sequence[Record], form: str, source: str, where: Where) 
         told=told,
         extras=_extras(rests, lines),
         is_whole=True,
+        names_processes=any(_client(row) is not None for row in rows),
     )
 
 

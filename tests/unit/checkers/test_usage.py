@@ -1,0 +1,241 @@
+"""Input that a check does not use is reported, and refused if it could change the verdict."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from splitbrain.checkers import HistoryError, Op, parse_history
+from splitbrain.checkers.check import check
+from splitbrain.checkers.linear.online import check_stream
+
+
+def spans(*operations):
+    """Whole operations, one after another."""
+    return [
+        {"client": 0, "start": 2 * n + 1, "end": 2 * n + 2, **fields} for n, fields in enumerate(operations)
+    ]
+
+
+def events(*operations):
+    """Two lines for each of ``(f, value, fields of the completion, fields of both lines)``."""
+    lines = []
+    for f, value, ending, *both in operations:
+        common = {"process": 0, "f": f, **(both[0] if both else {})}
+        lines.append({"type": "invoke", "value": None if f in {"read", "get"} else value, **common})
+        lines.append({"type": "ok", "value": value, **common, **ending})
+    return lines
+
+
+def put(value, **fields):
+    return {"op": "put", "key": "x", "value": value, **fields}
+
+
+def get(value, **fields):
+    return {"op": "get", "key": "x", "value": value, **fields}
+
+
+def go(f, value="", *, version=None, **output):
+    """An operation as Go writes it for Porcupine."""
+    given = {"Op": f, "Key": "x", "Value": value} | ({} if version is None else {"Version": version})
+    return {"Input": given, "Output": output}
+
+
+def go_cas(old, new, **output):
+    return {"Input": {"Op": "cas", "Key": "x", "Old": old, "New": new}, "Output": output}
+
+
+@pytest.mark.parametrize(
+    ("lines", "valid"),
+    [
+        (spans(put("a", ok=True), put("b", ok=False), get("a", ok=True)), "valid"),
+        (spans(put("a", result="ok"), put("b", result="fail"), get("b", result="ok")), "invalid"),
+        (spans(put("ok"), get(None, result="ok")), "valid"),
+        (spans(go("put", "a"), go_cas("z", "b", Swapped=False), go("get", Value="a")), "valid"),
+        (
+            spans(go("put", "a", Ok=False), go_cas("a", "b", Ok=False), go("get", Value="a", Ok=False)),
+            "invalid",
+        ),
+        (spans(go("put", "a", Ok=False), go_cas("a", "b", Ok=True), go("get", Value="b", Ok=False)), "valid"),
+        (spans(go(1, "a", Err="OK"), go(0, Value="", Err="ErrNoKey")), "invalid"),
+        (spans(put(0), {"op": "delete", "key": "x"}, get(0, found=False)), "valid"),
+        (spans(put(0), get(0, found=False)), "invalid"),
+        (spans(put("a"), {"op": "delete", "key": "x"}, get("")), "valid"),
+        (spans(put("a"), {"op": "get", "key": "x", "seen": "a"}), "valid"),
+        (spans(go("add", 1, Value=1), go("add", 1, Value=2), go("add", 1, Value=2)), "invalid"),
+        (spans(go(1, "a", version=0, Err="OK"), go(1, "b", version=0, Err="OK")), "invalid"),
+        (spans(go(1, "a", version=0, Err="OK"), go(1, "b", version=1, Err="ErrVersion")), "invalid"),
+        (
+            spans(go(1, "a", version=0, Err="ErrMaybe"), go(0, version=0, Value="a", Version=1, Err="OK")),
+            "valid",
+        ),
+        (spans(go(1, "a", version=0, Err="OK"), go(0, version=0, Value="a", Version=2, Err="OK")), "invalid"),
+        (spans(go(0, version=0, Err="ErrNoKey"), go(1, "a", version=3, Err="ErrNoKey")), "valid"),
+        (events(("write", 1, {}), ("cas", [1, 2], {"value": False}), ("read", 1, {})), "invalid"),
+        (events(("write", 1, {}), ("write", 2, {}), ("read", 1, {}, {"process": "final"})), "invalid"),
+        (events(("write", 1, {}, {"process": "a"}), ("read", 1, {}, {"process": "b"})), "valid"),
+        ([{"splitbrain": "history", "initial": 0}, *events(("read", 0, {}))], "valid"),
+        ([{"initial": 0, "history": events(("read", 0, {}))}], "valid"),
+    ],
+)
+def test_a_field_whose_meaning_is_certain_is_used(lines, valid):
+    assert check(lines).valid == valid
+
+
+@pytest.mark.parametrize(
+    ("lines", "mapping", "valid"),
+    [
+        (
+            spans(put("a", good=True), put("b", good=False), get("a", good=True)),
+            "outcome=good:false=fail,*=ok",
+            "valid",
+        ),
+        (spans(put("a", rc=0), put("b", rc=1), get("b", rc=0)), "outcome=rc:1=fail,*=ok", "invalid"),
+        (spans(put("a", ok=True), put("b", ok=False), get("b", ok=True)), "outcome=ok:false=info", "valid"),
+        (spans(put("a", ok=True), get(None, ok=False)), "found=ok", "invalid"),
+        (spans(put("a"), put("b", errmsg="broken pipe"), get("a")), "error=errmsg", "valid"),
+        (spans(put("a"), put("b", status="lost it"), get("a")), "outcome=status:lost_it=info", "valid"),
+        (
+            spans(go("put", "a", Won=False), go_cas("z", "b", Won=False)),
+            "outcome=output.won:false=mismatch,*=ok",
+            "valid",
+        ),
+        (events(("write", 1, {}, {"reg": "x"}), ("read", 1, {}, {"reg": "y"})), "key=reg", "invalid"),
+        (
+            events(("write", 1, {}), ("write", 2, {"error": "timeout"}), ("read", 1, {})),
+            "error=error",
+            "valid",
+        ),
+        (events(("write", 1, {}), ("read", 1, {"result": 3})), "result=result", "invalid"),
+        (events(("write", None, {}, {"data": 1}), ("read", None, {"data": 1})), "value=data", "valid"),
+    ],
+)
+def test_a_field_that_could_change_the_verdict_is_refused_with_a_mapping(lines, mapping, valid):
+    with pytest.raises(HistoryError) as error:
+        check(lines)
+    assert mapping in str(error.value)
+    assert check(lines, fields=[mapping]).valid == valid
+
+
+def test_an_unused_field_is_noted_and_can_be_ignored():
+    lines = spans(put("a", latency=3, size=10), get("a", latency=4, size=12))
+    assert check(lines).notes == ("not used: the field latency, the field size",)
+    assert check(lines, fields=["ignore=latency,size"]).notes == ()
+    doubtful = spans(put("a", good=False), get("a", good=True))
+    assert check(doubtful, fields=["ignore=good"]).valid == "valid"
+
+
+@pytest.mark.parametrize("form", ["jsonl", "edn"])
+def test_fast_readers_see_a_field_that_appears_late(form):
+    lines = events(*[("write", n, {}) for n in range(200)], ("write", 200, {"ok": False}), ("read", 199, {}))
+    if form == "jsonl":
+        text = "".join(
+            json.dumps({"index": n, "time_ns": n + 1} | line) + "\n" for n, line in enumerate(lines)
+        )
+    else:
+        text = "".join(
+            f"{{:process 0, :type :{line['type']}, :f :{line['f']}, :value {json.dumps(line['value'])}"
+            f"{', :ok false' * ('ok' in line)}}}\n".replace("null", "nil")
+            for line in lines
+        )
+    assert check(parse_history(text.encode())).valid == "valid"
+
+
+@pytest.mark.parametrize(
+    ("mapping", "message"),
+    [
+        ("colour=x", "the roles are"),
+        ("key", "is not ROLE=FIELD"),
+        ("outcome=op:put=great", "great is not an outcome"),
+        ("key=missing", "no record has the field missing.* give one of client"),
+        ("outcome=size", "size 10, which is not a known outcome"),
+    ],
+)
+def test_a_wrong_mapping_is_explained(mapping, message):
+    with pytest.raises(HistoryError, match=message):
+        check(spans(put("a", size=10)), fields=[mapping])
+
+
+def test_a_named_process_counts_in_lines_from_memory():
+    rows = [(0, "write", 1), (0, "write", 2), ("final", "read", 1), ("admin", "compact", None)]
+    lines = [
+        Op(2 * n + at, 0, *row[:1], kind, row[1], None, row[2])
+        for n, row in enumerate(rows)
+        for at, kind in enumerate(("invoke", "ok"))
+    ]
+    verdict = check(lines)
+    assert (verdict.valid, verdict.notes[-1]) == ("invalid", "not used: 2 lines of the process admin")
+
+
+def test_lines_of_a_log_that_are_not_read():
+    log = "0\t:invoke\t:write\t1\n0\t:ok\t:write\t1\nstarting\n"
+    assert check(parse_history(log.encode())).notes == ("not used: 1 line without an operation",)
+    skipped = (log + '"c1"\t:invoke\t:read\tnil\n"c1"\t:ok\t:read\t7\n').encode()
+    with pytest.raises(HistoryError, match="line 4, which looks like an operation"):
+        check(parse_history(skipped))
+    assert check(parse_history(skipped, fields=["ignore=lines"])).valid == "valid"
+
+
+def test_a_file_of_a_client_that_is_not_read(tmp_path):
+    client = tmp_path / "client-1"
+    client.mkdir()
+    (client / "operations.json").write_text(
+        "".join(json.dumps(line) + "\n" for line in spans(put("a"), get("a")))
+    )
+    (client / "events.json").write_text('[{"seen": "b"}]')
+    with pytest.raises(HistoryError, match=r"the file client-1/events\.json is not used"):
+        check(tmp_path)
+    assert check(tmp_path, fields=["ignore=events.json"]).valid == "valid"
+
+
+STALE = events(("write", 1, {}), ("write", 2, {}), ("read", 1, {}, {"process": 1}))
+FRESH = events(("write", 1, {}), ("read", 1, {}, {"process": 1}))
+
+
+def shuffled(lines, name, order):
+    return [lines[n] | {name: n + 1 if name == "time" else n} for n in order]
+
+
+@pytest.mark.parametrize(
+    ("lines", "is_decided"),
+    [
+        (STALE, True),
+        (FRESH, True),
+        (events(("write", 1, {"type": "info"})), True),
+        (events(("write", 1, {}), ("read", None, {}, {"process": "final"})), True),
+        (events(("write", 1, {}), ("read", None, {}, {"process": "7"})), True),
+        (events(("write", 1, {"ok": True}, {"latency": 3}), ("read", None, {"result": 1})), True),
+        (events(("get", "", {}), ("put", "a", {}), ("get", "a", {})), True),
+        (shuffled(STALE, "index", [0, 1, 4, 5, 2, 3]), False),
+        (shuffled(FRESH, "index", [2, 3, 0, 1]), False),
+        (shuffled(FRESH, "time", [2, 3, 0, 1]), False),
+        (events(("write", 1, {}), ("write", 2, {"ok": False}), ("read", 1, {})), False),
+        (
+            events(
+                ("write", 1, {}, {"slab": "x"}),
+                ("write", 2, {}, {"slab": "y"}),
+                ("read", 1, {}, {"slab": "x"}),
+            ),
+            False,
+        ),
+        ([{"splitbrain": "history", "checkers": [{"name": "causal"}]}, *STALE], False),
+        ([FRESH[0], *FRESH], False),
+    ],
+)
+def test_online_agrees_with_the_whole_file_or_refuses(lines, is_decided):
+    data = [json.dumps(line).encode() + b"\n" for line in lines]
+    if is_decided:
+        assert check_stream(data, "h", is_finite=True).valid == check(parse_history(b"".join(data))).valid
+    else:
+        with pytest.raises(HistoryError, match=r"--online|line 2, index 1"):
+            check_stream(data, "h", is_finite=True)
+
+
+def test_online_takes_a_mapping():
+    lines = events(("write", 1, {}, {"reg": "x"}), ("read", 1, {}, {"reg": "y"}))
+    data = [json.dumps(line).encode() + b"\n" for line in lines]
+    assert check_stream(data, "h", fields=["key=reg"]).valid == "invalid"
+    assert check_stream(data, "h", fields=["ignore=reg"]).valid == "valid"
+    with pytest.raises(HistoryError, match="needs the whole history"):
+        check_stream(data, "h", fields=["outcome=reg"])
