@@ -21,6 +21,8 @@ from types import MappingProxyType
 from typing import Any
 
 from splitbrain.checkers.calls import calls_of
+from splitbrain.checkers.etcd import schema as etcd
+from splitbrain.checkers.etcd.check import check_etcd
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
 from splitbrain.checkers.own_checker import GivenChecker, is_own, run_own
 from splitbrain.checkers.synonyms import in_terms_of
@@ -199,10 +201,17 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
         ),
         "g2": CheckerEntry("of two inserts that exclude each other one succeeds", check_g2, {}, ("insert",)),
         "revisions": CheckerEntry(
-            "each change of a store that numbers them has a revision of its own, and later ones have higher ones",
+            "revisions never repeat and never go backwards",
             check_revisions,
             {"reads": "key"},
             any_name=True,
+        ),
+        etcd.CHECKER: CheckerEntry(
+            "a report of etcd's robustness tests is linearizable, and its watches keep etcd's guarantees",
+            check_etcd,
+            {},
+            (*etcd.OPERATIONS.values(), etcd.WATCH),
+            needs=("range",),
         ),
         "multi-register": CheckerEntry(
             "reads and writes of several registers at once are linearizable, each key a group of its own",
@@ -237,7 +246,7 @@ def run_checker(
 ) -> Verdict:
     """What the checker says of the history; `confirm` is as for `check_linearizable`.
 
-    `seconds` of processor time bound the search of the checkers of transactions; the others do not search.
+    `seconds` of processor time bound the search of the checkers of transactions and etcd; the others do not search.
 
     Raises:
         CheckerCallError: there is no such checker, or it has no such option, or not of that kind.
@@ -261,7 +270,7 @@ def run_checker(
         return Verdict(valid="unknown", checker=call.name, cause=cause)
     if entry.is_linearizability:
         options["confirm"] = confirm
-    if "allow" in entry.options:
+    if "allow" in entry.options or call.name == etcd.CHECKER:
         options["seconds"] = seconds
     defaults = {name: value for name, value in entry.options.items() if name not in entry.inferred}
     verdict = entry.check(history, **{**defaults, **options})

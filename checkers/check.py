@@ -21,6 +21,7 @@ from typing import Any
 
 from splitbrain.checkers.address_space import OUT_OF_MEMORY
 from splitbrain.checkers.choice import Choice, Rival, choose, choose_by_shape, option_of, transaction_checker
+from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.formats import read_history
 from splitbrain.checkers.formats.records import ALONE
 from splitbrain.checkers.given import Lines, history_of
@@ -130,6 +131,8 @@ def judge(
     request = _Request(model, tuple(checkers), budget or Budget(), algorithm)
     if isinstance(model, str) and model not in MODELS and not is_place(model):
         request = _as_checker(request, model, history)
+    elif isinstance(model, str) and etcd.stands_for_checker(model, history):
+        request = replace(request, model=None)
 
     def recheck(other: History) -> str:
         other.initial = history.initial

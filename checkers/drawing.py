@@ -29,6 +29,8 @@ _COLOURS = {
     "wrote over": "#8a5a00",
     "missed": "#7b3fa0",
     "forced": "#c0392b",
+    "revision": "#1f6fb4",
+    "event": "#8a5a00",
     "start": "#777777",
 }
 _BOX_COLOURS = {"ok": "#e3eef8", "info": "#f6e7c8", "mismatch": "#eee3f3"}
@@ -38,6 +40,8 @@ _CAPTIONS = {
     "wrote over": "wrote what the other wrote over",
     "missed": "did not see what the other wrote",
     "forced": "follows from the others",
+    "revision": "comes first in revision order",
+    "event": "made the change that the watch must deliver",
 }
 
 

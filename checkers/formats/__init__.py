@@ -12,13 +12,13 @@ from __future__ import annotations
 import errno
 import re
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.formats import plume, stores, table, unpack
+from splitbrain.checkers.formats import etcd, plume, stores, table, unpack
 from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
 from splitbrain.checkers.formats.jepsen import is_log, is_old_edn, read_edn, read_jepsen_log
 from splitbrain.checkers.formats.jsonl import Header, decode_line, is_cut, read_json, read_jsonl, split_header
@@ -135,6 +135,31 @@ def read_files(
     fields: Sequence[str] = (),
 ) -> History:
     """The history that is stored in one file, or in several together (`checkers.formats.stores`)."""
+    source, unread = str(stores.run_of(files)), stores.unread_files(files)
+    texts = _texts(files, source)
+    if format in {"auto", "json", "jsonl"} and any(etcd.has_operations(text.data) for text in texts):
+        mapping = NO_MAPPING.extended([fields] if isinstance(fields, str) else fields)
+        is_wanted = field_of(etcd.WATCH_FILE) not in mapping.ignored
+        watches = [file for file in unread if file.name == etcd.WATCH_FILE and is_wanted]
+        history = _read_report(files, texts, watches, mapping)
+        unread = [file for file in unread if file not in watches]
+    else:
+        whole = texts[0]
+        if len(texts) > 1:
+            whole = unpack.Text(b"\n".join(text.data for text in texts), any(text.cut for text in texts))
+        history = _parse(whole, format, source, order, fields)
+    for file in unread:
+        if field_of(file.name) not in history.ignored:
+            remedy = f"give --field ignore={file.name} to check the rest"
+            history.unused += (Unused(f"the file {_short_name(file)}", VALID, remedy=remedy),)
+    return history
+
+
+def _short_name(file: stores.Place) -> str:
+    return "/".join(Path(str(file)).parts[-2:])
+
+
+def _texts(files: Sequence[stores.Place], source: str) -> list[unpack.Text]:
     texts = []
     for file in files:
         try:
@@ -142,18 +167,33 @@ def read_files(
         except OSError as error:
             raise _unreadable(str(file), error) from None
         if sum(len(text.data) for text in texts) > unpack.TEXT_BYTES_MAX:
-            raise unpack.long_text(str(stores.run_of(files)))
-    whole = texts[0]
-    if len(texts) > 1:
-        whole = unpack.Text(b"\n".join(text.data for text in texts), any(text.cut for text in texts))
-    history = _parse(whole, format, str(stores.run_of(files)), order, fields)
-    for file in stores.unread_files(files):
-        if field_of(file.name) not in history.ignored:
-            remedy = f"give --field ignore={file.name} to check the rest"
-            history.unused += (
-                Unused(f"the file {'/'.join(Path(str(file)).parts[-2:])}", VALID, remedy=remedy),
-            )
-    return history
+            raise unpack.long_text(source)
+    return texts
+
+
+def _read_report(
+    files: Sequence[stores.Place],
+    texts: Sequence[unpack.Text],
+    watches: Sequence[stores.Place],
+    mapping: FieldMapping,
+) -> History:
+    """Read a report of etcd's robustness tests, of which `texts` are the contents of `files`."""
+    source = str(stores.run_of(files))
+    if stores.lacks_clients(files):
+        raise HistoryError(
+            f"{source}: is one client of an etcd report, and cannot be checked alone: give the report's directory"
+        )
+
+    def records(names: Sequence[stores.Place], contents: Sequence[unpack.Text]) -> Iterator[etcd.Located]:
+        for file, text in zip(names, contents, strict=True):
+            if text.cut:
+                raise HistoryError(f"{file}: is cut off, and a part of an etcd report cannot be checked")
+            yield from etcd.records_of(text.data, _short_name(file), source)
+
+    with collector_paused():
+        watched = records(watches, _texts(watches, source))
+        reading = etcd.read_report(records(files, texts), watched, source, mapping.ignored)
+        return reading.history(source, "auto", mapping)
 
 
 def _unreadable(source: str, error: OSError) -> Exception:

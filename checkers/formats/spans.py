@@ -1,4 +1,4 @@
-"""Operations that are told once, with the times of their call and their return: Porcupine's, and those of etcd's tests.
+"""Operations that are told once, with the times of their call and their return: as Porcupine's are.
 
 Rules of this module
     1. An operation is a map with a call and a return (``Call``, ``Return``; ``start``, ``end``; ...), a client, and
@@ -15,14 +15,13 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from splitbrain.checkers.formats import etcd
-from splitbrain.checkers.formats.etcd import Span
 from splitbrain.checkers.formats.extras import RESULT_NAMES, Columns, column_for
 from splitbrain.checkers.formats.fields import RESERVED, leaves
 from splitbrain.checkers.formats.positions import Position, Where
-from splitbrain.checkers.formats.reading import Reading, Told
+from splitbrain.checkers.formats.reading import Reading
 from splitbrain.checkers.formats.records import FIELDS, OUTCOMES, TYPES, Record, field_of, process_of
 from splitbrain.checkers.formats.times import NoTimeError, column_of, end_of, moments
 from splitbrain.checkers.formats.vocabulary import leaf, outcome_of
@@ -63,6 +62,28 @@ _NEVER = (1 << 63) - 1
 NUMBERED = "Op 0, 1 and 2 are taken for get, put and append, as in Porcupine's key-value model; write words to be sure"
 
 
+class Span(NamedTuple):
+    """An operation and what came of it.
+
+    Attributes:
+        f: what was asked.
+        key: of what.
+        argument: as in an invocation.
+        result: as in a completion.
+        kind: how it ended.
+        error: why, where it did not succeed.
+        revision: see `Op`.
+    """
+
+    f: str
+    key: Any = None
+    argument: Any = None
+    result: Any = None
+    kind: OpType = "ok"
+    error: str | None = None
+    revision: int | None = None
+
+
 def is_span(record: Record) -> bool:
     """Whether the record is a whole operation, rather than its begin or its end."""
     fields = {field_of(name): value for name, value in record.items()}
@@ -86,21 +107,19 @@ def read_spans(records: Sequence[Record], form: str, source: str, where: Where) 
         HistoryError: a record is no operation; with its place.
     """
     rows = [{field_of(name): value for name, value in record.items()} for record in records]
+    if etcd.is_request(rows[0].get("input")):
+        located = (etcd.Located(record, where(place)) for place, record in enumerate(records))
+        return etcd.read_report(located, (), source)
     calls, returns = _times(rows, source, where)
     notes: dict[str, None] = {}
-    of_etcd = etcd.is_request(rows[0].get("input"))
-    rests = [] if of_etcd else [_flattened(row) for row in rows]
+    rests = [_flattened(row) for row in rows]
     written = {
         value
         for rest in rests
         for name in _WRITTEN_PATHS
         if isinstance(value := rest.get(name), str) and not _is_read(rest)
     }
-    spans: list[Span | None] = []
-    for place, row in enumerate(rows):
-        at = Position(source, where, place)
-        spans.append(etcd.span_of(row, at, notes) if of_etcd else _span(rests[place], written, at, notes))
-    told = Told(model=etcd.MODEL) if of_etcd else Told()
+    spans = [_span(rest, written, Position(source, where, place), notes) for place, rest in enumerate(rests)]
     lines = _lines(rows, spans, calls, returns)
     return Reading(
         lines,
@@ -108,7 +127,6 @@ def read_spans(records: Sequence[Record], form: str, source: str, where: Where) 
         where=lambda place: where(lines[place].index),
         timed=True,
         notes=tuple(notes),
-        told=told,
         extras=_extras(rests, lines),
         is_whole=True,
         names_processes=any(_client(row) is not None for row in rows),
@@ -308,13 +326,13 @@ def _state(fields: dict[str, Any], where: Position) -> str:
 
 def _lines(
     rows: Sequence[Mapping[str, Any]],
-    spans: Sequence[Span | None],
+    spans: Sequence[Span],
     calls: Sequence[int],
     returns: Sequence[int | None],
 ) -> list[Op]:
     """Invocations and completions in the order of their times."""
     order = sorted(
-        (place for place, span in enumerate(spans) if span is not None),
+        range(len(spans)),
         key=lambda place: (calls[place], _NEVER if returns[place] is None else returns[place]),
     )
     events: list[tuple[int, int, Op]] = []
@@ -322,7 +340,6 @@ def _lines(
     processes = _Processes(clients)
     for place in order:
         span, call, ret = spans[place], calls[place], returns[place]
-        assert span is not None, "these were left out"
         kind = span.kind if ret is not None else "info"
         process = processes.take(clients[place], call, None if kind == "info" else ret)
         events.append(

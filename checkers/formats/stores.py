@@ -76,6 +76,13 @@ def _clients(folder: Place) -> Iterator[Place]:
             yield client / _OF_CLIENT
 
 
+def lacks_clients(files: Sequence[Place]) -> bool:
+    """Whether the files are the operations of some clients of a report, but not of all."""
+    folder: Any = files[0].parent
+    is_of_client = files[0].name == _OF_CLIENT and folder.name.startswith("client-")
+    return is_of_client and len(list(_clients(folder.parent))) > len(files)
+
+
 def unread_files(files: Sequence[Place]) -> list[Place]:
     """Return the files that clients of a report recorded, that hold something, and that are not among `files`."""
     folders: list[Any] = [file.parent for file in files if file.name == _OF_CLIENT]

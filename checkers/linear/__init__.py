@@ -26,6 +26,7 @@ from typing import Any
 
 from splitbrain.checkers.address_space import OUT_OF_MEMORY
 from splitbrain.checkers.compiled import jit
+from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.history import History, HistoryError, Op, collector_paused, nobody_asked
 from splitbrain.checkers.linear import transactions
 from splitbrain.checkers.linear.check import Check
@@ -85,11 +86,12 @@ def check_linearizable(
         raise ValueError(f"unknown algorithm {algorithm!r}: use one of {', '.join(ALGORITHMS)}")
     if not isinstance(history, History):
         history = _history_of(history)
-    if isinstance(model, str):
-        model = model_by_name(model, history.initial)
-    elif type(model) not in _KNOWN:
-        model = vetted(model)
+    model = _model_of(model, history)
     budget = budget or Budget()
+    if etcd.stands_for_checker(model.name, history):
+        from splitbrain.checkers.etcd.check import check_etcd  # noqa: PLC0415 - it imports this package
+
+        return check_etcd(history, seconds=budget.seconds)
     nothing = nobody_asked(history)
     if nothing is not None:
         return Verdict(
@@ -114,6 +116,12 @@ def check_linearizable(
         )
     except Exception as error:  # noqa: BLE001  (rule 3: a crash is never a pass)
         return _crashed(history, model, error)
+
+
+def _model_of(model: Model | str, history: History) -> Model:
+    if isinstance(model, str):
+        return model_by_name(model, history.initial)
+    return model if type(model) in _KNOWN else vetted(model)
 
 
 def _decide(history: History, model: Model, budget: Budget, algorithm: str, *, explain: bool) -> Verdict:

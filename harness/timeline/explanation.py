@@ -78,6 +78,7 @@ INVARIANTS: Mapping[str, str] = {
 GUARANTEES: Mapping[str, str] = {
     "list-append": "Transactions must be isolated from each other as their consistency model demands.",
     "rw-register": "Transactions must be isolated from each other as their consistency model demands.",
+    "etcd": "Requests must be linearizable in revision order, and watches must deliver each change once, in order.",
     "total-queue": "Each acknowledged enqueue must be dequeued exactly once.",
     "set": "Each acknowledged add must be in the final read.",
     "set-full": "An element that was acknowledged or read must be in every later read.",

@@ -66,6 +66,9 @@ RIGHT = {
     ),
     "g2": history((0, "insert", "k", 1, 1), (1, "insert", "k", 2, None, "fail")),
     "revisions": history((0, "put", "k", 1, {"revision": 1}), (1, "get", "k", None, {"revision": 1})),
+    "etcd": history(
+        (0, "range", None, {"Type": "range", "Range": {"Start": "k"}}, {"Range": {}, "Revision": 1})
+    ),
     "multi-register": history((0, "txn", "g", WRITES[0], WRITES[0]), (1, "txn", "g", WRITES[1], WRITES[2])),
 }
 

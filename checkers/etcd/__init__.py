@@ -1,0 +1,1 @@
+"""The checker of etcd's robustness reports; `checkers.etcd.check` is its entry point."""

@@ -1,0 +1,108 @@
+"""Checks a history of etcd against its guarantees: linearizability in the order of revisions, and those of watches."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+
+from splitbrain.checkers.etcd.observations import Observations
+from splitbrain.checkers.etcd.operations import Operation, Watch, operations_of
+from splitbrain.checkers.etcd.replay import BudgetError, Replay
+from splitbrain.checkers.etcd.schema import CHECKER, FIRST_REVISION
+from splitbrain.checkers.etcd.timing import timing_violations
+from splitbrain.checkers.etcd.violations import Violation
+from splitbrain.checkers.etcd.watches import Deliveries, omitted_previous_values, stream_violation
+from splitbrain.checkers.history import History
+from splitbrain.checkers.linear.problem import now_s
+from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.words import counted
+
+_VIOLATIONS_SHOWN = 4
+#: The attempts of the second search, which only chooses the violation to report.
+_BLAME_ATTEMPTS = 50_000
+
+
+def check_etcd(history: History, *, seconds: float = math.inf) -> Verdict:
+    """Check the operations and the watches of a report; the search may take `seconds` of CPU time.
+
+    Raises:
+        HistoryError: the history is not one of etcd.
+    """
+    operations, watches = operations_of(history)
+    verdict = Verdict(valid="valid", checker=CHECKER, operations=len(operations) + len(watches))
+    of_streams = {watch: violation for watch in watches if (violation := stream_violation(watch))}
+    violations = list(timing_violations(operations))
+    violations += [
+        Violation(
+            "wrong revision", f"{one.call.span} changed a key at the revision of an empty store", (one,)
+        )
+        for one in operations
+        if one.revision == FIRST_REVISION and one.changed_keys()
+    ]
+    if not violations:
+        try:
+            violations = _replay(operations, [one for one in watches if one not in of_streams], seconds)
+        except BudgetError as error:
+            cause = (
+                f"the search for the indeterminate operations that took effect reached its limit at {error}; give "
+                "more --seconds, or record a watch of all keys, whose events identify them"
+            )
+            verdict = replace(verdict, valid="unknown", cause=cause)
+    violations += of_streams.values()
+    if violations:
+        return _invalid(verdict, violations, history)
+    if not any(one.revision for one in operations):
+        return replace(verdict, valid="unknown", cause="no operation succeeded: there is nothing to check")
+    return replace(verdict, notes=_notes(operations, watches)) if verdict.valid == "valid" else verdict
+
+
+def _replay(operations: Sequence[Operation], watches: Sequence[Watch], seconds: float) -> list[Violation]:
+    """Search for an order that explains everything. If there is none, blame the watches only if they are needed."""
+    observations, deliveries = Observations(operations), Deliveries(watches)
+    deadline_s = now_s() + seconds
+    violation = Replay(observations, deliveries, checks_watches=True, deadline_s=deadline_s).run()
+    if violation is None:
+        return []
+    if deliveries.last is None:
+        return [violation]
+    try:
+        without_watches = Replay(observations, deliveries, checks_watches=False, deadline_s=deadline_s)
+        return [without_watches.run(_BLAME_ATTEMPTS) or violation]
+    except BudgetError:
+        return [violation]
+
+
+def _invalid(verdict: Verdict, violations: Sequence[Violation], history: History) -> Verdict:
+    shown = sorted(violations, key=lambda one: one.at)[:_VIOLATIONS_SHOWN]
+    more = len(violations) - len(shown)
+    return replace(
+        verdict,
+        valid="invalid",
+        cause=None,
+        evidence=(
+            *(line for one in shown for line in one.lines(history)),
+            *([f"and {counted(more, 'more violation')}"] if more else []),
+        ),
+        at=tuple(sorted({one.at for one in violations})),
+        anomalies=dict(sorted(Counter(one.name for one in violations).items())),
+        figure=shown[0].figure(),
+    )
+
+
+def _notes(operations: Sequence[Operation], watches: Sequence[Watch]) -> tuple[str, ...]:
+    indeterminate = sum(one.call.status == "info" for one in operations)
+    events = sum(1 for watch in watches for _ in watch.events())
+    notes = [
+        f"{counted(len(operations), 'request')} ({indeterminate} indeterminate) linearizable in revision order",
+        f"{counted(len(watches), 'watch', 'watches')} with {counted(events, 'event')} checked against the watch "
+        "guarantees"
+        if watches
+        else "the report has no watches",
+    ]
+    if omitted := omitted_previous_values(watches):
+        notes.append(
+            f"{counted(omitted, 'event')} without the requested previous value, which a compaction permits"
+        )
+    return tuple(notes)

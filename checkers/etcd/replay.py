@@ -1,0 +1,413 @@
+"""Replays an etcd history in the order of its revisions, and compares every response with a model of the store.
+
+Theory of operation
+    Each response names the store's revision, and each revision is one change, so the only possible linearization is
+    known except for *gaps*: revisions that no acknowledged transaction created. The creator of a gap is a lease
+    revocation, or an indeterminate operation that was invoked before anything at that revision or later returned.
+
+    A depth-first search fills the gaps. Modification revisions and watch events usually leave one candidate, and the
+    search is then linear. A violation that cannot depend on any choice ends it at once. If all choices fail, the
+    violation at the highest revision is reported.
+
+    `checkers.etcd.timing` must have found no violation, since the order of acknowledged operations is taken as given.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from splitbrain.checkers.etcd.observations import Observations, Sighting
+from splitbrain.checkers.etcd.operations import Operation, Watch, content_text
+from splitbrain.checkers.etcd.schema import (
+    DELETE,
+    FIRST_REVISION,
+    PUT,
+    Command,
+    Condition,
+    KeyValue,
+    Range,
+    Result,
+    Txn,
+)
+from splitbrain.checkers.etcd.store import Change, Store
+from splitbrain.checkers.etcd.timing import returned_at
+from splitbrain.checkers.etcd.violations import Precedence, Violation
+from splitbrain.checkers.etcd.watches import Deliveries, agrees, effect_text, entry_text, pair_text
+from splitbrain.checkers.linear.problem import now_s
+
+#: Operations that one replay tries in gaps before its result is unknown.
+ATTEMPTS_MAX = 2_000_000
+
+
+class BudgetError(Exception):
+    """The search reached its bound; the message says where."""
+
+
+@dataclass(slots=True)
+class _Gap:
+    """A choice point: the revision, the store's mark before it, and the candidates that are left."""
+
+    revision: int
+    mark: int
+    candidates: Iterator[Operation]
+
+
+class Replay:
+    """One search for an order that explains the history.
+
+    Args:
+        observations: of the operations.
+        deliveries: of the watches. They always guide the search.
+        checks_watches: whether the order must explain the watches too.
+        deadline_s: the value of `now_s` at which the search gives up.
+    """
+
+    def __init__(
+        self, observations: Observations, deliveries: Deliveries, *, checks_watches: bool, deadline_s: float
+    ) -> None:
+        self._seen, self._deliveries, self._checks_watches = observations, deliveries, checks_watches
+        self._deadline_s = deadline_s
+        self._last = max(observations.last, deliveries.last[0] if checks_watches and deliveries.last else 0)
+        self._store = Store()
+        self._gaps: list[_Gap] = []
+        #: The operation and the changes of each revision so far, from the first change on.
+        self._order: list[tuple[Operation, list[Change]]] = []
+        self._used: set[Operation] = set()
+        self._attempts_left = 0
+        self._deepest: tuple[tuple[int, int], Violation] | None = None
+
+    @property
+    def _revision(self) -> int:
+        return FIRST_REVISION + len(self._order)
+
+    def run(self, attempts_max: int = ATTEMPTS_MAX) -> Violation | None:
+        """Return why no order explains the history, or None if one does.
+
+        Raises:
+            BudgetError: the search is undecided.
+        """
+        self._attempts_left = attempts_max
+        if violation := self._observe():
+            return violation
+        while self._revision < self._last:
+            revision = self._revision + 1
+            if writer := self._seen.writers.get(revision):
+                violation = self._advance(writer)
+                if violation is None:
+                    continue
+                if violation.is_certain:
+                    return violation
+                self._record(violation, (revision, 2))
+            else:
+                self._record(self._unexplained(revision), (revision, 0))
+                self._gaps.append(_Gap(revision, self._store.mark(), self._candidates(revision)))
+            if violation := self._choose():
+                return violation
+        return None
+
+    def _record(self, violation: Violation, depth: tuple[int, int]) -> None:
+        if self._deepest is None or depth > self._deepest[0]:
+            self._deepest = depth, violation
+
+    def _choose(self) -> Violation | None:
+        """Fill the latest gap that has a fitting candidate left; if none has, return the violation to report."""
+        while self._gaps:
+            gap = self._gaps[-1]
+            for candidate in gap.candidates:
+                self._rewind(gap)
+                if candidate in self._used:
+                    continue
+                self._attempts_left -= 1
+                if self._attempts_left < 0 or now_s() > self._deadline_s:
+                    raise BudgetError(f"revision {gap.revision} of {self._last}")
+                violation = self._advance(candidate)
+                if violation is None:
+                    return None
+                if violation.is_certain:
+                    return violation
+                if violation is not _NOT_A_CANDIDATE:
+                    self._record(violation, (gap.revision, 1 + (self._revision == gap.revision)))
+            self._gaps.pop()
+        assert self._deepest is not None, "a violation was recorded before the search backtracked"
+        return self._deepest[1]
+
+    def _rewind(self, gap: _Gap) -> None:
+        self._store.undo(gap.mark)
+        while self._revision >= gap.revision:
+            self._used.discard(self._order.pop()[0])
+
+    def _deadline(self, revision: int) -> float:
+        """Return the position in real time before which the creator of that revision was invoked."""
+        prover = self._seen.first_to_prove(revision)
+        return returned_at(prover) if prover else math.inf
+
+    def _candidates(self, revision: int) -> Iterator[Operation]:
+        """Yield the operations that may have created a revision, the likeliest first."""
+        seen, deadline = self._seen, self._deadline(revision)
+        required = [key for key, _ in seen.written.get(revision, ())]
+        effects = self._deliveries.effects(revision)
+        if self._checks_watches:
+            required += [key for key, content in effects if content is not None]
+        if not required:
+            observers = seen.observers.get(revision, ())
+            yield from (one for one in observers if one.request.lease_revoke and one.call.call < deadline)
+        pool = seen.indeterminate_by_key.get(required[0], []) if required else seen.indeterminate
+        count = bisect_left(pool, deadline, key=lambda one: one.call.call)
+        latest_first = (pool[index] for index in reversed(range(count)))
+        if effects and not self._checks_watches:
+            yield from sorted(latest_first, key=lambda one: effects.keys().isdisjoint(_possible_effects(one)))
+        else:
+            yield from latest_first
+
+    def _unexplained(self, revision: int) -> Violation:
+        """Describe a revision that nothing can have created."""
+        witness: Operation | Watch | None
+        what = f"shows that the store reached revision {revision}"
+        if sighting := next(iter(self._seen.written.get(revision, {}).values()), None):
+            witness, what = sighting.reader, _sighting_text(sighting)
+        elif self._checks_watches and (effects := self._deliveries.effects(revision)):
+            effect, witness = next(iter(effects.items()))
+            what = f"received {effect_text(effect)} at revision {revision}"
+        else:
+            witness = self._seen.first_to_prove(revision)
+            witness = witness or (self._deliveries.last[1] if self._deliveries.last else None)
+        assert witness is not None, "only revisions that something proves are replayed"
+        sentence = f"{witness.call.span} {what}, but no operation can have created that revision"
+        return Violation("unexplained revision", sentence, (witness,))
+
+    def _advance(self, writer: Operation) -> Violation | None:
+        """Let the operation create the next revision, and check everything that depends on that revision."""
+        store, revision = self._store, self._revision + 1
+        mark = store.mark()
+        if writer.request.lease_revoke:
+            store.revoke(writer.request.lease_revoke.id)
+        elif writer.call.status == "ok":
+            if violation := self._transaction(writer, revision):
+                return violation
+        elif writer.request.txn:
+            self._indeterminate(writer.request.txn, revision)
+        changes = store.changes_since(mark)
+        if revision not in self._seen.writers and (violation := self._misfit(writer, revision, changes)):
+            return violation
+        self._order.append((writer, changes))
+        self._used.add(writer)
+        watched = self._deliveries.violation(revision, writer, changes) if self._checks_watches else None
+        return self._observe() or watched
+
+    def _indeterminate(self, txn: Txn, revision: int) -> None:
+        store = self._store
+        commands = txn.branch(is_failure=not all(map(store.holds, txn.conditions or ())))
+        if any(one.type == PUT and one.put.lease and one.put.lease not in store.leases for one in commands):
+            return
+        for command in commands:
+            if command.type == PUT:
+                store.put(command.put, revision)
+            elif command.type == DELETE:
+                store.delete(command.delete.key)
+
+    def _misfit(self, writer: Operation, revision: int, changes: Sequence[Change]) -> Violation | None:
+        """Reject a candidate for a gap early, by what later operations saw."""
+        effects = {(change.key, change.after.content if change.after else None) for change in changes}
+        puts = {(change.key, None) for change in changes if change.after}
+        puts_seen = self._seen.written.get(revision, {}).keys()
+        delivered = self._deliveries.effects(revision).keys() if self._checks_watches else set()
+        if (
+            not changes
+            or (delivered and effects.isdisjoint(delivered))
+            or not all(one in (puts if one[1] is None else effects) for one in puts_seen)
+        ):
+            return _NOT_A_CANDIDATE
+        for change in changes:
+            if denial := self._seen.denial(change.key, revision):
+                if not puts_seen and not delivered:
+                    return _NOT_A_CANDIDATE
+                sentence = (
+                    f"{denial.reader.call.span} {_sighting_text(denial)} when the store was at revision "
+                    f"{denial.revision}, but {writer.call.span} changed that key at revision {revision}"
+                )
+                return Violation(
+                    "stale read", sentence, (writer, denial.reader), _missed(writer, denial.reader)
+                )
+        return None
+
+    def _observe(self) -> Violation | None:
+        """Check the operations that see the current revision without changing it, and apply their leases."""
+        store, revision = self._store, self._revision
+        observers = self._seen.observers.get(revision, ())
+        for one in observers:
+            violation = None
+            if one.request.range and one.response.range:
+                violation = self._read(one, one.request.range, one.response.range)
+            elif one.request.txn:
+                violation = self._transaction(one, revision)
+            elif one.request.lease_revoke:
+                for key in store.attached(one.request.lease_revoke.id):
+                    what = f"revoked lease {one.request.lease_revoke.id} without deleting its key {key}"
+                    return replace(self._wrong(one, "lease", key, what), is_certain=False)
+            if violation:
+                return violation
+        self._apply_leases(observers)
+        return None
+
+    def _apply_leases(self, observers: Sequence[Operation]) -> None:
+        """Apply the grants and revocations of the current revision, in the order of their invocations."""
+        grants = self._seen.indeterminate_grants
+        if grants:
+            previous = self._deadline(self._revision) if self._order else -1
+            low, high = (
+                bisect_left(grants, bound, key=lambda one: one.call.call)
+                for bound in (previous, self._deadline(self._revision + 1))
+            )
+            grants = grants[low:high]
+        steps = [(one.call.call, one) for one in (*grants, *observers) if not one.request.range]
+        for _, one in sorted(steps, key=lambda step: step[0]):
+            if one.request.lease_grant:
+                self._store.grant(one.request.lease_grant.id)
+            elif one.request.lease_revoke:
+                self._store.revoke(one.request.lease_revoke.id)
+
+    def _transaction(self, operation: Operation, revision: int) -> Violation | None:
+        """Run an acknowledged transaction, and compare each part of its response."""
+        txn, outcome = operation.request.txn, operation.response.txn
+        assert txn is not None, "the caller looked"
+        assert outcome is not None, "the reader rejects a response without an outcome"
+        if violation := self._conditions(operation, txn.conditions or (), has_failed=outcome.failure):
+            return violation
+        commands = txn.branch(is_failure=outcome.failure)
+        if len(commands) != len(outcome.results or ()):
+            sentence = (
+                f"{operation.call.span} has {len(outcome.results or ())} results for {len(commands)} commands"
+            )
+            return Violation("wrong result", sentence, (operation,), is_certain=True)
+        for command, result in operation.steps():
+            if violation := self._command(operation, command, result, revision):
+                return violation
+        return None
+
+    def _conditions(
+        self, operation: Operation, conditions: Sequence[Condition], *, has_failed: bool
+    ) -> Violation | None:
+        broken = [one for one in conditions if not self._store.holds(one)]
+        if bool(broken) == has_failed:
+            return None
+        if has_failed and len(conditions) != 1:
+            return Violation(
+                "wrong condition", f"{operation.call.span} failed, but its conditions held", (operation,)
+            )
+        condition = (broken or conditions)[0]
+        what = f"found its condition on {condition.key} {'false' if has_failed else 'true'}"
+        violation = self._wrong(operation, "wrong condition", condition.key, what)
+        return self._of_version(violation, condition.key) if condition.expected_version > 0 else violation
+
+    def _of_version(self, violation: Violation, key: str) -> Violation:
+        """A version counts the earlier writes of its key, so it may depend on any earlier choice."""
+        return replace(violation, is_certain=self._seen.is_determinate(key))
+
+    def _command(
+        self, operation: Operation, command: Command, result: Result, revision: int
+    ) -> Violation | None:
+        store = self._store
+        if command.type == PUT:
+            if command.put.lease and command.put.lease not in store.leases:
+                sentence = (
+                    f"{operation.call.span} attached {command.put.key} to lease {command.put.lease}, which did not "
+                    f"exist at revision {self._revision}"
+                )
+                return Violation("lease", sentence, (operation,))
+            store.put(command.put, revision)
+        elif command.type == DELETE:
+            key = command.delete.key
+            if result.deleted != (key in store.entries):
+                return self._wrong(
+                    operation, "wrong result", key, f"reported {result.deleted} deletions of {key}"
+                )
+            store.delete(key)
+        else:
+            return self._read(operation, command.range, result)
+        return None
+
+    def _read(self, operation: Operation, read: Range, result: Result) -> Violation | None:
+        keys, count = self._store.read(read)
+        entries, pairs = self._store.entries, result.kvs or []
+        for pair in pairs:
+            if pair.key not in entries or not agrees(pair, entries[pair.key], keys_only=read.keys_only):
+                return self._wrong_value(operation, pair)
+        returned = {pair.key for pair in pairs}  # a report does not record the sort order that was requested
+        for key in keys:
+            if key not in returned:
+                return self._wrong(operation, "missing key", key, f"did not return {key}")
+        if len(pairs) != len(keys):
+            sentence = f"{operation.call.span} returned a key twice, or one beyond its range or limit"
+            return Violation("wrong range", sentence, (operation,))
+        if result.count is not None and result.count != count:
+            sentence = f"{operation.call.span} counted {result.count} keys, but revision {self._revision} has {count}"
+            return Violation("wrong count", sentence, (operation,))
+        return None
+
+    def _wrong_value(self, operation: Operation, pair: KeyValue) -> Violation:
+        entry = self._store.entries.get(pair.key)
+        last = self._last_change(pair.key)
+        is_stale = last is not None and 0 < pair.mod_revision < last[0]
+        what = f"read {pair.key} as {pair_text(pair)}"
+        violation = self._wrong(operation, "stale read" if is_stale else "wrong value", pair.key, what)
+        if 0 < pair.mod_revision < self._seen.last_acknowledged(pair.key, self._revision):
+            return replace(violation, is_certain=True)
+        has_other_version = entry is not None and pair.version not in {0, entry.version}
+        return self._of_version(violation, pair.key) if has_other_version else violation
+
+    def _last_change(self, key: str) -> tuple[int, Operation] | None:
+        """Return the last revision so far that changed the key, and its creator."""
+        entry = self._store.entries.get(key)
+        newest = min(entry.mod_revision, self._revision) if entry else self._revision
+        for revision in range(newest, FIRST_REVISION, -1):
+            writer, changes = self._order[revision - FIRST_REVISION - 1]
+            if any(change.key == key for change in changes):
+                return revision, writer
+        return None
+
+    def _wrong(self, operation: Operation, name: str, key: str, what: str) -> Violation:
+        """Describe an operation that contradicts the state of a key."""
+        revision, last = self._revision, self._last_change(key)
+        state = f"at revision {revision} it was {entry_text(self._store.entries.get(key))}"
+        cause = f", after {last[1].call.span}" if last else ""
+        latest_gap = self._gaps[-1].revision if self._gaps else FIRST_REVISION
+        is_certain = self._seen.is_determinate(key) or latest_gap <= self._seen.last_acknowledged(
+            key, revision
+        )
+        return Violation(
+            name,
+            f"{operation.call.span} {what}, but {state}{cause}",
+            (last[1] if last else None, operation),
+            _missed(last[1], operation) if last and last[1] is not operation else (),
+            # With a limit, whether a key is returned also depends on the keys before it.
+            is_certain and not (name == "missing key" and _has_limit(operation)),
+        )
+
+
+_NOT_A_CANDIDATE = Violation("", "", ())
+
+
+def _has_limit(operation: Operation) -> bool:
+    reads = [operation.request.range, *(command.range for command, _ in operation.steps())]
+    return any(read is not None and read.limit > 0 for read in reads)
+
+
+def _missed(writer: Operation, reader: Operation) -> tuple[Precedence, ...]:
+    return Precedence(writer, reader, "revision"), Precedence(reader, writer, "missed")
+
+
+def _sighting_text(sighting: Sighting) -> str:
+    value = "" if sighting.content is None else f" = {content_text(sighting.content)}"
+    return f"saw {sighting.key}{value} with mod revision {sighting.mod_revision}"
+
+
+def _possible_effects(operation: Operation) -> Iterator[tuple[str, str | int | None]]:
+    txn = operation.request.txn
+    for command in (*txn.branch(is_failure=False), *txn.branch(is_failure=True)) if txn else ():
+        if command.type == PUT:
+            yield command.put.key, command.put.value.content
+        elif command.type == DELETE:
+            yield command.delete.key, None

@@ -1,0 +1,204 @@
+"""etcd's watch guarantees.
+
+`stream_violation` checks what one watch shows by itself: ordered, unique, atomic, bookmarkable, and its key filter.
+`Deliveries` compares watches with the changes of each revision: reliable, resumable, prev-kv and is-create.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from splitbrain.checkers.etcd.operations import Operation, Watch, content_text
+from splitbrain.checkers.etcd.schema import FIRST_REVISION, PUT, Content, KeyValue, WatchEvent
+from splitbrain.checkers.etcd.store import Change, Entry
+from splitbrain.checkers.etcd.violations import Precedence, Violation
+
+#: A key with its new value, or with None if it was deleted.
+Effect = tuple[str, Content | None]
+
+
+def stream_violation(watch: Watch) -> Violation | None:
+    """Return the first violation that shows in the responses of this watch alone."""
+    for guarantee, what in _stream_faults(watch):
+        return Violation(f"watch {guarantee}", f"{watch.call.span} received {what}", (watch,))
+    return None
+
+
+def _stream_faults(watch: Watch) -> Iterator[tuple[str, str]]:
+    seen: set[tuple[int, str]] = set()
+    last = bookmark = -1
+    start = max(watch.request.revision, FIRST_REVISION + 1)
+    for response in watch.responses:
+        last_of_earlier_batch = last
+        for event in response.events or ():
+            revision, text = event.revision, f"{effect_text(effect_of(event))} at revision {event.revision}"
+            broken = {
+                "filter": (not watch.request.matches(event.key), ", a key that it does not watch"),
+                "unique": ((revision, event.key) in seen, " twice"),
+                "ordered": (revision < last, f" after an event of revision {last}"),
+                "atomic": (
+                    revision == last_of_earlier_batch,
+                    " in a later response than the rest of that revision",
+                ),
+                "bookmarkable": (
+                    revision <= bookmark,
+                    f" after a progress notification for revision {bookmark}",
+                ),
+                "resumable": (revision < start, ", which is before the start of the watch"),
+            }
+            yield from ((name, text + how) for name, (is_broken, how) in broken.items() if is_broken)
+            seen.add((revision, event.key))
+            last = revision
+        if response.is_progress_notify:
+            if response.revision < max(last, bookmark):
+                what = f"a progress notification for revision {response.revision} after revision {max(last, bookmark)}"
+                yield "bookmarkable", what
+            bookmark = response.revision
+
+
+def effect_of(event: WatchEvent) -> Effect:
+    """Return what an event says happened."""
+    return event.key, event.value.content if event.type == PUT else None
+
+
+def effect_text(effect: Effect) -> str:
+    """Describe a put or a delete."""
+    key, content = effect
+    return f"delete {key}" if content is None else f"put {key} {content_text(content)}"
+
+
+def entry_text(entry: Entry | None) -> str:
+    """Describe the state of a key."""
+    if entry is None:
+        return "absent"
+    return f"{content_text(entry.content)} (mod revision {entry.mod_revision}, version {entry.version})"
+
+
+def pair_text(pair: KeyValue) -> str:
+    """Describe a key as it was returned."""
+    version = f", version {pair.version}" if pair.version else ""
+    return f"{content_text(pair.value.content)} (mod revision {pair.mod_revision}{version})"
+
+
+def agrees(pair: KeyValue, entry: Entry, *, keys_only: bool = False) -> bool:
+    """Whether everything that was recorded of a returned key matches its state."""
+    content = pair.value.content
+    return (
+        (content == entry.content or (keys_only and content == ""))
+        and pair.mod_revision in {0, entry.mod_revision}
+        and pair.version in {0, entry.version}
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _Coverage:
+    """The revisions from `first` to `last`, of which a watch must have received every matching change."""
+
+    watch: Watch
+    first: int
+    last: int
+    events: dict[int, list[WatchEvent]]
+    received_ns: dict[int, int]
+
+
+class Deliveries:
+    """What well-formed watches received, by revision.
+
+    Attributes:
+        last: the highest revision that any of them proves to exist, with that watch.
+    """
+
+    def __init__(self, watches: Sequence[Watch]) -> None:
+        self._coverages = [coverage for coverage in map(_coverage, watches) if coverage is not None]
+        self.last = max(
+            ((one.last, one.watch) for one in self._coverages), key=lambda one: one[0], default=None
+        )
+        self._effects: dict[int, dict[Effect, Watch]] = {}
+        for coverage in self._coverages:
+            for revision, events in coverage.events.items():
+                for event in events:
+                    self._effects.setdefault(revision, {}).setdefault(effect_of(event), coverage.watch)
+        self._starting: dict[int, list[_Coverage]] = {}
+        for coverage in self._coverages:
+            self._starting.setdefault(coverage.first, []).append(coverage)
+        self._active: dict[int, list[_Coverage]] = {FIRST_REVISION: []}
+
+    def effects(self, revision: int) -> dict[Effect, Watch]:
+        """Return the changes that any watch received for that revision, each with one such watch."""
+        return self._effects.get(revision, {})
+
+    def violation(self, revision: int, writer: Operation, changes: Sequence[Change]) -> Violation | None:
+        """Compare the watches with the changes of a revision. The revision before must have been compared."""
+        if revision not in self._active:
+            candidates = (*self._active[revision - 1], *self._starting.get(revision, ()))
+            self._active[revision] = [one for one in candidates if one.last >= revision]
+        for coverage in self._active[revision]:
+            watch = coverage.watch
+            expected = [change for change in changes if watch.request.matches(change.key)]
+            for guarantee, what in _delivery_faults(coverage, revision, writer, expected):
+                arrows = (Precedence(writer, watch, "event"),)
+                return Violation(f"watch {guarantee}", f"{watch.call.span} {what}", (writer, watch), arrows)
+        return None
+
+
+def _coverage(watch: Watch) -> _Coverage | None:
+    first, last = watch.request.revision, 0
+    events: dict[int, list[WatchEvent]] = {}
+    received_ns = {}
+    for response in watch.responses:
+        for event in response.events or ():
+            events.setdefault(event.revision, []).append(event)
+            received_ns[event.revision] = response.time
+            first, last = first if first > 0 else event.revision, event.revision
+        if response.is_progress_notify:
+            first, last = first if first > 0 else response.revision + 1, response.revision
+    return _Coverage(watch, max(first, FIRST_REVISION + 1), last, events, received_ns) if last else None
+
+
+def _delivery_faults(
+    coverage: _Coverage, revision: int, writer: Operation, changes: Sequence[Change]
+) -> Iterator[tuple[str, str]]:
+    events, span = coverage.events.get(revision, []), writer.call.span
+    expected = Counter((change.key, change.after.content if change.after else None) for change in changes)
+    received = Counter(map(effect_of, events))
+    for effect in received - expected:
+        yield "reliable", f"received {effect_text(effect)} at revision {revision}, which {span} did not do"
+    for effect in expected - received:
+        missed = f"never received {effect_text(effect)}, which {span} did at revision {revision}"
+        if events:
+            yield "atomic", f"{missed}, although it received other events of that revision"
+        elif not coverage.events or revision > max(coverage.events):
+            yield (
+                "bookmarkable",
+                f"{missed}, although it was notified of progress to revision {coverage.last}",
+            )
+        elif revision < min(coverage.events) and coverage.watch.request.revision > 0:
+            yield "resumable", f"{missed}; its first event is of revision {min(coverage.events)}"
+        else:
+            yield "reliable", f"{missed}, although it received later events"
+    if 0 < coverage.received_ns.get(revision, 0) < writer.call.invoke.time_ns:
+        yield "reliable", f"received revision {revision} before {span}, which created it, was invoked"
+    previous = {change.key: change.before for change in reversed(changes)}
+    for event in events:
+        before = previous[event.key]
+        if event.is_create is not None and event.is_create != (before is None):
+            claim = f"{'a' if event.is_create else 'not a'} creation"
+            yield (
+                "is-create",
+                f"was told that revision {revision} is {claim} of {event.key}, which was {entry_text(before)}",
+            )
+        if event.prev_value is not None and (before is None or not agrees(event.prev_value, before)):
+            claim = f"{event.key} was {pair_text(event.prev_value)} before revision {revision}"
+            yield "prev-kv", f"was told that {claim}, but it was {entry_text(before)}"
+
+
+def omitted_previous_values(watches: Sequence[Watch]) -> int:
+    """Count the events that lack a requested previous value, which etcd permits after a compaction."""
+    return sum(
+        event.prev_value is None and (event.is_create is False or event.type != PUT)
+        for watch in watches
+        if watch.request.with_prev_kv
+        for event in watch.events()
+    )
