@@ -263,7 +263,12 @@ class _Shape:
             if model != level
         ]
         choice = self._plain(CheckerCall(name, {"model": level}), "", *weaker)
-        if name == "list-append" or self.history.format == "plume":
+        if self.history.format == "plume":
+            causal = Rival(
+                CheckerCall(name, {"model": "causal"}), "if that is the isolation level", "unknown"
+            )
+            return replace(choice, rivals=(*choice.rivals, causal))
+        if name == "list-append":
             return choice
         first = next(op.value for op in _invocations(self.history) if op.value)
         if str(first[0][0]).removeprefix(":") in {"read", "write"} and self._repeats_values():

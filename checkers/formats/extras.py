@@ -137,13 +137,16 @@ class _Fields:
         #: The outcomes by the user's mapping. They are applied with the others, since an unknown one goes first.
         self.mapped: dict[str, dict[int, str]] = {}
         self.clients = [place for place, op in enumerate(lines) if is_client(op)]
+        self._ok = self.clients
         self.columns = {name.removeprefix(RESERVED): column for name, column in columns.items()}
         errors = [op.error if op.type == "ok" and outcome_of(op.error) != "ok" else None for op in lines]
         if any(errors):
             self.columns.setdefault("error", errors)
 
     def _answered(self) -> list[int]:
-        return [place for place in self.clients if self.lines[place].type == "ok"]
+        lines = self.lines
+        self._ok = [place for place in self._ok if lines[place].type == "ok"]
+        return self._ok
 
     @cached_property
     def _written(self) -> set[Hashable]:
@@ -491,6 +494,7 @@ class _Fields:
                 self.lines[place] = replace(op, f=VERSIONED_PUT, value=[op.value, expected[place]])
             elif op.f in WRITES:
                 self.lines[place] = _versioned_answer(op)
+        self._ok = self.clients  # a refused put is an answer now
 
     # -- the others ---------------------------------------------------------------------------------------------
 
@@ -498,7 +502,7 @@ class _Fields:
         """Rule 3."""
         answered = self._answered()
         for name, column in self.columns.items():
-            if vocabulary.is_annotation(name):
+            if vocabulary.is_annotation(name) or self._is_constant(name):
                 yield Unused(f"the field {name}")
                 continue
             place, mappings = self._as_outcome(name, answered)
@@ -515,6 +519,16 @@ class _Fields:
             yield Unused(
                 self._subject(name, place), overturns, tuple(mappings), field_options([f"ignore={name}"])
             )
+
+    def _is_constant(self, name: str) -> bool:
+        """Whether every line has the same text or number, and the name does not suggest an error or a version."""
+        column = self.columns[name]
+        is_plain = (
+            type(column[0]) in {str, int}
+            and not vocabulary.is_error_name(name)
+            and not self._as_version(name)
+        )
+        return is_plain and _plain_outcome(name, column[0]) is None and column.count(column[0]) == len(column)
 
     def _is_known_early(self, column: Sequence[Any]) -> bool:
         """Whether the field already varies on invocations, so that it cannot describe how they ended."""

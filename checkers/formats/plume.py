@@ -3,23 +3,30 @@
 Rules of this module
     1. Every key starts at 0. The transaction -1 holds the writes that were aborted.
     2. The transactions of a session are in the order of their first lines. There is no order between sessions.
-    3. Evidence names a transaction by twice its place in that order.
 """
 
 from __future__ import annotations
 
+import heapq
 import re
+from collections.abc import Sequence
+from graphlib import CycleError, TopologicalSorter
+from itertools import pairwise
 from typing import Any
 
 from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
 from splitbrain.checkers.formats.reading import Reading, Told
 from splitbrain.checkers.formats.unpack import text_of
-from splitbrain.checkers.history import HistoryError, Op
+from splitbrain.checkers.history import HistoryError, Op, OpType
 
 FORMAT = "plume"
 
 _EVENT = re.compile(r"\s*([rw])\(\s*(-?\d+)\s*,\s*(-?\d+)\s*,\s*(-?\d+)\s*,\s*(-?\d+)\s*\)\s*")
 _ABORTED = -1
+
+#: A transaction: its session and its number.
+_Name = tuple[int, int]
+_Steps = dict[_Name, list[list[Any]]]
 
 
 def is_plume(text: str) -> bool:
@@ -35,8 +42,8 @@ def read_plume(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> 
     """
     if mapping.sources:
         raise HistoryError(f"{source}: Plume's format has no named fields: leave out --field")
-    steps: dict[tuple[int, int], list[list[Any]]] = {}
-    first_lines: dict[tuple[int, int], int] = {}
+    steps: _Steps = {}
+    first_lines: dict[_Name, int] = {}
     for number, line in enumerate(text_of(data, source).split("\n"), 1):
         match = _EVENT.fullmatch(line)
         if match is None:
@@ -48,15 +55,66 @@ def read_plume(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> 
         key, value, session, transaction = map(int, match.groups()[1:])
         steps.setdefault((session, transaction), []).append([match[1], key, value])
         first_lines.setdefault((session, transaction), number)
-    lines: list[Op] = []
-    for (session, transaction), done in steps.items():
-        asked = [[f, key, None if f == "r" else value] for f, key, value in done]
-        lines.append(Op(len(lines), 0, session, "invoke", "txn", None, asked))
-        if transaction == _ABORTED:
-            lines.append(Op(len(lines), 0, session, "fail", "txn", None, asked))
-        else:
-            lines.append(Op(len(lines), 0, session, "ok", "txn", None, done))
-    numbers = list(first_lines.values())
+    order = _likely_order(steps)
+    lines, owners = _lines(order, steps)
+    numbers = [first_lines[name] for name in owners]
     return Reading(
-        lines, FORMAT, where=lambda place: f"line {numbers[place // 2]}", regular=True, told=Told(initial=0)
+        lines, FORMAT, where=lambda place: f"line {numbers[place]}", regular=True, told=Told(initial=0)
     )
+
+
+def _likely_order(steps: _Steps) -> list[_Name]:
+    """Guess the order of commits: that of the file, or sessions side by side if it lists them one after another.
+
+    A transaction is put after those that it reads from, where possible. The guess only makes the check faster.
+    """
+    sessions: dict[int, list[_Name]] = {}
+    for name in steps:
+        sessions.setdefault(name[0], []).append(name)
+    rank = {name: float(place) for place, name in enumerate(steps)}
+    if sum(one[0] != other[0] for one, other in pairwise(steps)) < 2 * len(sessions):
+        rank = {name: place / len(names) for names in sessions.values() for place, name in enumerate(names)}
+    writers = {(key, value): name for name, done in steps.items() for f, key, value in done if f == "w"}
+    before = {
+        name: {writers.get((key, value), name) for f, key, value in done if f == "r"} - {name}
+        for name, done in steps.items()
+    }
+    for names in sessions.values():
+        for earlier, later in pairwise(names):
+            before[later].add(earlier)
+    sorter = TopologicalSorter(before)
+    try:
+        sorter.prepare()
+    except CycleError:
+        return list(steps)
+    ready: list[tuple[float, _Name]] = []
+    order = []
+    while sorter.is_active():
+        for name in sorter.get_ready():
+            heapq.heappush(ready, (rank[name], name))
+        order.append(heapq.heappop(ready)[1])
+        sorter.done(order[-1])
+    return order
+
+
+def _lines(order: Sequence[_Name], steps: _Steps) -> tuple[list[Op], list[_Name]]:
+    """Return the lines and their transactions. Each is invoked as soon as the one before it in its session ends."""
+    waiting: dict[int, list[_Name]] = {}
+    for name in reversed(order):
+        waiting.setdefault(name[0], []).append(name)
+    lines: list[Op] = []
+    owners: list[_Name] = []
+
+    def add(name: _Name, kind: OpType) -> None:
+        done = steps[name]
+        value = done if kind == "ok" else [[f, key, None if f == "r" else value] for f, key, value in done]
+        lines.append(Op(len(lines), 0, name[0], kind, "txn", None, value))
+        owners.append(name)
+
+    for session in sorted(waiting):
+        add(waiting[session].pop(), "invoke")
+    for name in order:
+        add(name, "fail" if name[1] == _ABORTED else "ok")
+        if waiting[name[0]]:
+            add(waiting[name[0]].pop(), "invoke")
+    return lines, owners

@@ -8,7 +8,8 @@ Theory of operation
     the rule is direct: a read contains every append to its key among its causes.
 
 Rules of this module
-    1. The history has passed ``strong-session-read-atomic``, so values are unique and every read has one writer.
+    1. The single reads have been checked, so values are unique and every read has one writer. Lists have also passed
+       `BASE`, which checks the order of their elements.
     2. A transaction of unknown outcome counts only if it was read from, and does not cause the next of its process.
 """
 
@@ -33,7 +34,7 @@ from splitbrain.checkers.transactions.graph import find_cycle, sorted_by
 from splitbrain.checkers.verdict import Verdict
 
 MODEL = "causal"
-#: The model that is checked first; causal consistency implies it.
+#: Causal consistency implies this model, and rules out the same anomalies of single reads.
 BASE = "strong-session-read-atomic"
 #: Transactions times processes.
 CLOCK_ENTRIES_MAX = 50_000_000
@@ -42,7 +43,7 @@ _ANOMALY = "causality-violation"
 
 
 def with_causality(verdict: Verdict, history: History) -> Verdict:
-    """Turn a valid verdict of `BASE` into the verdict of causal consistency."""
+    """Turn a valid verdict by rule 1 into the verdict of causal consistency."""
     order = _CausalOrder(without_retried(transactions_of(history)))
     if len(order.nodes) * len(order.sessions) > CLOCK_ENTRIES_MAX:
         cause = (

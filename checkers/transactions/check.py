@@ -133,18 +133,44 @@ def check_transactions(
     names = model.split("+")
     bases = [causal.BASE if name == causal.MODEL else name for name in names]
     allowed = anomalies_named(filter(None, allow.split("+")))
-    if history.format == "plume" and any(is_model(name) and level_of(name).extra == 2 for name in bases):
-        cause = f"{model} needs real time, which Plume's format does not have: choose a strong-session model"
-        return Verdict(valid="unknown", checker=checker, model=model, cause=cause)
     if allowed and causal.MODEL in names:
         raise CheckerCallError("the option allow does not go with the model causal: leave one of them out")
-    verdict = check_models(history, ["+".join(bases)], checker, data, allowed=allowed, seconds=seconds)[0]
+    has_real_time = history.format != "plume"
+    if not has_real_time and causal.MODEL not in names and all(map(is_model, names)):
+        verdict = _decide_without_real_time(history, names, checker, data)
+        if verdict is not None:
+            return verdict
+    (verdict,) = check_models(
+        history,
+        ["+".join(bases)],
+        checker,
+        data,
+        notes=has_real_time,
+        allowed=allowed,
+        seconds=seconds,
+        searches=names != [causal.MODEL] or data.write == "append",
+    )
     if causal.MODEL not in names:
         return verdict
     notes = tuple(note.replace(causal.BASE, causal.MODEL) for note in verdict.notes)
     verdict = replace(verdict, model=" and ".join(names), notes=notes)
     with collector_paused():
         return causal.with_causality(verdict, history) if verdict.valid == "valid" else verdict
+
+
+def _decide_without_real_time(
+    history: History, models: Sequence[str], checker: str, data: type[Data]
+) -> Verdict | None:
+    """Return the verdict if it needs no search, which is slow when real time does not suggest an order."""
+    levels = list(map(level_of, models))
+    names = " and ".join(models)
+    if any(level.extra == 2 for level in levels):
+        cause = f"{names} needs real time, which Plume's format does not have: choose a strong-session model"
+        return Verdict(valid="unknown", checker=checker, model=names, cause=cause)
+    if any(level.kind > Kind.ATOMIC for level in levels):
+        return None
+    stronger = check_transactions(history, causal.MODEL, checker, data)
+    return replace(stronger, model=names) if stronger.valid == "valid" else None
 
 
 def check_models(
@@ -156,10 +182,11 @@ def check_models(
     notes: bool = True,
     allowed: frozenset[str] = frozenset(),
     seconds: float = math.inf,
+    searches: bool = True,
 ) -> list[Verdict]:
     """The verdict of `check_transactions` for each of some models; the history is read once.
 
-    Without `notes` nothing is said of what a model allows.
+    Without `notes` nothing is said of what a model allows. Without `searches` only single reads are checked.
     """
     for model in models:
         for one in model.split("+"):
@@ -180,7 +207,7 @@ def check_models(
                 checker,
                 data,
                 known,
-            ).verdict(notes=notes, allowed=allowed, seconds=seconds)
+            ).verdict(notes=notes, allowed=allowed, seconds=seconds, searches=searches)
             for place, model in enumerate(models, 1)
         ]
 
@@ -229,7 +256,12 @@ class _Check:
         self.figures: dict[str, Any] = {}
 
     def verdict(
-        self, *, notes: bool = True, allowed: frozenset[str] = frozenset(), seconds: float = math.inf
+        self,
+        *,
+        notes: bool = True,
+        allowed: frozenset[str] = frozenset(),
+        seconds: float = math.inf,
+        searches: bool = True,
     ) -> Verdict:
         """The whole check."""
         self.meter.deadline_s = time.process_time() + seconds
@@ -240,7 +272,7 @@ class _Check:
             self.data.look(place)
         if wrong:
             self.data.look_at_keys()
-        levels = dict.fromkeys(map(level_of, self.models))
+        levels = dict.fromkeys(map(level_of, self.models if searches else ()))
         undecided: NotDecided | None = None
         ruled_out = frozenset[str]().union(*map(forbids, self.models)) - allowed
         if any(name.startswith(CYCLES) for name in allowed):
@@ -251,7 +283,7 @@ class _Check:
             except NotDecided as bound:
                 undecided = bound
         bad = {name: found for name, found in self.findings.examples.items() if name in ruled_out}
-        if notes and not bad and _STRONGEST not in levels:
+        if notes and searches and not bad and _STRONGEST not in levels:
             self._look_for_allowed()
         return self._judged(bad, undecided, ruled_out, allowed)
 

@@ -27,7 +27,9 @@ def random_transactions(rng):
     """Each transaction reads recent versions of some keys, and then writes others."""
     versions, transactions = {0: [0], 1: [0]}, []
     for number in range(1, rng.randint(4, 6) + 1):
-        reads = [("r", key, rng.choice(versions[key][-3:])) for key in rng.sample([0, 1], rng.randint(0, 1))]
+        reads = [
+            ("r", key, rng.choice(versions[key][-3:])) for key in rng.choices([0, 1], k=rng.randint(0, 2))
+        ]
         writes = [("w", key, number) for key in rng.sample([0, 1], rng.randint(not reads, 1))]
         for _, key, value in writes:
             versions[key].append(value)
@@ -62,13 +64,22 @@ def is_causal(transactions):
     )
 
 
-@pytest.mark.parametrize("count", [400, pytest.param(20_000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [400, pytest.param(5000, marks=pytest.mark.long)])
 def test_causal_consistency_is_that_of_the_definition(count):
     seen = Counter()
     for seed in range(count):
         transactions = random_transactions(random.Random(seed))
         verdict = check(plume(transactions), "causal")
         assert verdict.valid == ("valid" if is_causal(transactions) else "invalid"), (seed, verdict.lines())
+        if verdict.valid == "valid":  # the search agrees that the weaker model holds
+            assert (
+                check(
+                    plume(transactions).lines,
+                    checkers="rw-register:model=strong-session-read-atomic",
+                    initial=0,
+                ).valid
+                == "valid"
+            )
         seen[verdict.valid, "causality-violation" in verdict.anomalies] += 1
     assert len(seen) == 3, seen
 
