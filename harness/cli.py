@@ -7,30 +7,38 @@ Whatever the user can get wrong ends in one sentence on standard error, never in
 from __future__ import annotations
 
 import argparse
+import difflib
 import io
 import os
+import re
 import sys
+import textwrap
 import traceback
 from collections.abc import Sequence
+from pathlib import Path
 from typing import NoReturn
 
 import splitbrain
 from splitbrain.harness import out_of_memory
-from splitbrain.harness.commands import COMMANDS, NOT_BEGUN, load
+from splitbrain.harness.commands import COMMANDS, GROUPS, NOT_BEGUN, completion, load
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_INTERNAL, EXIT_UNKNOWN, SplitbrainError
 from splitbrain.harness.interrupts import terminated_as_interrupted
 from splitbrain.harness.platforms import PORTABLE_COMMANDS, require_unix
 from splitbrain.harness.terminal import EscapingStream, escaped_output, write_error
 
 DESCRIPTION = """\
-Find consistency bugs in distributed systems: drive clients against a cluster, break it on purpose, record every
-operation, and decide whether a correct system could have produced the history. Every run is fixed by its seed.
+Find consistency bugs in distributed systems: run clients against a cluster,
+inject faults, record every operation, and check whether a correct system could
+have produced the history.
 """
 EXIT_CODES_HELP = (
-    "exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments or input, 255 internal or set-up error"
+    "Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments or input, 255 internal or setup error."
 )
 
-#: Commands that make one run; once there is something of it, they say themselves where it is kept.
+HELP_WIDTH = 79
+LATEST = Path("latest")  # in place of a run directory: the newest run of the default store
+
+#: These commands report an interruption themselves once they have recorded something.
 _OF_ONE_RUN = frozenset({"run", "replay"})
 
 
@@ -38,24 +46,53 @@ class _Parser(argparse.ArgumentParser):
     """argparse leaves with 2 on bad usage, which is our `unknown`."""
 
     def error(self, message: str) -> NoReturn:
+        unknown = re.match(r"argument COMMAND: invalid choice: '(.*?)'", message)
+        if unknown and self.prog == "splitbrain":
+            close = difflib.get_close_matches(unknown[1], COMMANDS, n=1)
+            message = f"unknown command {unknown[1]!r}" + (f" (did you mean {close[0]!r}?)" if close else "")
         write_error(f"{self.prog}: {message}; see {self.prog} --help")
         sys.exit(EXIT_BAD_INPUT)
 
 
 def parser(names: Sequence[str] = tuple(COMMANDS)) -> argparse.ArgumentParser:
-    """The command line, with the options of these commands: those of others cost the time to import them."""
-    top = _Parser(prog="splitbrain", description=DESCRIPTION, epilog=EXIT_CODES_HELP)
+    """Build the parser with the options of these commands; each command costs the time to import it."""
+    top = _Parser(
+        prog="splitbrain",
+        usage="%(prog)s COMMAND [OPTION ...]",
+        description=DESCRIPTION + "".join(map(_listing, GROUPS)),
+        epilog=textwrap.fill(
+            f"`splitbrain COMMAND --help` lists a command's options. {EXIT_CODES_HELP}", HELP_WIDTH
+        ),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     top.add_argument("--version", action="version", version=f"splitbrain {splitbrain.__version__}")
-    subs = top.add_subparsers(dest="command", metavar="COMMAND", required=True, parser_class=_Parser)
+    top.add_argument(
+        "--completion",
+        choices=completion.SHELLS,
+        action=completion.PrintScript,
+        help="print a shell completion script",
+    )
+    subs = top.add_subparsers(
+        dest="command",
+        metavar="COMMAND",
+        required=True,
+        parser_class=_Parser,
+        prog="splitbrain",
+        help=argparse.SUPPRESS,
+    )
     only = names if len(names) == 1 and names[0] in COMMANDS else COMMANDS
     for name in only:
         summary = COMMANDS[name]
-        sub = subs.add_parser(name, help=summary, description=summary, epilog=EXIT_CODES_HELP)
+        sub = subs.add_parser(name, description=summary, epilog=EXIT_CODES_HELP)
         if name in names:
             command = load(name)
             command.add_arguments(sub)
             sub.set_defaults(main=command.main)
     return top
+
+
+def _listing(group: str) -> str:
+    return f"\n{group}:\n" + "".join(f"    {name:<11}{summary}\n" for name, summary in GROUPS[group].items())
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -68,7 +105,11 @@ def main(argv: Sequence[str] | None = None) -> int:
         with terminated_as_interrupted():
             if given and given[0] in COMMANDS and given[0] not in PORTABLE_COMMANDS:
                 require_unix(f"the command `{given[0]}`")
+            if (typed := completion.typed_words()) is not None:
+                completion.complete(parser(typed[1:2] if len(typed) > 2 else ()))
             args = parser(given[:1]).parse_args(given)
+            if getattr(args, "run_dir", None) == LATEST and not LATEST.exists():
+                args.run_dir = Path("store") / LATEST
             with escaped_output():
                 code: int = args.main(args)
     except SplitbrainError as error:
@@ -76,10 +117,10 @@ def main(argv: Sequence[str] | None = None) -> int:
     except KeyboardInterrupt:
         return _say(NOT_BEGUN if _OF_ONE_RUN.intersection(given[:1]) else "interrupted", EXIT_UNKNOWN)
     except BrokenPipeError:
-        # The reader of our output has gone (`splitbrain bugs | head`): nobody is left to tell.
+        # The reader of our output has gone (`splitbrain bugs | head`): there is no way to report it.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return EXIT_INTERNAL
-    except Exception as error:  # noqa: BLE001 - our own bug: say so, with what is needed to mend it
+    except Exception as error:  # noqa: BLE001 - our own bug: print the traceback
         return _on_unexpected(error, as_json="--json" in given)
     return code
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
@@ -10,7 +9,7 @@ from splitbrain.checkers.catalogue import CheckerCall
 from splitbrain.checkers.models import Model, model_by_name
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
-from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.errors import ConfigError, unknown_name
 from splitbrain.harness.systems.base import Driver, RevisionDriver
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.workloads.base import Workload
@@ -51,7 +50,7 @@ def resolve(config: Config) -> Components:
     requested = workloads.checkers_of(config)
     system = system_of(config)
     if config.bug is not None and config.bug not in system.bugs:
-        raise ConfigError(unknown_bug(config.bug, system.bugs))
+        raise ConfigError(unknown_name("bug", config.bug, system.bugs))
     checkers = requested
     contract = workloads.contract_of(config.workload)
     if isinstance(system, RevisionDriver) and (reads := system.numbers(contract)) is not None:
@@ -64,8 +63,3 @@ def resolve(config: Config) -> Components:
     return Components(
         config, system, workload, contract, workloads.settings_of(config), model, checkers, names
     )
-
-
-def unknown_bug(name: str, known: Iterable[str]) -> str:
-    """Return the error message for a seeded bug that the system does not have."""
-    return f"unknown bug {name!r}; `splitbrain bugs` lists them: {', '.join(known)}"

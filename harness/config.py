@@ -9,6 +9,7 @@ splitbrain.harness.errors.ConfigError: rate is -1.0; give a number above 0, in o
 
 from __future__ import annotations
 
+import contextlib
 import math
 import os
 import re
@@ -29,7 +30,7 @@ OPERATIONS_MAX = 5_000_000
 FILE_NAME_BYTES_MAX = 255
 LATE_MAX = 10
 SCENARIO_S_MAX = 1_000_000
-_UNITS_S = {"": 1.0, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86_400.0}
+_UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 VIA = ("nodes", "leader", "lb", "mixed", "own")
 Depth: TypeAlias = Literal["fast", "whole"]
 
@@ -369,17 +370,21 @@ def _validate_checks(config: Config) -> None:
         )
 
 
+def parse_duration(text: str, unit: str) -> float:
+    """Convert a duration such as 30s to this unit, which a bare number has; raise `ValueError` if it is malformed."""
+    suffix = next((suffix for suffix in _UNITS_MS if text.endswith(suffix)), None)
+    if suffix is None:
+        return float(text)
+    return round(float(text.removesuffix(suffix)) * _UNITS_MS[suffix] / _UNITS_MS[unit], 9)
+
+
 def seconds(text: str, what: str) -> float:
-    """A time as people type it.
+    """Parse a positive duration, or raise a `ConfigError` that names `what`.
 
     >>> seconds("90s", "budget"), seconds("2h", "budget")
     (90.0, 7200.0)
-
-    Raises:
-        ConfigError: it is none.
     """
-    match = re.fullmatch(r"(\d+(?:\.\d+)?)([smhd]?)", text)
-    found = float(match[1]) * _UNITS_S[match[2]] if match else 0.0
-    if not 0 < found < math.inf:
-        raise ConfigError(f"{what} is {text!r}; give a time as in 90s, 10m or 2h")
-    return found
+    with contextlib.suppress(ValueError):
+        if 0 < (value := parse_duration(text, "s")) < math.inf:
+            return value
+    raise ConfigError(f"{what} is {text!r}; give a time as in 90s, 10m or 2h")

@@ -6,6 +6,8 @@ and leaves with the class's exit code.
 
 from __future__ import annotations
 
+import difflib
+from collections.abc import Iterable
 from typing import Literal
 
 EXIT_VALID = 0
@@ -75,3 +77,14 @@ class Interrupted(SplitbrainError):
     """The user pressed Ctrl-C; what was recorded so far is kept and checked."""
 
     exit_code = EXIT_UNKNOWN
+
+
+def unknown_name(thing: str, name: str, known: Iterable[str]) -> str:
+    """Return the message for a name that the command `splitbrain THINGs` does not list.
+
+    >>> unknown_name("bug", "stale-reed", ["stale-read", "vote-twice"])
+    "unknown bug 'stale-reed'; did you mean 'stale-read'? See `splitbrain bugs`"
+    """
+    close = difflib.get_close_matches(name, list(known), n=1)
+    hint = f"did you mean {close[0]!r}? See" if close else "see"
+    return f"unknown {thing} {name!r}; {hint} `splitbrain {thing}s`"

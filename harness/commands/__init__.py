@@ -11,31 +11,45 @@ import importlib
 from collections.abc import Mapping
 from typing import Protocol, cast
 
-#: Every command, with what it does.
-COMMANDS: Mapping[str, str] = {
-    "run": "run a workload against a cluster under faults, and check the history",
-    "sweep": "run many seeds on all cores; keep failures and group them",
-    "nightly": "run saved failures, then fresh seeds of your suites within a time budget; write reports for CI",
-    "failures": "keep saved failures between CI jobs with git, also on a protected branch",
-    "store": "list, show, tidy up, export and verify stored runs",
-    "serve": "show runs, failures and nights in a browser",
-    "check": "check recorded histories, also of Jepsen, Elle, Knossos, Maelstrom and Porcupine",
-    "replay": "run a stored plan again, and compare the histories",
-    "report": "make the page of a stored run again (HTML)",
-    "plot": "draw latencies, rates and faults of a stored run over time (SVG)",
-    "shrink": "reduce a failing run to the steps that matter, and tell its story",
-    "sim": "run your own asyncio program in the simulator: splitbrain sim run MODULE:FACTORY",
-    "maelstrom": "test a node that speaks Maelstrom's protocol, with Maelstrom's flags",
-    "init": "write an adapter for your database to fill in, with its test and a nightly job",
-    "verify": "test the adapter for your database against the real system",
-    "hunt": "measure how soon a plain sweep finds each seeded bug",
-    "bugs": "list the seeded bugs, for `splitbrain run --bug NAME`",
-    "workloads": "list the workloads and their options, for `splitbrain run --workload NAME --option NAME=VALUE`",
-    "warmup": "compile the fast checkers ahead of time",
-    "doctor": "say which clusters and faults this machine supports; remove leftovers of killed runs",
-    "images": "build the images for --cluster docker: a node, and the load balancer",
+#: The commands with their summaries, grouped as in `splitbrain --help`.
+GROUPS: Mapping[str, Mapping[str, str]] = {
+    "run tests": {
+        "run": "run a workload on a cluster under faults, and check the history",
+        "sweep": "run many seeds in parallel; store and group the failures",
+        "nightly": "recheck saved failures, then run new seeds within a time budget",
+        "sim": "run an asyncio program in the deterministic simulator",
+        "maelstrom": "test a node that speaks Maelstrom's protocol",
+    },
+    "check histories and investigate failures": {
+        "check": "check histories, including those of Jepsen, Elle and Porcupine",
+        "replay": "run a stored run or a saved failure again",
+        "shrink": "reduce a failing run to a minimal one, and print its timeline",
+        "report": "write the HTML report of a run or a history",
+        "plot": "plot the latency, throughput and faults of a run (SVG)",
+    },
+    "manage results": {
+        "store": "list, prune, export and verify stored runs",
+        "serve": "browse runs, failures and nightly results",
+        "failures": "keep saved failures between CI jobs with git",
+    },
+    "test your database": {
+        "init": "create an adapter template, its test and a nightly CI job",
+        "verify": "test an adapter against the real system",
+    },
+    "list what is available": {
+        "systems": "list the databases that have an adapter",
+        "workloads": "list the workloads and their options",
+        "faults": "list the kinds of fault",
+        "bugs": "list the seeded bugs of the Raft store",
+    },
+    "set up and measure": {
+        "doctor": "show which clusters and faults this machine supports",
+        "images": "build the images for --cluster docker",
+        "warmup": "compile the fast checkers ahead of time",
+        "hunt": "measure how soon a sweep finds each seeded bug",
+    },
 }
-
+COMMANDS: Mapping[str, str] = {name: summary for group in GROUPS.values() for name, summary in group.items()}
 
 #: What to say of a run that was interrupted too early.
 NOT_BEGUN = "interrupted before the run began; nothing was recorded"

@@ -14,18 +14,16 @@ import argparse
 import itertools
 import json
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from random import Random
 
 import msgspec
-from rich.table import Table
 
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters import CLUSTERS, abilities, compose, docker, leftovers, local, machine, ssh
 from splitbrain.harness.clusters.real import scratch, shims
-from splitbrain.harness.console import Console
-from splitbrain.harness.errors import EXIT_INTERNAL, EXIT_VALID, ConfigError, SetupError
+from splitbrain.harness.errors import EXIT_INTERNAL, EXIT_VALID, ConfigError, SetupError, unknown_name
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux import shim
 from splitbrain.nemesis.linux.backend import NETWORK_FIELDS, Abilities
@@ -57,6 +55,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The options."""
     add = parser.add_argument
     add("--json", action="store_true", help="one JSON object on standard output")
+    add(
+        "--verbose",
+        "-v",
+        action="store_true",
+        help="also show the backend of each kind of fault on each cluster",
+    )
     add("--heal", action="store_true", help="remove leftovers of killed runs")
     add(
         "--cluster", action="append", metavar="KIND", dest="clusters",
@@ -91,7 +95,13 @@ def main(args: argparse.Namespace) -> int:
         value = {"machine": msgspec.to_builtins(facts), "clusters": msgspec.to_builtins(reports)}
         sys.stdout.write(json.dumps(value | ({} if healed is None else {"healed": healed})) + "\n")
     else:
-        tell(Console(), facts, reports, healed)
+        lines = [
+            *_summary(facts, reports),
+            *(_table(reports, wanted or FAULTS) if args.verbose or wanted else ()),
+        ]
+        if healed is not None:
+            lines += healed or ["nothing was left behind by earlier runs"]
+        sys.stdout.writelines(f"{line}\n" for line in lines)
     if any(line.startswith(leftovers.COULD_NOT) for line in healed or ()):
         return EXIT_INTERNAL
     needed = reports if args.clusters or args.faults else ["ssh"] if args.hosts else []
@@ -105,7 +115,7 @@ def _wanted(args: argparse.Namespace) -> list[str]:
             raise ConfigError("cluster 'ssh' is a matter of its hosts; give each with --node user@host")
     for name in args.faults or ():
         if name not in FAULTS:
-            raise ConfigError(f"unknown kind of fault {name!r}; known: {', '.join(FAULTS)}")
+            raise ConfigError(unknown_name("fault", name, FAULTS))
     return list(args.faults or ())
 
 
@@ -113,37 +123,23 @@ def _answers(report: ClusterReport, faults: Sequence[str]) -> bool:
     return report.can and all(report.faults[name].can for name in faults)
 
 
-def tell(
-    console: Console,
-    facts: Mapping[str, machine.Fact],
-    reports: Mapping[str, ClusterReport],
-    healed: Sequence[str] | None,
-) -> None:
-    """Everything for people: the table first, then what is missing, each with what helps."""
-
-    def say(line: str) -> None:
-        console.print(line, markup=False, highlight=False, soft_wrap=True)
-
+def _summary(facts: Mapping[str, machine.Fact], reports: Mapping[str, ClusterReport]) -> Iterator[str]:
+    """Yield the facts of the machine, then a line for each cluster with the causes of its unavailable faults."""
     for name, fact in facts.items():
-        say(f"{name:<16}  {fact.value}" + (f"; {fact.remedy}" if fact.remedy else ""))
-    say("")
-    console.print(table(reports))
+        yield f"{name:<16}  {fact.value}" + (f"; {fact.remedy}" if fact.remedy else "")
+    yield ""
     for name, report in reports.items():
         if not report.can:
-            say(f"{name}: {report.reason}")
+            yield f"{name}: {report.reason}"
             continue
-        # One line for all kinds of fault that lack the same.
-        lacking: dict[str, list[str]] = {}
-        for fault, found in report.faults.items():
-            if not found.can:
-                lacking.setdefault(found.reason + (f"; {found.remedy}" if found.remedy else ""), []).append(
-                    fault
-                )
-        for reason, kinds in lacking.items():
-            say(f"{name}: {', '.join(kinds)}: {reason}")
-    if healed is not None:
-        for line in healed or ["nothing was left behind by earlier runs"]:
-            say(line)
+        unavailable: dict[str, list[str]] = {}
+        for kind, fault in report.faults.items():
+            if not fault.can:
+                unavailable.setdefault("; ".join(filter(None, (fault.reason, fault.remedy))), []).append(kind)
+        available = sum(fault.can for fault in report.faults.values())
+        yield f"{name}: available, with {available} of {len(report.faults)} kinds of fault"
+        for reason, kinds in unavailable.items():
+            yield f"{name}: {', '.join(kinds)}: {reason}"
 
 
 def heal() -> list[str]:
@@ -253,14 +249,13 @@ def fault_report(
     return FaultReport(True, ", ".join(dict.fromkeys(by)))
 
 
-def table(reports: Mapping[str, ClusterReport]) -> Table:
-    """One row a fault, one column a kind of cluster."""
-    shown = Table("fault", *reports, box=None, pad_edge=False, header_style="bold")
-    shown.add_row("(cluster)", *("yes" if report.can else "no" for report in reports.values()))
-    for name in FAULTS:
-        cells = []
-        for report in reports.values():
-            found = report.faults.get(name)
-            cells.append(found.by if found and found.can else "no")
-        shown.add_row(name, *cells)
-    return shown
+def _table(reports: Mapping[str, ClusterReport], kinds: Iterable[str]) -> Iterator[str]:
+    """Yield the backend of each kind of fault on each cluster. The table is as wide as its content needs."""
+    rows = [["fault", *reports]]
+    for kind in kinds:
+        faults = (report.faults.get(kind) for report in reports.values())
+        rows.append([kind, *(fault.by if fault and fault.can else "no" for fault in faults)])
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    yield ""
+    for row in rows:
+        yield "  ".join(map(str.ljust, row, widths)).rstrip()

@@ -15,10 +15,9 @@ from splitbrain.checkers.words import counted
 from splitbrain.harness import systems
 from splitbrain.harness.campaign import hunt, pool
 from splitbrain.harness.campaign.hunt import Detection, HuntResult, Mutant
-from splitbrain.harness.components import unknown_bug
 from splitbrain.harness.config import Config, seconds
 from splitbrain.harness.console import Console
-from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError
+from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError, unknown_name
 
 BUDGET, SHRINK = "60s", "10s"
 LIVENESS = "LV"  # among what a bug breaks
@@ -94,7 +93,7 @@ def _mutants(args: argparse.Namespace) -> list[Mutant]:
         raise ConfigError(f"the system {args.system} has no seeded bugs; leave out --system")
     for name in args.bugs or ():
         if name not in bugs:
-            raise ConfigError(unknown_bug(name, bugs))
+            raise ConfigError(unknown_name("bug", name, bugs))
     budget_s = seconds(args.budget, "--budget")
     shrink_s = 0.0 if args.shrink in ("none", "0", "0s") else seconds(args.shrink, "--shrink")
     return [

@@ -24,6 +24,7 @@ from splitbrain.harness.clusters.maelstrom.cluster import LOGS
 from splitbrain.harness.clusters.maelstrom.journal import Journal
 from splitbrain.harness.clusters.maelstrom.network import DISTRIBUTIONS
 from splitbrain.harness.command_line import command_of
+from splitbrain.harness.commands import durations
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress
 from splitbrain.harness.console import Console
@@ -68,7 +69,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="HZ",
         help="operations a second, over all clients (default 5)",
     )
-    add("--time-limit", type=float, default=60.0, metavar="S", help="seconds of load and faults (default 60)")
+    add(
+        "--time-limit",
+        type=durations.in_seconds,
+        default=60.0,
+        metavar="TIME",
+        help="seconds of load and faults (default 60)",
+    )
     add(
         "--nemesis",
         default="",
@@ -77,12 +84,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--nemesis-interval",
-        type=float,
+        type=durations.in_seconds,
         default=10.0,
-        metavar="S",
+        metavar="TIME",
         help="mean seconds between faults (default 10)",
     )
-    add("--latency", type=float, metavar="MS", help="mean delay between nodes (default 0)")
+    add(
+        "--latency",
+        type=durations.in_fractional_milliseconds,
+        metavar="TIME",
+        help="mean delay between nodes (default 0)",
+    )
     add("--latency-dist", metavar="DIST", help=f"{', '.join(DISTRIBUTIONS)} (default constant)")
     add(
         "--loss",

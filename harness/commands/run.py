@@ -6,6 +6,7 @@ import argparse
 import contextlib
 import json
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -14,9 +15,10 @@ from rich.markup import escape
 from splitbrain.checkers.check import setting
 from splitbrain.checkers.text import one_line, shell_command
 from splitbrain.checkers.words import counted
-from splitbrain.harness import clusters, systems
+from splitbrain.harness import clusters
 from splitbrain.harness import config as configs
 from splitbrain.harness.command_line import command_of
+from splitbrain.harness.commands import durations
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
@@ -27,64 +29,143 @@ from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.run.progress import LiveProgress, PlainProgress
 from splitbrain.harness.subjects import settings, single_run, subject_of
 from splitbrain.harness.verdict import report
-from splitbrain.nemesis.plan.kinds import FAULTS
+
+AddArgument = Callable[..., argparse.Action]
 
 STYLES = {"valid": "bold green", "invalid": "bold red", "unknown": "bold yellow"}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The options; a default of None means: from the config file, else the built-in default."""
-    d = configs.Config()
+    """Add the options in groups. A default of None means: from the config file, else the built-in default."""
+    defaults = configs.Config()
+    parser.usage = "%(prog)s [OPTION ...]"
     add = parser.add_argument
-    add("--config", type=Path, metavar="FILE", help="TOML file with the same settings; options override it")
-    add("--cluster", help=f"where nodes run: {', '.join(clusters.CLUSTERS)} (default {d.cluster})")
+    add("--config", type=Path, metavar="FILE", help="read settings from this TOML file; options override it")
     add(
-        "--depth", metavar="DEPTH",
-        help="detail of the simulation: fast, or whole (the system's real program, with framing, HTTP and files; "
-        f"default {d.depth})",
-    )  # fmt: skip
+        "--seed",
+        type=int,
+        metavar="N",
+        help="the seed of every random choice (default: a new one, which is printed)",
+    )
+    add("--store", metavar="DIR", help=f"where runs are stored (default {defaults.store})")
+    add("--json", action="store_true", help="print one JSON object as the last line of standard output")
+    _add_system_options(parser.add_argument_group("system under test").add_argument, defaults)
+    _add_cluster_options(parser.add_argument_group("cluster").add_argument, defaults)
+    _add_workload_options(parser.add_argument_group("workload").add_argument, defaults)
+    _add_client_options(parser.add_argument_group("clients").add_argument, defaults)
+    _add_fault_options(parser.add_argument_group("faults").add_argument, defaults)
+    _add_check_options(parser.add_argument_group("checks").add_argument, defaults)
+
+
+def _add_system_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--system", metavar="NAME",
-        help=f"the system under test: {', '.join(systems.names())}, or your own as FILE.py:CLASS, see "
-        f"docs/own-system.md (default {d.system})",
+        help=f"a name from `splitbrain systems`, or your adapter as FILE.py:CLASS (default {defaults.system})",
     )  # fmt: skip
     add(
-        "--workload", metavar="NAME",
-        help=f"what clients do: a name of `splitbrain workloads`, or your own as FILE.py:CLASS (default {d.workload})",
+        "--system-option", action="append", metavar="NAME=VALUE", dest="system_options",
+        help="an option of the system's nodes, repeatable; docs/raft.md lists those of the Raft store",
     )  # fmt: skip
+    add("--bug", metavar="NAME", help="enable a seeded bug; see `splitbrain bugs`")
     add(
         "--scenario", metavar="FILE.py:NAME",
         help="test this asyncio scenario or @splitbrain.simulate test instead of a system; see docs/simulator.md",
     )  # fmt: skip
+
+
+def _add_cluster_options(add: AddArgument, defaults: configs.Config) -> None:
+    add("--cluster", metavar="KIND", help=f"{', '.join(clusters.CLUSTERS)} (default {defaults.cluster})")
+    add("--nodes", type=int, metavar="N", help=f"number of nodes (default {defaults.nodes})")
     add(
-        "--checker", action="append", metavar="NAME", dest="checkers",
-        help="an additional checker, repeatable: a name as for `splitbrain check`, or your own as FILE.py:CLASS",
+        "--depth", metavar="DEPTH",
+        help=f"sim: fast simulates messages, whole also sockets, HTTP and files (default {defaults.depth})",
+    )  # fmt: skip
+    add("--node-cpus", type=float, metavar="N", help="local, docker: CPU limit of each node")
+    add(
+        "--node-memory",
+        type=int,
+        metavar="MB",
+        dest="node_memory_mb",
+        help="local, docker: memory limit of each node",
+    )
+    add(
+        "--node", action="append", metavar="[USER@]HOST[:PORT][=ADDRESS]", dest="hosts",
+        help="ssh: the host of a node; compose: a service or a running container; repeatable",
+    )  # fmt: skip
+    add(
+        "--file",
+        metavar="FILE",
+        dest="compose_file",
+        help="compose: the file to start, and to stop after the run",
+    )
+    add("--ssh-key", metavar="FILE", help="ssh: the private key (default: the agent's keys and ~/.ssh)")
+    add("--ssh-known-hosts", metavar="FILE", help="ssh: host keys in addition to ~/.ssh/known_hosts")
+
+
+def _add_workload_options(add: AddArgument, defaults: configs.Config) -> None:
+    add(
+        "--workload", metavar="NAME",
+        help=f"a name from `splitbrain workloads`, or your own as FILE.py:CLASS (default {defaults.workload})",
     )  # fmt: skip
     add(
         "--option", action="append", metavar="NAME=VALUE", dest="workload_options",
-        help="an option of the workload, repeatable; see `splitbrain workloads`",
+        help="an option of the workload, repeatable",
     )  # fmt: skip
-    add("--nodes", type=int, metavar="N", help=f"number of nodes (default {d.nodes})")
-    add("--concurrency", type=int, metavar="N", help=f"client processes at a time (default {d.concurrency})")
+    add(
+        "--time-limit", type=durations.in_seconds, metavar="TIME", dest="time_limit_s",
+        help=f"duration of the load and the faults (default {defaults.time_limit_s:g}s)",
+    )  # fmt: skip
     add(
         "--rate",
         type=float,
-        metavar="HZ",
+        metavar="N",
         dest="rate_hz",
-        help=f"operations a second (default {d.rate_hz:g})",
+        help=f"operations per second (default {defaults.rate_hz:g})",
+    )
+    add("--keys", type=int, metavar="N", help=f"number of keys in use at a time (default {defaults.keys})")
+    add(
+        "--ops-per-key",
+        type=int,
+        metavar="N",
+        help=f"operations before a key is retired (default {defaults.ops_per_key})",
+    )
+    add("--unique-values", action="store_true", default=None, help="write each value only once")
+    add(
+        "--recovery", type=durations.in_seconds, metavar="TIME", dest="recovery_s",
+        help=f"pause between healing the cluster and the final reads (default {defaults.recovery_s:g}s)",
+    )  # fmt: skip
+
+
+def _add_client_options(add: AddArgument, defaults: configs.Config) -> None:
+    add("--concurrency", type=int, metavar="N", help=f"number of clients (default {defaults.concurrency})")
+    add(
+        "--via",
+        metavar="ROUTE",
+        help=f"how clients find the leader: {', '.join(configs.VIA)} (default {defaults.via})",
     )
     add(
-        "--time-limit", type=float, metavar="S", dest="time_limit_s",
-        help=f"seconds of load and faults (default {d.time_limit_s:g})",
+        "--op-timeout", type=durations.in_milliseconds, metavar="TIME", dest="op_timeout_ms",
+        help=f"an operation's outcome is unknown (`info`) after this time (default {defaults.op_timeout_ms}ms)",
     )  # fmt: skip
+    add(
+        "--attempt-timeout", type=durations.in_milliseconds, metavar="TIME", dest="attempt_timeout_ms",
+        help=f"a client tries another node after this time (default {defaults.attempt_timeout_ms}ms)",
+    )  # fmt: skip
+    add(
+        "--session-ttl", type=durations.in_milliseconds, metavar="TIME", dest="session_ttl_ms",
+        help="a client session expires after this time without a write (default 0ms: never)",
+    )  # fmt: skip
+
+
+def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--fault", action="append", metavar="NAME", dest="faults",
-        help="a kind of fault, repeatable, or any(...), mix(...), phases(...) of kinds: none, "
-        f"{', '.join(FAULTS)} (default {', '.join(d.faults)}); see docs/nemesis.md",
+        help="a kind from `splitbrain faults`, none, or any(...), mix(...) or phases(...) of kinds; repeatable "
+        f"(default {', '.join(defaults.faults)})",
     )  # fmt: skip
     add(
-        "--fault-interval", type=float, metavar="S", dest="fault_interval_s",
-        help=f"mean time from one fault of a kind to its next (default {d.fault_interval_s:g})",
+        "--fault-interval", type=durations.in_seconds, metavar="TIME", dest="fault_interval_s",
+        help=f"mean time between two faults of one kind (default {defaults.fault_interval_s:g}s)",
     )  # fmt: skip
     add(
         "--fault-intensity", type=float, metavar="X", dest="fault_intensity",
@@ -96,87 +177,41 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     add(
         "--require-effect", action=argparse.BooleanOptionalAction, default=None,
-        help="the verdict is unknown if a kind of fault had no proven effect, or overlapped no operation (default: "
-        "for kinds that you name; in a sweep, one seed with an effect is enough)",
-    )  # fmt: skip
-    add("--seed", type=int, metavar="N", help="root of every random choice (default: a fresh one, printed)")
-    add("--bug", metavar="NAME", help="run the system with a seeded bug, see `splitbrain bugs`")
-    add(
-        "--system-option", action="append", metavar="NAME=VALUE", dest="system_options",
-        help="an option of the system's nodes, repeatable; the Raft store has those of docs/raft.md",
-    )  # fmt: skip
-    add("--store", metavar="DIR", help=f"where run directories are made (default {d.store})")
-    add("--keys", type=int, metavar="N", help=f"keys in use at a time (default {d.keys})")
-    add(
-        "--ops-per-key",
-        type=int,
-        metavar="N",
-        help=f"operations before a key is retired (default {d.ops_per_key})",
-    )
-    add("--unique-values", action="store_true", default=None, help="write each value only once")
-    add(
-        "--op-timeout", type=int, metavar="MS", dest="op_timeout_ms",
-        help=f"timeout of an operation, which is then `info` (default {d.op_timeout_ms})",
-    )  # fmt: skip
-    add(
-        "--attempt-timeout", type=int, metavar="MS", dest="attempt_timeout_ms",
-        help=f"time after which a client tries another node (default {d.attempt_timeout_ms})",
-    )  # fmt: skip
-    add(
-        "--recovery", type=float, metavar="S", dest="recovery_s",
-        help=f"pause between healing the cluster and the final reads (default {d.recovery_s:g})",
+        help="make the verdict unknown if a kind of fault had no proven effect on any operation (default: only for "
+        "kinds that you name; in a sweep, one seed with an effect is enough)",
     )  # fmt: skip
     add(
         "--shuffled-wakeups", action="store_true", default=None,
-        help="on sim: a node that was paused takes what waited for it in a random order",
+        help="sim: a node that resumes from a pause handles its pending events in random order",
     )  # fmt: skip
+
+
+def _add_check_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
-        "--session-ttl", type=int, metavar="MS", dest="session_ttl_ms",
-        help="lifetime of a client session without a write (default: sessions never end)",
+        "--checker", action="append", metavar="NAME", dest="checkers",
+        help="an additional checker, repeatable: a name as for `splitbrain check`, or your own as FILE.py:CLASS",
     )  # fmt: skip
     add(
         "--liveness", action="store_true", default=None,
-        help="after the load, heal a majority and check that it makes progress in time; other nodes stay broken",
+        help="after the load, heal only a majority, and check that it makes progress",
     )  # fmt: skip
     add(
-        "--liveness-bound", type=float, metavar="S", dest="liveness_bound_s",
-        help=f"time limit for that progress (default {d.liveness_bound_s:g})",
+        "--liveness-bound", type=durations.in_seconds, metavar="TIME", dest="liveness_bound_s",
+        help=f"time limit for that progress (default {defaults.liveness_bound_s:g}s)",
     )  # fmt: skip
     add(
         "--online", action="store_true", default=None,
-        help="check the history while it is recorded, and end the run at the first violation; for registers, with "
+        help="check the history during the run, and stop at the first violation; needs a register workload with "
         "--unique-values and --option cas=false",
     )  # fmt: skip
     add(
         "--stop-when-broken", action="store_true", default=None,
-        help="on sim: end the run when nodes break an invariant of their protocol (default: go on, to see whether "
-        "clients notice)",
+        help="sim: stop when nodes violate a protocol invariant (default: continue, to see whether clients notice)",
     )  # fmt: skip
     add(
         "--with-log", action="store_true", default=None,
         help="store the system's committed log, and add a second, stricter verdict that trusts it",
     )  # fmt: skip
-    add("--node-cpus", type=float, metavar="N", help="CPUs each node may use, on local and docker")
-    add(
-        "--node-memory", type=int, metavar="MB", dest="node_memory_mb",
-        help="megabytes each node may use, on local and docker",
-    )  # fmt: skip
-    add("--via", help=f"how clients find the leader: {', '.join(configs.VIA)} (default {d.via})")
-    add(
-        "--node", action="append", metavar="[USER@]HOST[:PORT][=ADDRESS]", dest="hosts",
-        help="for --cluster ssh: a host for each node; for compose: a service of --file, or a running container",
-    )  # fmt: skip
-    add(
-        "--file", metavar="FILE", dest="compose_file",
-        help="for --cluster compose: the compose file to start, and to take down after the run",
-    )  # fmt: skip
-    add(
-        "--ssh-key",
-        metavar="FILE",
-        help="the private key for --node (default: the agent's and the usual ones)",
-    )
-    add("--ssh-known-hosts", metavar="FILE", help="host keys, beside those of ~/.ssh/known_hosts")
-    add("--json", action="store_true", help="one JSON object as the last line of standard output")
 
 
 def main(args: argparse.Namespace) -> int:
@@ -238,14 +273,14 @@ def _headline(plan: Plan) -> str:
         faults = escape(", ".join(config.faults)) or "none"
         return f"[bold]seed {plan.seed}[/]: scenario {escape(short(config.system))}, faults: {faults}"
     bug = f", seeded bug {config.bug}" if config.bug else ""
-    by_hand = "by hand" if plan.faults else "none"
+    source = "from a fault plan" if plan.faults else "none"
     depth = " (whole)" if config.depth == "whole" else ""
     return (
         f"[bold]seed {plan.seed}[/]: {escape(short(config.system))} on {config.cluster}{depth}, "
         f"{counted(config.nodes, 'node')}, workload "
         f"{escape(short(config.workload))}, {counted(config.concurrency, 'client')}, {config.rate_hz:g} ops/s for "
         f"{config.time_limit_s:g} s, {counted(len(plan.faults), 'fault')} planned ("
-        f"{escape(', '.join(config.faults)) or by_hand}){bug}"
+        f"{escape(', '.join(config.faults)) or source}){bug}"
     )
 
 
@@ -264,6 +299,11 @@ def print_summary(execution: Execution, console: Console, again: str = "") -> No
     """Print the verdict and its evidence, the command that repeats a failure, the run directory, and the seed last."""
     result = execution.result
     verdict = report.exit_verdict(result)
+    times = (
+        "{:.1f} s simulated in {:.1f} s"
+        if result["cluster"] == "sim"
+        else "ran for {:.1f} s, {:.1f} s in total"
+    )
     console.print()
     told = (line for check in execution.checks for line in report.told(check))
     for line in (*told, *report.proofs(result)):
@@ -271,8 +311,8 @@ def print_summary(execution: Execution, console: Console, again: str = "") -> No
     console.print()
     console.print(
         f"[{STYLES[verdict]}]{verdict.upper()}[/]  {result['ops']} ops: {result['ok']} ok, {result['fail']} fail, "
-        f"{result['info']} info; {counted(result['faults'], 'fault')}; {result['sim_seconds']:.1f} s "
-        f"{'simulated' if result['cluster'] == 'sim' else 'run, checked'} in {result['wall_seconds']:.1f} s",
+        f"{result['info']} info; {counted(result['faults'], 'fault')}; "
+        + times.format(result["sim_seconds"], result["wall_seconds"]),
         highlight=False,
         soft_wrap=True,
     )

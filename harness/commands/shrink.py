@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.text import one_line
 from splitbrain.checkers.words import counted
 from splitbrain.harness import plan as plans
+from splitbrain.harness.commands import durations
 from splitbrain.harness.commands.recording import kept, new_run
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
@@ -31,7 +32,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("run_dir", type=Path, metavar="RUN_DIR", help="directory of a failing run or of a saved failure")
     add(
-        "--budget-s", type=float, metavar="S",
+        "--budget-s", type=durations.in_seconds, metavar="TIME",
         help=f"seconds to search (default {SHRINK_S:g}; {SHRINK_REAL_S:g} where nodes are real)",
     )  # fmt: skip
     add(

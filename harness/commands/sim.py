@@ -18,6 +18,7 @@ from splitbrain.checkers.words import counted
 from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.campaign.tally import Group
 from splitbrain.harness.command_line import command_of
+from splitbrain.harness.commands import durations
 from splitbrain.harness.config import SCENARIO_S_MAX, Config
 from splitbrain.harness.errors import JSON_VALID, ConfigError, SetupError, Valid
 from splitbrain.harness.record import files
@@ -57,8 +58,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--time-limit",
-        type=float,
-        metavar="S",
+        type=durations.in_seconds,
+        metavar="TIME",
         help="virtual seconds of faults (default: fitted to the time that the test takes)",
     )
     add(
@@ -75,8 +76,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--search-time",
-        type=float,
-        metavar="S",
+        type=durations.in_seconds,
+        metavar="TIME",
         help="processor time of the search, after which the verdict is unknown (default 60)",
     )
     add(
@@ -95,9 +96,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--arg", metavar="TEXT", help="handed to the scenario as sim.arg")
     add(
         "--budget",
-        type=float,
+        type=durations.in_seconds,
         default=SHRINK_S,
-        metavar="S",
+        metavar="TIME",
         help=f"seconds to look for fewer faults with which a seed fails (default {SHRINK_S:g})",
     )
     add(

@@ -14,11 +14,11 @@ from rich.text import Text
 from splitbrain.harness import clusters, systems, workloads
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import compose
+from splitbrain.harness.commands import durations
 from splitbrain.harness.commands.measure import BUGS, is_served, table
-from splitbrain.harness.components import unknown_bug
 from splitbrain.harness.config import Config, load, located
 from splitbrain.harness.console import Console
-from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.errors import ConfigError, unknown_name
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.base import Workload, defaults_of
 
@@ -53,7 +53,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--jobs", type=int, default=1, metavar="N", help="runs at the same time (default 1)")
     add("--cluster", default=d.cluster, help=f"measure there (default {d.cluster})")
     add(
-        "--time-limit", type=float, default=20.0, metavar="S", dest="time_limit_s",
+        "--time-limit", type=durations.in_seconds, default=20.0, metavar="TIME", dest="time_limit_s",
         help="seconds of each run (default 20)",
     )  # fmt: skip
     add(
@@ -63,9 +63,21 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--fault", action="append", metavar="NAME", dest="faults",
         help=f"a kind of fault, repeatable (default {', '.join(d.faults)})",
     )  # fmt: skip
-    add("--fault-interval", type=float, metavar="S", dest="fault_interval_s", help="as of `splitbrain run`")
+    add(
+        "--fault-interval",
+        type=durations.in_seconds,
+        metavar="TIME",
+        dest="fault_interval_s",
+        help="as of `splitbrain run`",
+    )
     add("--concurrency", type=int, metavar="N", help=f"concurrent clients (default {d.concurrency})")
-    add("--op-timeout", type=int, metavar="MS", dest="op_timeout_ms", help="as of `splitbrain run`")
+    add(
+        "--op-timeout",
+        type=durations.in_milliseconds,
+        metavar="TIME",
+        dest="op_timeout_ms",
+        help="as of `splitbrain run`",
+    )
     add(
         "--node",
         action="append",
@@ -108,7 +120,7 @@ def _measure(args: argparse.Namespace) -> int:
     known = systems.by_name(systems.RAFT).bugs
     for bug in bugs:
         if bug not in known:
-            raise ConfigError(unknown_bug(bug, known))
+            raise ConfigError(unknown_name("bug", bug, known))
     if args.seeds < 1 or args.jobs < 1:
         raise ConfigError("--seeds and --jobs must be 1 or more")
     clusters.require(args.cluster)

@@ -14,7 +14,9 @@ from splitbrain.harness.scenario.observer import ScenarioObserver
 from splitbrain.harness.scenario.variables import Change, WatchList
 
 SEEDS_TRIED, PASSING_SEEDS = 10, 3
-NONDETERMINISTIC = "the program is nondeterministic: look for iteration over a set, real files, or global state kept between runs"
+NONDETERMINISTIC = (
+    "the program is nondeterministic: look for set iteration, real files or state kept between runs"
+)
 _ADDRESS = re.compile(r" at 0x[0-9a-f]+")  # in the messages of exceptions; it does not affect the run
 
 Rerun = Callable[[int, FaultPlan, ScenarioObserver], ScenarioResult]

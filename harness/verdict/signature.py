@@ -92,12 +92,12 @@ def crash_anomaly(message: str) -> str:
     'crash: KeyError(#) in apply'
     >>> crash_anomaly("n2 died of BadSnapshot('cannot decode (expected a list)') at 1.5 s in restore, line 9 of kv.py")
     "crash: BadSnapshot('cannot decode') in restore"
-    >>> crash_anomaly("n1 ended with exit code 3, its last words: 12:00:01 started / panic: /srv/db/wal is corrupt")
+    >>> crash_anomaly("n1 ended with exit code 3, last output: 12:00:01 started / panic: /srv/db/wal is corrupt")
     'crash: panic: wal is corrupt'
     """
     if exception := re.search(r" died of (.*) at [\d.]+ s (in \S+),", message):
         return f"crash: {normalize(_DETAIL.sub('', exception[1]))} {exception[2]}"
-    last_line = re.split(r" / |\n|its last words: ", message.strip())[-1]
+    last_line = re.split(r" / |\n|its last words: |last output: ", message.strip())[-1]
     return f"crash: {normalize(last_line)}"
 
 

@@ -12,7 +12,7 @@ from splitbrain.checkers.catalogue import run_checker
 from splitbrain.checkers.check import call_of
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
 from splitbrain.harness.config import Config
-from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.errors import ConfigError, unknown_name
 from splitbrain.harness.own_code import MAELSTROM, is_place, made
 from splitbrain.harness.workloads.base import Option, Workload, defaults_of
 from splitbrain.harness.workloads.collections import QUEUE, SET, SET_FULL, TOTAL_QUEUE
@@ -80,7 +80,7 @@ def by_name(name: str) -> Workload:
         return WORKLOADS[name]
     except KeyError:
         raise ConfigError(
-            f"unknown workload {name!r}; known: {', '.join(WORKLOADS)}, or your own as FILE.py:CLASS"
+            f"{unknown_name('workload', name, WORKLOADS)}, or give your own as FILE.py:CLASS"
         ) from None
 
 

@@ -194,8 +194,8 @@ def kind(name: str) -> FaultKind:
     if name in FAULTS:
         return FAULTS[name]
     near = difflib.get_close_matches(name, FAULTS, n=1)
-    hint = f"did you mean {near[0]!r}? " if near else ""
-    raise FaultError(f"there is no fault {name!r}; {hint}known faults: {', '.join(FAULTS)}")
+    hint = f"did you mean {near[0]!r}? See" if near else "see"
+    raise FaultError(f"there is no fault {name!r}; {hint} `splitbrain faults`")
 
 
 def default_kinds(nodes: Nodes) -> tuple[str, ...]:

@@ -58,6 +58,13 @@ tried = []
 numbers.shrink_numbers(plan, lambda smaller: tried.append(smaller) or True)
 assert tried
 """,
+    "completion": """
+typed = {"_ARGCOMPLETE": "1", "COMP_LINE": "splitbrain run --bug stale-r", "COMP_POINT": "28"}
+answer = {"_ARGCOMPLETE_STDOUT_FILENAME": "words"}
+subprocess.run([sys.executable, "-m", "splitbrain"], env=os.environ | typed | answer, check=True)
+assert "stale-read" in pathlib.Path("words").read_text()
+python("-m", "splitbrain", "--completion", "zsh")
+""",
     "dask": """
 from distributed import LocalCluster
 with LocalCluster(n_workers=1, threads_per_worker=1, host="127.0.0.1", dashboard_address="127.0.0.1:0") as cluster:

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import importlib
 import pkgutil
+from importlib import resources
 
 from splitbrain._origin import install_command
-from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.errors import ConfigError, SetupError, unknown_name
 from splitbrain.harness.own_code import is_place, made
 from splitbrain.harness.systems.contract import System
 
@@ -21,6 +22,12 @@ SHARED = frozenset(
 def names() -> list[str]:
     """The systems that there are."""
     return [module.name for module in pkgutil.iter_modules(__path__) if module.name not in SHARED]
+
+
+def summary(name: str) -> str:
+    """Return the first line of an adapter's docstring, without importing it: its driver may be missing."""
+    source = resources.files(__name__).joinpath(f"{name}.py").read_text(encoding="utf-8")
+    return source.partition("\n")[0].strip('"')
 
 
 def system_at(name: str) -> System:
@@ -35,7 +42,7 @@ def system_at(name: str) -> System:
         return _ours(module, variant)
     if not is_place(name):
         raise ConfigError(
-            f"unknown system {name!r}; known: raft, {', '.join(names())}, or your own as FILE.py:CLASS"
+            f"{unknown_name('system', name, ['raft', *names()])}, or give your own as FILE.py:CLASS"
         )
     found = made("--system", name, "docs/own-system.md")
     if not isinstance(found, System):

@@ -1,4 +1,4 @@
-"""CockroachDB: what `sql` asks, of any node."""
+"""CockroachDB: registers, sets and transactions in SQL."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""HashiCorp's Raft library for Go: registers of the small store `servers/raftkv.go`, which you build."""
+"""HashiCorp's Raft library for Go, in the small store `servers/raftkv.go`, which you build."""
 
 from __future__ import annotations
 

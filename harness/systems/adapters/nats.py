@@ -1,4 +1,4 @@
-"""NATS JetStream: registers with cas, in a bucket of its key-value store that has up to three copies."""
+"""NATS JetStream: registers in a key-value bucket with up to three replicas."""
 
 from __future__ import annotations
 

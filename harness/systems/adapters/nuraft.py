@@ -1,4 +1,4 @@
-"""NuRaft, eBay's library for C++: registers of the small store `servers/nuraftkv.cc`, which you build."""
+"""NuRaft, eBay's C++ library, in the small store `servers/nuraftkv.cc`, which you build."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""OpenBao and Vault: registers, sets and locks as secrets of the kv engine, with storage by raft."""
+"""OpenBao and Vault: registers, sets and locks in the kv engine, on Raft storage."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PostgreSQL: one server (`--nodes 1`), or a primary with standbys, none of which takes its place."""
+"""PostgreSQL: one server (`--nodes 1`), or a primary with standbys and no failover."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PySyncObj, a library for Python: its nodes are programs of ours, see `pysyncobj_node`."""
+"""PySyncObj, a Raft library for Python, in the small store `pysyncobj_node`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Redis and Valkey: a primary with replicas, and a sentinel beside each, which say who is the primary."""
+"""Redis and Valkey: a primary with replicas, and a Sentinel on each node."""
 
 from __future__ import annotations
 

@@ -175,7 +175,7 @@ def test_the_exit_code_answers_what_was_asked(monkeypatch, capsys):
     [
         (["--cluster", "cloud"], "unknown cluster 'cloud'"),
         (["--cluster", "ssh"], "cluster 'ssh' is a matter of its hosts; give each with --node user@host"),
-        (["--fault", "fire"], "unknown kind of fault 'fire'"),
+        (["--fault", "fire"], "unknown fault 'fire'"),
     ],
 )
 def test_a_question_about_what_there_is_not_is_refused(capsys, options, said):

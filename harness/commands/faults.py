@@ -1,0 +1,43 @@
+"""`splitbrain faults`: list the kinds of fault by category."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+
+from splitbrain.harness.commands.listing import print_listing
+from splitbrain.nemesis.plan.kinds import DEFAULT_MIX, FAULTS, HUES, FaultKind
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the options."""
+    parser.add_argument("--json", action="store_true", help="print a JSON list of objects")
+
+
+def main(args: argparse.Namespace) -> int:
+    """Print the list."""
+    if args.json:
+        fields = ("name", "category", "summary", "nodes_min", "survivable", "only_with")
+        rows = [{field: getattr(kind, field) for field in fields} for kind in FAULTS.values()]
+        sys.stdout.write(json.dumps(rows) + "\n")
+        return 0
+    for category in HUES:
+        print_listing(
+            category, {name: _describe(kind) for name, kind in FAULTS.items() if kind.category == category}
+        )
+    sys.stdout.write(
+        "Use a kind with `splitbrain run --fault NAME`; `splitbrain doctor` shows which work here.\n"
+    )
+    return 0
+
+
+def _describe(kind: FaultKind) -> str:
+    notes = {
+        "default": kind.name in DEFAULT_MIX,
+        f"needs {kind.nodes_min} nodes": kind.nodes_min > 2,
+        f"needs --fault {kind.only_with}": kind.only_with is not None,
+        "a correct Raft may lose data": not kind.survivable,
+    }
+    applicable = "; ".join(note for note, applies in notes.items() if applies)
+    return f"{kind.summary} ({applicable})" if applicable else kind.summary

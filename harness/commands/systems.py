@@ -1,0 +1,54 @@
+"""`splitbrain systems`: list the systems that `--system` knows by name."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+from typing import NamedTuple
+
+from splitbrain.harness import systems
+from splitbrain.harness.commands.listing import print_listing
+from splitbrain.harness.errors import SetupError
+from splitbrain.harness.systems import adapters
+
+RAFT_SUMMARY = "The built-in Raft key-value store; the only system that also runs in the simulator."
+
+
+class _Entry(NamedTuple):
+    name: str
+    summary: str
+    workloads: list[str]
+    missing: str  # why the adapter cannot be imported here
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the options."""
+    parser.add_argument("--json", action="store_true", help="print a JSON list of objects")
+
+
+def main(args: argparse.Namespace) -> int:
+    """Print the list."""
+    entries = [_entry(name) for name in systems.names()]
+    if args.json:
+        sys.stdout.write(json.dumps([entry._asdict() for entry in entries]) + "\n")
+        return 0
+    print_listing(
+        "systems",
+        {
+            one.name: f"{one.summary} {one.missing or 'Workloads: ' + ', '.join(one.workloads)}"
+            for one in entries
+        },
+    )
+    sys.stdout.write(
+        "Use one with `splitbrain run --system NAME --cluster local`; `splitbrain init` adds your own.\n"
+    )
+    return 0
+
+
+def _entry(name: str) -> _Entry:
+    summary = RAFT_SUMMARY if name == systems.RAFT else adapters.summary(name)
+    try:
+        return _Entry(name, summary, list(systems.by_name(name).contracts), "")
+    except SetupError as error:
+        return _Entry(name, summary, [], str(error))

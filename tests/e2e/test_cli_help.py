@@ -1,0 +1,109 @@
+"""The command line's help, lists, durations, suggestions and shell completion."""
+
+import json
+import os
+import re
+import subprocess
+import sys
+
+import pytest
+
+from splitbrain.harness import systems
+from splitbrain.harness.cli import main, parser
+from splitbrain.harness.commands import COMMANDS, GROUPS
+from splitbrain.nemesis.plan.kinds import FAULTS
+
+
+def help_of(capsys, *words):
+    with pytest.raises(SystemExit):
+        main([*words, "--help"])
+    return capsys.readouterr().out
+
+
+def test_each_command_is_listed_once_in_a_group_within_80_columns(capsys):
+    text = help_of(capsys)
+    assert re.findall(r"^    (\w+) ", text, re.MULTILINE) == list(COMMANDS)
+    assert all(f"\n{group}:\n" in text for group in GROUPS)
+    assert max(map(len, text.partition("options:")[0].splitlines())) < 80
+
+
+def test_the_options_of_run_are_grouped_and_do_not_list_every_fault(capsys):
+    text = help_of(capsys, "run")
+    assert text.startswith("usage: splitbrain run [OPTION ...]")
+    assert "--fault-interval" in text.partition("\nfaults:\n")[2].partition("\nchecks:\n")[0]
+    assert "succession-unnoticed" not in text
+
+
+@pytest.mark.parametrize(
+    ("words", "name", "value"),
+    [
+        ("run --time-limit 30s", "time_limit_s", 30),
+        ("run --time-limit 30", "time_limit_s", 30),
+        ("run --time-limit 1.5m", "time_limit_s", 90),
+        ("run --recovery 300ms", "recovery_s", 0.3),
+        ("run --op-timeout 250", "op_timeout_ms", 250),
+        ("run --op-timeout 1.1s", "op_timeout_ms", 1100),
+        ("sweep --fault-interval 1h", "fault_interval_s", 3600),
+        ("maelstrom --bin x --latency 0.5", "latency", 0.5),
+        ("maelstrom --bin x --latency 1s", "latency", 1000),
+        ("shrink x --budget-s 2m", "budget_s", 120),
+        ("sim run x --time-limit 2m", "time_limit", 120),
+    ],
+)
+def test_a_duration_takes_a_unit_and_a_bare_number_keeps_its_own(words, name, value):
+    assert getattr(parser(words.split()[:1]).parse_args(words.split()), name) == value
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        ("run --time-limit 30sec", "'30sec' is not a duration"),
+        ("run --time-limit s", "'s' is not a duration"),
+        ("run --op-timeout 0.5ms", "not a whole number of milliseconds"),
+        ("run --op-timeout infs", "not a whole number of milliseconds"),
+        ("swep", "did you mean 'sweep'?"),
+        ("run --bug stale-reed", "did you mean 'stale-read'?"),
+        ("run --fault partion", "did you mean 'partition'?"),
+        ("run --workload bnk", "did you mean 'bank'?"),
+        ("run --system postgres", "did you mean 'postgresql'?"),
+        ("doctor --fault kil", "did you mean 'kill'?"),
+        ("hunt --bug zzzz", "see `splitbrain bugs`"),
+    ],
+)
+def test_a_mistake_gets_a_short_message(capsys, words, message):
+    try:
+        code = main(words.split())
+    except SystemExit as stop:
+        code = stop.code
+    error = capsys.readouterr().err
+    assert code == 254
+    assert message in error
+    assert len(error) < 200
+
+
+@pytest.mark.parametrize(("command", "names"), [("faults", list(FAULTS)), ("systems", list(systems.names()))])
+def test_a_list_describes_every_name_even_on_a_narrow_terminal(capsys, monkeypatch, command, names):
+    monkeypatch.setenv("COLUMNS", "20")
+    assert main([command]) == 0
+    assert sorted(re.findall(r"^  (\S+) +\S", capsys.readouterr().out, re.MULTILINE)) == sorted(names)
+    assert main([command, "--json"]) == 0
+    assert [row["name"] for row in json.loads(capsys.readouterr().out) if row["summary"]] == names
+
+
+def test_latest_names_the_newest_run_of_the_store(capsys, monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    assert main(["run", "--time-limit", "500ms", "--fault", "none", "--seed", "7"]) == 0
+    assert main(["replay", "latest"]) == 0
+    assert "seed 7: replaying store/latest" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"), [("splitbrain sh", "shrink"), ("splitbrain run --fault kill-l", "kill-leader")]
+)
+def test_the_shell_completes_commands_and_names(tmp_path, line, expected):
+    pytest.importorskip("argcomplete", reason="needs the extra completion")
+    request = {"_ARGCOMPLETE": "1", "COMP_LINE": line, "COMP_POINT": str(len(line))}
+    answer = tmp_path / "words"
+    environment = os.environ | request | {"_ARGCOMPLETE_STDOUT_FILENAME": str(answer)}
+    subprocess.run([sys.executable, "-m", "splitbrain"], env=environment, check=True, timeout=60)
+    assert answer.read_text().split() == [expected]
