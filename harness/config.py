@@ -173,7 +173,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 _LIMITS: tuple[tuple[str, str, float, float, str], ...] = (
     ("nodes", "nodes", 1, 99, "a whole number from 1 to 99"),
     ("concurrency", "concurrency", 1, 10_000, "a whole number from 1 to 10000"),
-    ("rate_hz", "rate", 1e-6, 1e6, "a number above 0, in operations a second"),
+    ("rate_hz", "rate", 1e-6, 1e6, "a number above 0, in operations per second"),
     ("time_limit_s", "time limit", 1e-3, 86_400, "a number of seconds above 0, at most a day"),
     ("fault_interval_s", "fault interval", 1e-3, 86_400, "a number of seconds above 0, at most a day"),
     ("fault_intensity", "fault intensity", 1e-3, 1_000, "a number from 0.001 to 1000"),
@@ -338,13 +338,13 @@ def validate(config: Config) -> Config:
     limits = [name for name in ("node_cpus", "node_memory_mb") if getattr(config, name) is not None]
     if limits and config.cluster not in ("local", "docker"):
         raise ConfigError(
-            f"{limits[0]} is set, but cluster {config.cluster!r} has no limits for nodes; leave it out"
+            f"{limits[0]} is set, but cluster {config.cluster!r} has no limits for nodes; remove it"
         )
     if config.seed is not None and not 0 <= config.seed <= MAX_SEED:
         raise ConfigError(f"seed is {config.seed}; give a whole number from 0 to {MAX_SEED}", setting="seed")
     if config.depth != "fast" and config.cluster != "sim":
         raise ConfigError(
-            f"depth is {config.depth!r}, but cluster {config.cluster!r} always runs the whole system; leave it out"
+            f"depth is {config.depth!r}, but cluster {config.cluster!r} always runs the whole system; remove it"
         )
     _validate_checks(config)
     if config.rate_hz * config.time_limit_s > OPERATIONS_MAX:
@@ -359,14 +359,14 @@ def _validate_checks(config: Config) -> None:
     """What is to be checked must be there."""
     if config.shuffled_wakeups and not (config.repeats_itself and config.depth == "fast"):
         raise ConfigError(
-            "shuffled_wakeups is set, which only the simulator at depth 'fast' can do; leave it out"
+            "shuffled_wakeups is set, which only the simulator at depth 'fast' can do; remove it"
         )
     if config.online and not config.unique_values:
-        raise ConfigError("online needs values that are written once; add --unique-values")
+        raise ConfigError("--online needs unique values; add --unique-values")
     if config.stop_when_broken and config.cluster != "sim":
         raise ConfigError(
-            f"stop when broken needs nodes that can be looked into, and cluster {config.cluster!r} has none; "
-            "leave it out"
+            f"--stop-when-broken needs the simulator's invariant monitor, which cluster {config.cluster!r} "
+            "lacks; remove it"
         )
 
 

@@ -14,7 +14,7 @@ import msgspec
 from splitbrain.harness.config import DEFAULT_FAULTS, Config
 from splitbrain.nemesis.plan.composition import kinds_in, parse
 
-TEST_WAS_OVER = "the test was over before it began; let the test last longer"
+TEST_WAS_OVER = "the test ended before the fault was due; make the test longer"
 
 
 def fault_kinds(config: Config) -> tuple[str, ...]:

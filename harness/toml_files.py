@@ -34,7 +34,7 @@ def read_toml(file: Path) -> dict[str, Any]:
     try:
         text = read_document(file, source, CONFIG_BYTES_MAX).decode()
     except OSError as error:
-        raise ConfigError(f"{source}: {error.strerror}; give a file that can be read") from None
+        raise ConfigError(f"{source}: {error.strerror}; give a readable file") from None
     except HistoryError as error:
         raise ConfigError(str(error)) from None
     too_deep = f"is nested deeper than {CONFIG_DEPTH_MAX} levels; flatten it"

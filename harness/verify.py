@@ -28,7 +28,7 @@ TIMEOUT_S = 1.0
 RETRY_S = 20.0
 PAUSE_S = 0.1
 CAS_TRIES = 5
-LATE = "no answer in time"
+LATE = "timed out"
 Result = Literal["ok", "wrong", "unknown"]
 
 
@@ -89,7 +89,7 @@ class Verifier:
     async def all(self) -> AsyncIterator[Finding]:
         """Every check, one after the other."""
         if self.probe is None:
-            yield Finding("it can be written to and read", "unknown", f"none of {_names(PROBES)} is served")
+            yield Finding("the adapter can write and read", "unknown", f"none of {_names(PROBES)} is served")
             return
         checks: list[Callable[[Probe], Awaitable[Finding]]] = [
             self._answers,
@@ -150,7 +150,7 @@ class Verifier:
     # -- the checks -----------------------------------------------------------------------------------------------
 
     async def _answers(self, probe: Probe) -> Finding:
-        what = "what was written is read"
+        what = "a read returns the value that was written"
         client, key = await self._open(await self._leader_first(), probe.workload), self._key()
         absent = await self._surely(client, *_of(probe.read, key))
         if absent.type != "ok":
@@ -167,22 +167,23 @@ class Verifier:
         return Finding(what, "ok")
 
     async def _leaders(self, _probe: Probe) -> Finding:
-        what, deadline = "it is known who leads", time.monotonic() + RETRY_S
+        what, deadline = "`leads` identifies the leader", time.monotonic() + RETRY_S
         leading: list[str] = []
         while not leading and time.monotonic() < deadline:
             said = [(node, await self._clients.look(node)) for node in self._cluster.nodes]
             leading = [node for node, answer in said if answer is not None and answer["term"] is not None]
         if not leading:
-            return Finding(what, "unknown", f"no node said within {RETRY_S:g} s that it leads")
+            return Finding(what, "unknown", f"no node reported within {RETRY_S:g} s that it is leader")
         if len(leading) > 1:
             why = (
-                f"{', '.join(leading)} lead at once, says `leads`; that is right only where they serve alike"
+                f"`leads` reports {', '.join(leading)} as leaders at once; that is correct only for a "
+                "leaderless system"
             )
             return Finding(what, "ok", why)
         return Finding(what, "ok")
 
     async def _cas(self, _probe: Probe) -> Finding:
-        what = "a cas changes the value it expects, and no other"
+        what = "a cas succeeds only on the expected value"
         for _ in range(CAS_TRIES):
             finding, is_answered = await self._cas_once(what)
             if is_answered:
@@ -195,7 +196,7 @@ class Verifier:
         await self._surely(client, "read", key, None)  # to be connected takes time too
         steps = (
             ([None, 1], "ok", 1, "from None on an absent key must succeed"),
-            ([None, 2], "fail", 1, "from None on a key that is there must return False"),
+            ([None, 2], "fail", 1, "from None on an existing key must return False"),
             ([7, 3], "fail", 1, "that expects another value must return False and change nothing"),
             ([1, 4], "ok", 4, "that expects the value must change it"),
         )
@@ -211,7 +212,7 @@ class Verifier:
         return Finding(what, "ok"), True
 
     async def _connections(self, probe: Probe) -> Finding:
-        what = "each client has a connection of its own"
+        what = "each client has its own connection"
         nodes, seen = await self._leader_first(), []
         for _ in range(2):
             client = await self._open(nodes, probe.workload)
@@ -227,7 +228,7 @@ class Verifier:
         return Finding(what, "ok")
 
     async def _retries(self, probe: Probe) -> Finding:
-        what = "the driver does not try again by itself"
+        what = "the driver does not retry writes"
         node = (await self._leader_first())[0]
         tap = await self._clients.ask("tap", self._clients.node(node)[1], self._system.port)
         if not isinstance(tap, str):
@@ -245,18 +246,26 @@ class Verifier:
             if first.type == "ok" and (await self._clients.ask("seen"))["passed"]:
                 break
         else:
-            why = "no proxy can stand between this driver and its node; look up whether it repeats requests, and turn "
+            why = "this driver cannot be proxied; check whether it retries requests, and turn "
             return Finding(what, "unknown", f"{why}that off")
         await self._clients.ask("arm")
         answer = await self._do(client, *_of(probe.write(2), key))
         if not (await self._clients.ask("seen"))["cut"]:
-            return Finding(what, "unknown", "no answer came that could be kept back")
+            return Finding(what, "unknown", "the proxy saw no response to drop")
         if answer.type == "ok":
-            why = "a write whose answer was lost succeeded: it was sent twice; turn off the retries of the driver"
+            why = (
+                "a write whose response was lost succeeded: it was sent twice; turn off the retries of the "
+                "driver"
+            )
             return Finding(what, "wrong", why)
         if answer.type == "fail":
-            why = f"a write that was done, and whose answer was lost, is told as refused ({answer.error}); a broken "
-            return Finding(what, "wrong", f"{why}connection is no refusal: take it out of `refusals`")
+            why = (
+                "a write that took effect but whose response was lost is reported as a definite failure "
+                f"({answer.error}); a broken "
+            )
+            return Finding(
+                what, "wrong", f"{why}connection has an unknown outcome: remove it from `refusals`"
+            )
         return Finding(what, "ok")
 
     @asynccontextmanager
@@ -270,7 +279,7 @@ class Verifier:
                 await self._cluster.resume(node)
 
     async def _timeouts(self, probe: Probe) -> Finding:
-        what = "a time-out is unknown, and comes in time"
+        what = "a timeout is prompt, and is reported as an unknown outcome"
         client, key = await self._open(await self._leader_first(), probe.workload), self._key()
         await self._surely(client, *_of(probe.write(1), key))
         async with self._all_paused():
@@ -280,7 +289,10 @@ class Verifier:
             await asyncio.sleep(TIMEOUT_S)
             hanging = (await self._clients.ask("seen"))["hanging"]
         if answer.type != "info":
-            why = f"a write to paused nodes ended with {_told(answer)}, and may still happen; take that exception "
+            why = (
+                f"a write to paused nodes ended with {_told(answer)}, but may still take effect; remove that "
+                "exception "
+            )
             return Finding(what, "wrong", f"{why}out of `refusals`")
         if hanging:
             why = (
@@ -290,7 +302,7 @@ class Verifier:
         return Finding(what, "ok")
 
     async def _late_answers(self, probe: Probe) -> Finding:
-        what = "a late answer is not taken for the next"
+        what = "a late response is not mistaken for the next one"
         nodes, keys = await self._leader_first(), (self._key(), self._key())
         client = await self._open(nodes, probe.workload)
         for number, key in enumerate(keys, start=1):
@@ -300,15 +312,15 @@ class Verifier:
         for _ in range(3):
             read = await self._surely(client, *_of(probe.read, keys[1]))
             if read.type != "ok" or not probe.has(read.value, 2):
-                why = f"after a read that came too late, a read of another key, which held 2, ended with {_told(read)}"
-                return Finding(what, "wrong", f"{why}; `connect` must not hand out the old connection again")
+                why = f"after a read timed out, a read of another key, which held 2, ended with {_told(read)}"
+                return Finding(what, "wrong", f"{why}; `connect` must not return the old connection")
         return Finding(what, "ok")
 
     async def _stale_reads(self, probe: Probe) -> Finding:
-        what = "a node that is cut off does not answer reads with what is old"
+        what = "an isolated node serves no stale reads"
         nodes = await self._leader_first()
         if len(nodes) < 3:
-            return Finding(what, "unknown", "it takes three nodes; add --nodes 3")
+            return Finding(what, "unknown", "this needs three nodes; add --nodes 3")
         alone, others, key = nodes[-1], nodes[:-1], self._key()
         client = await self._open(others, probe.workload)
         await self._surely(client, *_of(probe.write(1), key))
@@ -321,13 +333,18 @@ class Verifier:
         finally:
             await self._cluster.set_network(HEALTHY)
         if written.type != "ok":
-            return Finding(what, "unknown", f"the majority took no write without {alone}: {_told(written)}")
+            return Finding(
+                what, "unknown", f"the majority accepted no write without {alone}: {_told(written)}"
+            )
         if read.type == "ok" and not probe.has(read.value, 2):
-            why = f"{alone} answered {read.value!r} after 2 was written elsewhere; ask for a linearizable read, or "
+            why = (
+                f"the isolated node {alone} returned the stale value {read.value!r} after 2 was written "
+                "elsewhere; request a linearizable read, or "
+            )
             return Finding(
                 what,
                 "wrong",
-                f"{why}ask the leader. If reads are to be like that, runs will find it: that is right",
+                f"{why}read from the leader. If your adapter already does, this is a bug in your database",
             )
         return Finding(what, "ok")
 

@@ -86,11 +86,11 @@ def _history(file: Path, results: Any) -> Iterator[str]:
     except HistoryError as error:
         yield f"{file.name}: {error}"
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        yield f"{file.name}: line {number} is no operation ({error})"
+        yield f"{file.name}: line {number} is not an operation ({error})"
     else:
         noted = results.get("history_sha256") if results is not None else None
         if noted and digest.hexdigest() != noted:
-            yield f"{file.name} is not what the run recorded: its digest is another than {store.RESULTS} says"
+            yield f"{file.name} was modified after the run: its digest differs from that in {store.RESULTS}"
 
 
 def _other(file: Path) -> Iterator[str]:

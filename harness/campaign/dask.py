@@ -108,8 +108,8 @@ class DaskWorkers:
                 self._seen_s = time.monotonic()
         if time.monotonic() - self._seen_s > NO_WORKER_S_MAX:
             raise CutShort(
-                f"dask {self._address}: no worker is left, for {NO_WORKER_S_MAX:g} s now; start some with "
-                f"`dask worker {self._address}`"
+                f"dask {self._address}: no worker for {NO_WORKER_S_MAX:g} s; start some with `dask worker "
+                f"{self._address}`"
             )
 
 

@@ -64,7 +64,7 @@ class ResultsFile:
         try:
             os.write(self._fd, msgspec.json.encode(result) + b"\n")
         except OSError as error:
-            raise SetupError(f"sweep {self.path}: {error.strerror}; what it has already is kept") from None
+            raise SetupError(f"sweep {self.path}: {error.strerror}; the results so far are kept") from None
 
     def __enter__(self) -> Self:
         return self

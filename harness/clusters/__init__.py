@@ -92,7 +92,7 @@ def _check_kind(plan: Plan, system: Driver) -> None:
             if need not in can and (need not in NETWORK or kind == "sim"):
                 where = f"cluster {kind!r}" + (" at depth 'whole'" if is_whole else "")
                 raise ConfigError(
-                    f"fault {kind_of(event)!r} needs {need!r}, which {where} cannot do; leave the fault out or take "
+                    f"fault {kind_of(event)!r} needs {need!r}, which {where} cannot do; remove the fault or use "
                     "another cluster"
                 )
 

@@ -86,7 +86,7 @@ def _fuse() -> Fact:
     if not device.exists():
         return Fact("no /dev/fuse", "modprobe fuse")
     if not os.access(device, os.R_OK | os.W_OK):
-        return Fact("/dev/fuse is not for us", "run as root, or as a member of the group fuse")
+        return Fact("no permission for /dev/fuse", "run as root, or as a member of the group fuse")
     return Fact("yes")
 
 

@@ -25,8 +25,8 @@ from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of
 
 TOLD_BY_PROTOCOL = ("leader", "deposed")  # the system is asked who leads
-CLOCK_HELP = "take a machine of its own for each node (--cluster ssh) and set its clock there"
-DISK_HELP = "break its disk from below, by a device mapper or a file system in user space"
+CLOCK_HELP = "use a separate machine for each node (--cluster ssh) and set its clock there"
+DISK_HELP = "inject disk faults below it, with device-mapper or FUSE"
 
 
 def check(plan: Plan, system: ExternalDriver) -> None:
@@ -46,7 +46,7 @@ def check(plan: Plan, system: ExternalDriver) -> None:
         raise ConfigError(why)
     if not 0 < system.system.port < 1 << 16:
         raise ConfigError(
-            f"the system {system.name} has no port; say where its nodes listen to clients: port = 7878"
+            f"the system {system.name} has no port; set the port on which nodes accept clients: port = 7878"
         )
     for is_asked, what, remedy in (
         (config.via == "lb", "a load balancer", "give --via nodes or --via leader"),
@@ -59,8 +59,8 @@ def check(plan: Plan, system: ExternalDriver) -> None:
     for program in system.programs if config.cluster != "compose" else ():
         if not os.access(program, os.X_OK) or program.is_dir():
             raise ConfigError(
-                f"the system {system.name} brings the program {program}, which is no file that can be run; build "
-                "it, or mend `programs`"
+                f"the system {system.name} needs the program {program}, which is not an executable file; build "
+                "it, or fix `programs`"
             )
     programs = _programs(system, plan.nodes) if config.cluster == "local" else list(system.programs)
     for event in plan.faults:
@@ -77,12 +77,12 @@ def _check_fault(
     if kind in contract.unfelt:
         why = contract.unfelt[kind]
     elif event.when is not None and event.when.on not in TOLD_BY_PROTOCOL:
-        why = "it is set off by what nodes log, and nobody understands the logs of this system"
+        why = "it is triggered by node events, and splitbrain cannot parse this system's logs"
     elif any(name in MEMBERSHIP or name == "crash-membership" for name in asked):
-        why = "nobody knows how its members are changed"
+        why = "its adapter cannot change the membership"
     elif direct and any(library_of(name) for name in asked):
         help_ = CLOCK_HELP if any(name in CLOCK for name in asked) else DISK_HELP
-        why = f"its program asks the kernel and not the C library, so it would never notice; {help_}"
+        why = f"its program makes system calls without libc, which bypasses the LD_PRELOAD shim; {help_}"
     if why:
         raise ConfigError(f"the system {system.name} cannot be tested with the fault {kind!r}: {why}")
 
@@ -95,8 +95,10 @@ def _programs(system: ExternalDriver, nodes: Sequence[str]) -> list[Path]:
         if path is None:
             packages = " ".join(system.system.packages)
             help_ = (
-                f"on Debian: apt-get install {packages}" if packages else "install it, or give its whole path"
+                f"on Debian: apt-get install {packages}" if packages else "install it, or give its full path"
             )
-            raise SetupError(f"the system {system.name} needs the program {name}, which is not here; {help_}")
+            raise SetupError(
+                f"the system {system.name} needs the program {name}, which is not installed; {help_}"
+            )
         found.append(Path(path))
     return found

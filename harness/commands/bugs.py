@@ -29,7 +29,7 @@ BREAKS = {
     "DU": "duplicate or aborted writes",
     "LV": "liveness",
     "LE": "leases that end early",
-    "WG": "changes that a watch does not see",
+    "WG": "missed watch events",
     "TX": "transactions that are not atomic",
 }
 
@@ -52,7 +52,7 @@ def _needs(bug: Any) -> str:
 
 def _breaks(bug: Any) -> str:
     return (
-        ", ".join(BREAKS.get(letters, letters) for letters in bug.breaks) or "nothing: it must not be found"
+        ", ".join(BREAKS.get(letters, letters) for letters in bug.breaks) or "nothing (an equivalent mutant)"
     )
 
 

@@ -54,7 +54,7 @@ class ClusterReport(msgspec.Struct, frozen=True):
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The options."""
     add = parser.add_argument
-    add("--json", action="store_true", help="one JSON object on standard output")
+    add("--json", action="store_true", help="print one JSON object")
     add(
         "--verbose",
         "-v",
@@ -80,9 +80,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--ssh-key",
         metavar="FILE",
-        help="the private key for --node (default: the agent's and the usual ones)",
+        help="the private key for --node (default: the agent's keys and ~/.ssh)",
     )
-    add("--ssh-known-hosts", metavar="FILE", help="host keys, beside those of ~/.ssh/known_hosts")
+    add("--ssh-known-hosts", metavar="FILE", help="host keys in addition to ~/.ssh/known_hosts")
 
 
 def main(args: argparse.Namespace) -> int:
@@ -112,7 +112,7 @@ def _wanted(args: argparse.Namespace) -> list[str]:
     for name in args.clusters or ():
         clusters.require(name)
         if name == "ssh" and not args.hosts:
-            raise ConfigError("cluster 'ssh' is a matter of its hosts; give each with --node user@host")
+            raise ConfigError("cluster 'ssh' needs hosts; give each with --node user@host")
     for name in args.faults or ():
         if name not in FAULTS:
             raise ConfigError(unknown_name("fault", name, FAULTS))
@@ -244,7 +244,7 @@ def fault_report(
         means = backend.means(need) if need in NETWORK_FIELDS else others.get(need)
         reason = backend.reason(need) if need in NETWORK_FIELDS else refusals.get(need, "")
         if means is None or need in refusals:
-            return FaultReport(False, "", reason or "this cluster cannot do it", remedy(reason))
+            return FaultReport(False, "", reason or "not supported on this cluster", remedy(reason))
         by.append(means)
     return FaultReport(True, ", ".join(dict.fromkeys(by)))
 

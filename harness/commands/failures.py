@@ -17,7 +17,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add(
         "action", choices=("restore", "publish"),
-        help="restore: before a night, fetch the failures that wait in a pull request; publish: after it, push them",
+        help=(
+            "restore: before `nightly`, fetch the failures from an open pull request; publish: after "
+            "`nightly`, push them"
+        ),
     )  # fmt: skip
     add(
         "folder", type=Path, nargs="?", default=Path("failures"), metavar="FOLDER",

@@ -29,15 +29,20 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--bug", action="append", metavar="NAME", dest="bugs", help="only this bug, repeatable (default: all)"
     )
-    add("--budget", metavar="TIME", default=BUDGET, help=f"processor time for each bug (default {BUDGET})")
+    add("--budget", metavar="TIME", default=BUDGET, help=f"CPU time for each bug (default {BUDGET})")
     add(
         "--shrink", metavar="TIME", default=SHRINK,
-        help=f"processor time to make the first failure of each bug smaller, or none (default {SHRINK})",
+        help=f"CPU time to shrink the first failure of each bug, or none (default {SHRINK})",
     )  # fmt: skip
     add("--system", default=systems.RAFT, help=f"the system (default {systems.RAFT})")
-    add("--jobs", type=int, metavar="N", help="bugs side by side (default: one for each core)")
-    add("--markdown", action="store_true", help="print a table for a page, and what it shows")
-    add("--json", action="store_true", help="one JSON object as the last line of standard output")
+    add(
+        "--jobs",
+        type=int,
+        metavar="N",
+        help="number of bugs to search for in parallel (default: one for each core)",
+    )
+    add("--markdown", action="store_true", help="print a Markdown table and a summary")
+    add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
 def main(args: argparse.Namespace) -> int:
@@ -90,7 +95,7 @@ def main(args: argparse.Namespace) -> int:
 def _mutants(args: argparse.Namespace) -> list[Mutant]:
     bugs = systems.by_name(args.system).bugs
     if not bugs:
-        raise ConfigError(f"the system {args.system} has no seeded bugs; leave out --system")
+        raise ConfigError(f"the system {args.system} has no seeded bugs; remove --system")
     for name in args.bugs or ():
         if name not in bugs:
             raise ConfigError(unknown_name("bug", name, bugs))
@@ -126,7 +131,7 @@ def told(outcome: HuntResult) -> str:
 def _last_line(summary: dict[str, object]) -> str:
     missed = summary["missed"]
     assert isinstance(missed, list), "names"
-    line = f"{summary['dead']} of {summary['bugs']} bugs dead, {summary['by_history']} by histories alone"
+    line = f"{summary['dead']} of {summary['bugs']} bugs found, {summary['by_history']} by histories alone"
     if summary["dead"]:
         line += f"; median {summary['median_seconds']:g} s, slowest {summary['slowest_seconds']:g} s"
     return line + (f"; missed: {', '.join(missed)}" if missed else "")
@@ -161,7 +166,7 @@ def _of_safety(results: Sequence[HuntResult], bugs: Mapping[str, Any]) -> Iterat
 
 def _in_words(summary: Mapping[str, Any], budget: str) -> Iterator[str]:
     found = (
-        f"With {budget} of processor time for each, {summary['dead']} of {summary['bugs']} bugs were found, "
+        f"With {budget} of CPU time for each, {summary['dead']} of {summary['bugs']} bugs were found, "
         f"{summary['by_history']} by histories alone"
     )
     if summary["dead"]:

@@ -56,25 +56,30 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--bin",
         required=True,
         metavar="FILE",
-        help="the program of a node; what stands behind -- are its arguments",
+        help="the node's program; arguments after -- are passed to it",
     )
-    add("--node-count", type=int, metavar="N", help="so many nodes, named n0, n1, ... (default: n1 to n5)")
+    add("--node-count", type=int, metavar="N", help="number of nodes, named n0, n1, ... (default: n1 to n5)")
     add("--nodes", metavar="A,B,C", help="names of the nodes")
     add("--node", action="append", default=[], metavar="A", help="name of a node, repeatable")
-    add("--concurrency", default="1n", metavar="N", help="clients at a time; 4n for four a node (default 1n)")
+    add(
+        "--concurrency",
+        default="1n",
+        metavar="N",
+        help="number of clients; 4n means four per node (default 1n)",
+    )
     add(
         "--rate",
         type=float,
         default=5.0,
         metavar="HZ",
-        help="operations a second, over all clients (default 5)",
+        help="operations per second, in total (default 5)",
     )
     add(
         "--time-limit",
         type=durations.in_seconds,
         default=60.0,
         metavar="TIME",
-        help="seconds of load and faults (default 60)",
+        help="duration of the load and the faults (default 60s)",
     )
     add(
         "--nemesis",
@@ -87,28 +92,46 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=durations.in_seconds,
         default=10.0,
         metavar="TIME",
-        help="mean seconds between faults (default 10)",
+        help="mean time between faults (default 10s)",
     )
     add(
         "--latency",
         type=durations.in_fractional_milliseconds,
         metavar="TIME",
-        help="mean delay between nodes (default 0)",
+        help="mean network delay between nodes (default 0ms)",
     )
     add("--latency-dist", metavar="DIST", help=f"{', '.join(DISTRIBUTIONS)} (default constant)")
     add(
         "--loss",
         type=float,
         metavar="P",
-        help="share of the messages between nodes that are lost (default 0)",
+        help="fraction of the messages between nodes that are lost (default 0)",
     )
-    add("--duplicate", type=float, metavar="P", help="share of them that arrive twice (default 0)")
+    add(
+        "--duplicate",
+        type=float,
+        metavar="P",
+        help="fraction of the messages between nodes that are duplicated (default 0)",
+    )
     add("--topology", metavar="NAME", help=f"for broadcast: {', '.join(TOPOLOGIES)} (default grid)")
-    add("--availability", metavar="SHARE", help="operations that must succeed: total, or a share from 0 to 1")
-    add("--consistency-models", metavar="MODEL", help="for transactions (default strict-serializable)")
+    add(
+        "--availability",
+        metavar="SHARE",
+        help="operations that must succeed: total, or a fraction from 0 to 1",
+    )
+    add(
+        "--consistency-models",
+        metavar="MODEL",
+        help="the consistency models for transactions (default strict-serializable)",
+    )
     add("--key-count", type=int, metavar="N", help="keys in use at a time")
-    add("--min-txn-length", type=int, metavar="N", help="operations of a transaction, at least")
-    add("--max-txn-length", type=int, metavar="N", help="and at most (default 4)")
+    add("--min-txn-length", type=int, metavar="N", help="minimum number of operations in a transaction")
+    add(
+        "--max-txn-length",
+        type=int,
+        metavar="N",
+        help="maximum number of operations in a transaction (default 4)",
+    )
     add("--max-writes-per-key", type=int, metavar="N", help="writes before a key is replaced (default 16)")
     add("--log-stderr", action="store_true", help="show what nodes printed to standard error, after the run")
     add("--log-net-send", action="store_true", help="show messages as they are sent")
@@ -118,12 +141,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=int,
         default=1,
         metavar="N",
-        help="so many runs, until one is not valid (default 1)",
+        help="number of runs; stops at the first that is not valid (default 1)",
     )
     add(
-        "--seed", type=int, metavar="N", help="of the first run; the next ones count on (default a fresh one)"
+        "--seed",
+        type=int,
+        metavar="N",
+        help="the seed of the first run; later runs increment it (default: a new one)",
     )
-    add("--store", default="store", metavar="DIR", help="where run directories are made (default store)")
+    add("--store", default="store", metavar="DIR", help="where runs are stored (default store)")
 
 
 def _take_words(parser: argparse.ArgumentParser) -> None:
@@ -246,7 +272,7 @@ def _clients(text: str, nodes: int) -> int:
     """A number, or one with an n behind it for as many a node."""
     match = re.fullmatch(r"(\d+)(n?)", text)
     if match is None or not int(match[1]):
-        raise ConfigError(f"concurrency is {text!r}; give a number of clients, or 4n for four a node")
+        raise ConfigError(f"concurrency is {text!r}; give a number of clients, or 4n for four per node")
     return int(match[1]) * (nodes if match[2] else 1)
 
 
@@ -256,5 +282,5 @@ def _share(text: str) -> float:
     except ValueError:
         share = -1.0
     if not 0 <= share <= 1:
-        raise ConfigError(f"availability is {text!r}; give total, or a share from 0 to 1")
+        raise ConfigError(f"availability is {text!r}; give total, or a fraction from 0 to 1")
     return share

@@ -31,19 +31,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "settings", type=Path, nargs="?", metavar="FILE",
         help="the suites and the budget (default splitbrain.toml, or the only TOML file with suites)",
     )  # fmt: skip
-    add(
-        "--budget", metavar="TIME", help="how long it may take, as in 10m or 2h (default: what the file says)"
-    )
+    add("--budget", metavar="TIME", help="the time budget, such as 10m or 2h (default: from the config file)")
     add(
         "--seed",
         type=int,
         metavar="N",
-        help="draw the runs of an earlier night again (default: a fresh one, printed)",
+        help="repeat the runs of an earlier nightly run (default: a new seed, which is printed)",
     )
     add("--suite", action="append", default=[], metavar="NAME", help="run only this suite, repeatable")
-    add("--shard", metavar="I/N", help="run the I-th of N parts of the night, for jobs of a CI matrix")
-    add("--jobs", type=int, metavar="N", help="simulations side by side (default: one for each core)")
-    add("--json", action="store_true", help="one JSON object as the last line of standard output")
+    add("--shard", metavar="I/N", help="run the I-th of N parts, for jobs of a CI matrix")
+    add("--jobs", type=int, metavar="N", help="number of parallel simulations (default: one for each core)")
+    add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
 def main(args: argparse.Namespace) -> int:
@@ -60,8 +58,8 @@ def main(args: argparse.Namespace) -> int:
     with taken(wanted.artifacts) as is_free:
         if not is_free:
             raise SetupError(
-                f"artifacts {wanted.artifacts}: another night writes there; wait for its end, or name another folder "
-                "in the settings"
+                f"artifacts {wanted.artifacts}: in use by another nightly run; wait for it, or set another "
+                "folder in the config file"
             )
         return _night(args, wanted, jobs)
 
@@ -111,5 +109,6 @@ def _fit(done: Night, wanted: Settings) -> None:
         return
     if size > wanted.artifacts_size:
         done.notes.append(
-            f"The runs take {shown_size(size)}, more than artifacts_size; of each failure one is always kept."
+            f"The runs take {shown_size(size)}, more than artifacts_size; one run of each failure is always "
+            "kept."
         )

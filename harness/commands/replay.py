@@ -48,7 +48,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--store", metavar="DIR",
         help="where the new run is stored (default: next to the original run, or the store named in the plan)",
     )  # fmt: skip
-    add("--json", action="store_true", help="one JSON object as the last line of standard output")
+    add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
 def main(args: argparse.Namespace) -> int:
@@ -155,8 +155,8 @@ def difference(recorded: bytes, replayed: bytes) -> str:
         return f"the replay has only the first {len(new)} of {len(old)} lines"
     if len(old) < len(new):
         return (
-            f"the recorded history has only the first {len(old)} of {len(new)} lines: that run was cut short; "
-            "what it has is the same"
+            f"the recorded history has only the first {len(old)} of {len(new)} lines: that run ended early, and "
+            "those lines are identical"
         )
     return "the histories differ in their last bytes"
 

@@ -20,7 +20,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add(
         "folders", type=Path, nargs="*", metavar="DIR",
-        help="folders of runs, of nights and of saved failures (default: store, nightly and failures)",
+        help="folders of runs, nightly results and saved failures (default: store, nightly and failures)",
     )  # fmt: skip
     add(
         "--host",
@@ -28,17 +28,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="ADDRESS",
         help=f"where to listen (default {LOOPBACK[0]}, this machine only)",
     )
-    add("--port", type=int, default=PORT, metavar="N", help=f"the port (default {PORT}; 0: any that is free)")
+    add("--port", type=int, default=PORT, metavar="N", help=f"the port (default {PORT}; 0: any free port)")
     add(
         "--allow-host", action="append", default=[], metavar="NAME",
-        help="another name under which browsers may ask, repeatable; needed where others are to see the pages",
+        help="an additional host name to accept, repeatable; needed for access from other machines",
     )  # fmt: skip
 
 
 def main(args: argparse.Namespace) -> int:
     """Serve until Ctrl-C."""
     if not 0 <= args.port <= 65_535:
-        raise ConfigError(f"--port is {args.port}; give one from 1 to 65535, or 0 for any that is free")
+        raise ConfigError(f"--port is {args.port}; give one from 1 to 65535, or 0 for any free port")
     try:
         import uvicorn  # noqa: PLC0415 - an extra
 

@@ -40,7 +40,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="on real nodes, where runs do not repeat exactly: how often each plan is run (default 3)",
     )  # fmt: skip
     add("--store", metavar="DIR", help="where the shrunk run is stored (default: beside the old one)")
-    add("--json", action="store_true", help="one JSON object as the last line of standard output")
+    add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
 def main(args: argparse.Namespace) -> int:

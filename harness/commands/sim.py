@@ -36,7 +36,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The options."""
     commands = parser.add_subparsers(dest="sim_command", metavar="COMMAND", required=True)
     add = commands.add_parser("run", help="run a scenario under faults until a seed fails").add_argument
-    add("scenario", metavar="MODULE:FACTORY", help="where the scenario is; FILE.py:FACTORY works too")
+    add("scenario", metavar="MODULE:FACTORY", help="the scenario, as MODULE:NAME or FILE.py:NAME")
     add(
         "--seeds",
         metavar="A:B",
@@ -54,60 +54,63 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--require-effect",
         action=argparse.BooleanOptionalAction,
-        help="yes: every seed must inject a fault; no: none need to (default: each kind in some seed)",
+        help="require an injected fault in every seed, or in none (default: each kind in some seed)",
     )
     add(
         "--time-limit",
         type=durations.in_seconds,
         metavar="TIME",
-        help="virtual seconds of faults (default: fitted to the time that the test takes)",
+        help="virtual time during which faults are injected (default: fitted to the length of the test)",
     )
     add(
         "--fault-plan",
         type=Path,
         metavar="FILE",
-        help="the faults of a failure that was stored, in place of drawn ones",
+        help="inject the faults of this file instead of random ones",
     )
     add(
         "--search",
         type=int,
         metavar="N",
-        help="run every order of events of one seed in which at most N events are late",
+        help="explore every schedule of one seed in which at most N events are delayed",
     )
     add(
         "--search-time",
         type=durations.in_seconds,
         metavar="TIME",
-        help="processor time of the search, after which the verdict is unknown (default 60)",
+        help="CPU time of the search, after which the verdict is unknown (default 60)",
     )
     add(
         "--late",
         type=_numbers,
         metavar="N,N",
-        help="the events that were late in a failure of --search",
+        help="delay these events, to repeat a failure that --search found",
     )
     add(
         "--watch",
         action="append",
         default=[],
         metavar="NAME",
-        help="tell every value of this variable or attribute, repeatable; with --seed also of a run that is valid",
+        help=(
+            "show every value of this variable or attribute in the timeline, repeatable; with --seed also for "
+            "a valid run"
+        ),
     )
-    add("--arg", metavar="TEXT", help="handed to the scenario as sim.arg")
+    add("--arg", metavar="TEXT", help="passed to the scenario as sim.arg")
     add(
         "--budget",
         type=durations.in_seconds,
         default=SHRINK_S,
         metavar="TIME",
-        help=f"seconds to look for fewer faults with which a seed fails (default {SHRINK_S:g})",
+        help=f"CPU time to shrink the faults of a failing seed (default {SHRINK_S:g})",
     )
     add(
         "--store",
         default="store",
         metavar="DIR",
-        help="where the run directory of a failure is made (default store)",
+        help="where failing runs are stored (default store)",
     )
-    add("--json", action="store_true", help="one JSON object as the last line of standard output")
+    add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
 def _numbers(text: str) -> tuple[int, ...]:
@@ -122,7 +125,9 @@ def _names(watch: Sequence[str]) -> tuple[str, ...]:
     """Variables are known by their last names."""
     for name in watch:
         if not all(part.isidentifier() for part in name.split(".")):
-            raise ConfigError(f"watch is {name!r}; give the name of a variable or an attribute, as balance")
+            raise ConfigError(
+                f"watch is {name!r}; give the name of a variable or an attribute, such as balance"
+            )
     return tuple(name.rpartition(".")[2] for name in watch)
 
 

@@ -27,7 +27,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action = actions.add_parser(name, help=summary, description=summary)
         action.add_argument(
             "--store", type=Path, default=Path("store"), metavar="DIR",
-            help="the folder of runs, or that of a night (default store)",
+            help="the folder of runs, or the artifacts of a nightly run (default store)",
         )  # fmt: skip
         add(action)
         action.set_defaults(act=act)
@@ -47,9 +47,7 @@ def _print(*lines: str) -> None:
 
 
 def _add_list(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "words", nargs="*", metavar="WORD", help="only runs that have all these words anywhere"
-    )
+    parser.add_argument("words", nargs="*", metavar="WORD", help="only runs that match all these words")
     parser.add_argument("--state", action="append", choices=STATES, help="only these, repeatable")
     parser.add_argument(
         "--limit", type=int, default=LISTED, metavar="N", help=f"show N at most (default {LISTED}; 0: all)"
@@ -100,7 +98,7 @@ def _show(args: argparse.Namespace) -> int:
     try:
         text = (run_dir / files.REPORT).read_text(encoding="utf-8", errors="replace")
     except FileNotFoundError:
-        how = "goes on" if files.is_under_way(run_dir) else "has not come to its end"
+        how = "goes on" if files.is_under_way(run_dir) else "has not finished"
         text = f"the run {how}; `{files.command('check', run_dir)}` checks what it has recorded\n"
     except OSError as error:
         raise ConfigError(f"{run_dir / files.REPORT}: {error.strerror}; make it readable") from None
@@ -137,13 +135,13 @@ def _add_prune(parser: argparse.ArgumentParser) -> None:
     add(
         "--size",
         metavar="SIZE",
-        help="remove more of them, the oldest first, until all runs take no more, as in 10GB",
+        help="remove more of those runs, the oldest first, until the store fits this size, such as 10GB",
     )
     add(
         "--compress-after", default="1d", metavar="TIME",
-        help="compress runs that are older, as in 12h or 7d (default 1d)",
+        help="compress runs older than this, such as 12h or 7d (default 1d)",
     )  # fmt: skip
-    add("--dry-run", action="store_true", help="only say what would be done")
+    add("--dry-run", action="store_true", help="only show what would be done")
 
 
 def _prune(args: argparse.Namespace) -> int:
@@ -151,7 +149,7 @@ def _prune(args: argparse.Namespace) -> int:
     from splitbrain.harness.archive import prune  # noqa: PLC0415 - a list is to be quick
 
     if args.passes < 0:
-        raise ConfigError(f"--passes is {args.passes}; give how many valid runs are to stay, from 0 on")
+        raise ConfigError(f"--passes is {args.passes}; give the number of valid runs to keep, 0 or more")
     size_max = prune.bytes_of(args.size, "--size") if args.size is not None else None
     after_s = configs.seconds(args.compress_after, "--compress-after")
     done = prune.tidy(
@@ -167,7 +165,7 @@ def _prune(args: argparse.Namespace) -> int:
         f"{listing.shown_size(done.size)}, {listing.shown_size(max(0, done.free))} less"
     )
     if size_max is not None and done.size > size_max:
-        _print(f"this is more than {args.size}: failures and runs that go on are never removed")
+        _print(f"this is more than {args.size}: failures and unfinished runs are never removed")
     return EXIT_VALID
 
 
@@ -226,9 +224,9 @@ def _verify(args: argparse.Namespace) -> int:
 
 
 _ACTIONS = {
-    "list": (_add_list, _list, "the runs of a store, the newest first"),
-    "show": (_add_run, _show, "the report of a run, and its files"),
+    "list": (_add_list, _list, "list the runs, the newest first"),
+    "show": (_add_run, _show, "show a run's report and files"),
     "prune": (_add_prune, _prune, "remove and compress old runs; failures are always kept"),
-    "export": (_add_export, _export, "put runs into one archive that opens elsewhere"),
-    "verify": (_add_verify, _verify, "read everything, and say what is damaged"),
+    "export": (_add_export, _export, "write runs to a portable archive"),
+    "verify": (_add_verify, _verify, "check the integrity of stored runs"),
 }

@@ -29,10 +29,10 @@ SEEDS_DEFAULT = "0:100"
 SEEDS_UNTIL = f"0:{10**9}"
 UNTIL_UNKNOWN_S = 60.0
 UNTIL_UNKNOWN = (
-    f"the results file does not say how long the sweep was to run; it goes on for {UNTIL_UNKNOWN_S:g} seconds, or as "
-    "long as --until says"
+    f"the results file does not say how long the sweep was to run; it continues for {UNTIL_UNKNOWN_S:g} "
+    "seconds, or for the time given by --until"
 )
-GUIDED = "--guided has no effect any more: it found bugs no sooner than the default search, which runs now"
+GUIDED = "--guided is ignored; the default search finds bugs as quickly"
 replace = msgspec.structs.replace
 
 
@@ -54,13 +54,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--as-stated", action="store_true",
-        help="run the configuration as it stands (default: each seed draws what no option sets, see docs/sweeps.md)",
+        help=(
+            "use the same configuration for every seed (default: each seed randomizes the settings that you do "
+            "not set, see docs/sweeps.md)"
+        ),
     )  # fmt: skip
-    add("--swarm", action="store_true", help="each seed draws its own mix of faults and rates, and no more")
+    add("--swarm", action="store_true", help="randomize only the faults and rates for each seed")
     add(
         "--guided",
         action="store_true",
-        help="has no effect any more: it found bugs no sooner than the default",
+        help="ignored; kept for compatibility",
     )
     add(
         "--resume",
@@ -128,21 +131,22 @@ def _open(args: argparse.Namespace, until_s: float | None) -> ResultsFile:
     if args.resume is not None:
         if args.seeds is not None or args.swarm or args.as_stated:
             raise ConfigError(
-                "--resume takes seeds and options from the results file; leave out --seeds, --as-stated and --swarm"
+                "--resume takes seeds and options from the results file; remove --seeds, --as-stated and "
+                "--swarm"
             )
         file = results_file.resume(args.resume)
         _refuse_other_options(args, file)
         return file
     if args.swarm and args.as_stated:
         raise ConfigError(
-            "--swarm draws faults and rates for each seed, and --as-stated draws nothing; leave one of them out"
+            "--swarm randomizes faults and rates, and --as-stated randomizes nothing; remove one of them"
         )
     if args.seed is not None:
         raise ConfigError(f"--seed {args.seed} is for one run; a sweep takes --seeds A:B")
     if args.fault_plan is not None:
         raise ConfigError(
-            f"--fault-plan {args.fault_plan} fixes what a sweep searches for; take `splitbrain run --fault-plan`, or "
-            "leave it out"
+            f"--fault-plan {args.fault_plan} would give every seed the same faults; use `splitbrain run "
+            "--fault-plan`, or remove it"
         )
     config = run.config_of(args)
     by_default = SEEDS_DEFAULT if config.scenario is None else f"0:{load_test(config.scenario.test).seeds}"
@@ -167,7 +171,7 @@ def _refuse_other_options(args: argparse.Namespace, file: ResultsFile) -> None:
             if getattr(told, name) != getattr(known, name):
                 raise ConfigError(
                     f"{name.replace('_', ' ')} is {getattr(told, name)}, and the sweep {file.path} has "
-                    f"{getattr(known, name)}; leave it out, or begin another sweep"
+                    f"{getattr(known, name)}; remove it, or begin another sweep"
                 )
 
 

@@ -24,21 +24,25 @@ from splitbrain.harness.interrupts import interruptible
 from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.verify import Finding, Verifier
 
-MARKS = {"ok": "[green]ok     [/]", "wrong": "[bold red]WRONG  [/]", "unknown": "[yellow]unknown[/]"}
+MARKS = {"ok": "[green]ok     [/]", "wrong": "[bold red]FAILED [/]", "unknown": "[yellow]unknown[/]"}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The options."""
     add = parser.add_argument
-    add("system", metavar="FILE.py:CLASS", help="your system, or the name of one that splitbrain has")
+    add(
+        "system",
+        metavar="FILE.py:CLASS",
+        help="your adapter as FILE.py:CLASS, or a name from `splitbrain systems`",
+    )
     add("--cluster", default="local", help="where nodes run: local, docker, ssh, compose (default local)")
     add("--nodes", type=int, default=3, metavar="N", help="number of nodes (default 3)")
     add(
         "--node", action="append", metavar="[USER@]HOST[:PORT][=ADDRESS]", dest="hosts",
         help="for --cluster ssh: a host, once for each node; for compose: a service of --file, or a running container",
     )  # fmt: skip
-    add("--file", metavar="FILE", dest="compose_file", help="for --cluster compose, as of `splitbrain run`")
-    add("--json", action="store_true", help="one JSON object as the last line of standard output")
+    add("--file", metavar="FILE", dest="compose_file", help="for --cluster compose, as in `splitbrain run`")
+    add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
 def main(args: argparse.Namespace) -> int:
@@ -52,12 +56,13 @@ def main(args: argparse.Namespace) -> int:
     system = systems.by_name(config.system)
     if not isinstance(system, ExternalDriver):
         raise ConfigError(
-            f"system {args.system} is splitbrain's own, and has no adapter to verify; give FILE.py:CLASS"
+            f"system {args.system} is built in, and has no adapter to verify; give FILE.py:CLASS"
         )
     served = [name for name in system.contracts if name != "causal"]
     if not served:
         raise ConfigError(
-            f"the system {system.name} serves no workload; write the methods of one, see docs/own-system.md"
+            f"the system {system.name} supports no workload; implement the methods of one, see "
+            "docs/own-system.md"
         )
     plan = plans.draw(msgspec.structs.replace(config, workload=served[0]))
     clusters.check(plan)

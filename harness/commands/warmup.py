@@ -20,7 +20,9 @@ def main(args: argparse.Namespace) -> int:
     del args
     jit.announce = lambda sentence: print(sentence, flush=True)  # noqa: T201
     if not checkers.warm_up():
-        sys.stdout.write(f"numpy and numba are not installed: {install_command('fast')}, then again\n")
+        sys.stdout.write(
+            f"numpy and numba are not installed: {install_command('fast')}, then run this again\n"
+        )
         return 0
     sys.stdout.write("the fast checkers are compiled\n")
     return 0

@@ -40,7 +40,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--workload", action="append", metavar="NAME", help="measure only this one, repeatable")
     add(
         "--system", action="append", metavar="NAME", dest="systems",
-        help="measure this system in the place of seeded bugs, repeatable: a column for each",
+        help="measure this system instead of seeded bugs, repeatable",
     )  # fmt: skip
     add("--nodes", type=int, metavar="N", help=f"number of nodes (default {d.nodes})")
     add(
@@ -50,14 +50,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help=f"measure with this one, repeatable (default {', '.join(BUGS)})",
     )
     add("--seeds", type=int, default=3, metavar="N", help="seeds to try for each pair (default 3)")
-    add("--jobs", type=int, default=1, metavar="N", help="runs at the same time (default 1)")
-    add("--cluster", default=d.cluster, help=f"measure there (default {d.cluster})")
+    add("--jobs", type=int, default=1, metavar="N", help="number of parallel runs (default 1)")
+    add("--cluster", default=d.cluster, help=f"the cluster to measure on (default {d.cluster})")
     add(
         "--time-limit", type=durations.in_seconds, default=20.0, metavar="TIME", dest="time_limit_s",
-        help="seconds of each run (default 20)",
+        help="duration of each run (default 20s)",
     )  # fmt: skip
     add(
-        "--rate", type=float, metavar="HZ", dest="rate_hz", help=f"operations a second (default {d.rate_hz:g})"
+        "--rate", type=float, metavar="HZ", dest="rate_hz", help=f"operations per second (default {d.rate_hz:g})"
     )  # fmt: skip
     add(
         "--fault", action="append", metavar="NAME", dest="faults",
@@ -68,7 +68,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=durations.in_seconds,
         metavar="TIME",
         dest="fault_interval_s",
-        help="as of `splitbrain run`",
+        help="as in `splitbrain run`",
     )
     add("--concurrency", type=int, metavar="N", help=f"concurrent clients (default {d.concurrency})")
     add(
@@ -76,18 +76,18 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=durations.in_milliseconds,
         metavar="TIME",
         dest="op_timeout_ms",
-        help="as of `splitbrain run`",
+        help="as in `splitbrain run`",
     )
     add(
         "--node",
         action="append",
         metavar="HOST",
         dest="hosts",
-        help="as of `splitbrain run`, for ssh and compose",
+        help="as in `splitbrain run`, for ssh and compose",
     )
-    add("--file", metavar="FILE", dest="compose_file", help="as of `splitbrain run`, for compose")
-    add("--ssh-key", metavar="FILE", help="as of `splitbrain run`")
-    add("--ssh-known-hosts", metavar="FILE", help="as of `splitbrain run`")
+    add("--file", metavar="FILE", dest="compose_file", help="as in `splitbrain run`, for compose")
+    add("--ssh-key", metavar="FILE", help="as in `splitbrain run`")
+    add("--ssh-known-hosts", metavar="FILE", help="as in `splitbrain run`")
 
 
 def main(args: argparse.Namespace) -> int:
@@ -137,7 +137,7 @@ def _measure(args: argparse.Namespace) -> int:
 def _measure_systems(args: argparse.Namespace, names: list[str]) -> int:
     """Workload by system."""
     if args.bug:
-        raise ConfigError("seeded bugs are those of raft; leave out --bug, or --system")
+        raise ConfigError("only the system raft has seeded bugs; remove --bug, or --system")
     if args.seeds < 1 or args.jobs < 1:
         raise ConfigError("--seeds and --jobs must be 1 or more")
     config = load(None, {name: getattr(args, name) for name in _SETTINGS} | {"system": args.systems[0]})
@@ -151,7 +151,9 @@ def _measure_systems(args: argparse.Namespace, names: list[str]) -> int:
     }
     names = [name for name in names if any(name in mine for mine in served.values())]
     if not names:
-        raise ConfigError(f"{', '.join(args.systems)} serve none of these workloads; see docs/own-system.md")
+        raise ConfigError(
+            f"{', '.join(args.systems)} support none of these workloads; see docs/own-system.md"
+        )
     for column, mine in served.items():
         for workload in mine[:1]:
             clusters.check(plans.draw(msgspec.structs.replace(config, system=column, workload=workload), 0))

@@ -409,7 +409,7 @@ def lift(thing: Liftable) -> Generator:
     if isinstance(thing, Mapping):
         if "f" not in thing or not thing.keys() <= {"f", "key", "value"}:
             raise TypeError(
-                f"{dict(thing)!r} is no operation: give an f, and a key and a value where there are any"
+                f"{dict(thing)!r} is not an operation: give an f, and a key and a value where there are any"
             )
         return Ask(thing["f"], thing.get("key"), thing.get("value"))
     # Lifted once: a Python generator among the members is remembered as it is asked.
@@ -422,5 +422,5 @@ def lift(thing: Liftable) -> Generator:
     if isinstance(thing, Iterator):
         return Stream(thing)
     raise TypeError(
-        f"{thing!r} is no generator: give an operation, a list, a function, a Python generator, or None"
+        f"{thing!r} is not a generator: give an operation, a list, a function, a Python generator, or None"
     )

@@ -29,8 +29,8 @@ class _Validate:
             raise
         except Exception as error:
             raise GeneratorError(
-                f"the generator {self._generator!r} failed at {context.time_us / 1e6:.3f} s when it was asked for an "
-                f"operation: {type(error).__name__}: {error}"
+                f"the generator {self._generator!r} failed at {context.time_us / 1000000.0:.3f} s while "
+                f"producing an operation: {type(error).__name__}: {error}"
             ) from error
         if answer is None:
             return None
@@ -45,8 +45,8 @@ class _Validate:
             after = self._generator.update(context, event)
         except Exception as error:
             raise GeneratorError(
-                f"the generator {self._generator!r} failed at {context.time_us / 1e6:.3f} s when it was told of "
-                f"{event}: {type(error).__name__}: {error}"
+                f"the generator {self._generator!r} failed at {context.time_us / 1000000.0:.3f} s while "
+                f"handling {event}: {type(error).__name__}: {error}"
             ) from error
         return self if after is self._generator else _Validate(after)
 
@@ -54,14 +54,14 @@ class _Validate:
 def _wrong(event: Any, context: Context) -> str | None:
     """What is wrong with an operation, as the object of a sentence."""
     if not isinstance(event, Event):
-        return f"{event!r}, which is no event: combinators answer `(event, generator)`"
+        return f"{event!r}, which is not an event: combinators return `(event, generator)`"
     there = 0 <= event.thread < len(context.processes) and context.all >> event.thread & 1
     process = context.processes[event.thread] if there else None
     named = f"{event.f!r} by thread {event.thread}"
     checks = (
         (not event.f, f"an operation without a name: {event!r}"),
         (event.kind not in _KINDS, f"{named} of the kind {event.kind!r}; give one of {', '.join(_KINDS)}"),
-        (not there, f"{named}, which is none of the threads that there are"),
+        (not there, f"{named}, which is not an existing thread"),
         (there and not context.free >> event.thread & 1, f"{named}, which is busy with another operation"),
         (event.process != process, f"{named} as process {event.process}, but it is process {process}"),
         (event.time_us < context.time_us, f"{named} at {event.time_us / 1e6:.3f} s, which is in the past"),
@@ -132,9 +132,9 @@ def problems(
 def _misplaced(event: Event, client_fs: frozenset[str] | None, nemesis_fs: frozenset[str]) -> str | None:
     of_client = isinstance(event.process, int)
     if of_client and event.f in nemesis_fs:
-        return f"{event.f!r} is asked of a client, and is an operation of the nemesis; wrap it in `nemesis`"
+        return f"{event.f!r} was assigned to a client, but is a nemesis operation; wrap it in `nemesis`"
     if of_client and client_fs is not None and event.f not in client_fs:
-        return f"{event.f!r} is asked of a client, which can do {', '.join(sorted(client_fs))} only"
+        return f"{event.f!r} was assigned to a client, which supports only {', '.join(sorted(client_fs))}"
     if not of_client and client_fs is not None and event.f in client_fs and event.f not in nemesis_fs:
-        return f"{event.f!r} is asked of the nemesis, and is an operation of clients; wrap it in `clients`"
+        return f"{event.f!r} was assigned to the nemesis, but is a client operation; wrap it in `clients`"
     return None

@@ -68,7 +68,8 @@ class _Groups:
         threads = (context.all & ~context.nemesis).bit_count()
         if threads % self.size or threads < self.size:
             raise ValueError(
-                f"{threads} threads are no groups of {self.size}; give a concurrency that is a multiple of it"
+                f"{threads} threads cannot be split into groups of {self.size}; give a concurrency that is a "
+                "multiple of it"
             )
         keys, work = self.keys, []
         for _ in range(threads // self.size):

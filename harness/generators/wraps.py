@@ -42,7 +42,9 @@ class _Map:
             if changed is not None:
                 return (changed, NOTHING if after is NOTHING else _Map(self._change, after))
             generator = after
-        raise ValueError(f"{FILTER_MAX} operations in a row were left out; none may ever be let through")
+        raise ValueError(
+            f"{FILTER_MAX} operations in a row were filtered out; the filter may reject all of them"
+        )
 
     def update(self, context: Context, event: Event) -> Generator:
         after = self._generator.update(context, event)

@@ -206,5 +206,5 @@ def _writing(folder: Path) -> Iterator[None]:
         yield
     except OSError as error:
         raise SetupError(
-            f"failures {folder}: cannot be written ({error.strerror}); make room, or set another folder"
+            f"failures {folder}: cannot be written ({error.strerror}); free some space, or set another folder"
         ) from None

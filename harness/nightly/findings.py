@@ -90,7 +90,10 @@ class Finding:
             "new": f"new{rate}",
             "known": f"still fails{rate}",
             "back": "was fixed, and fails again",
-            "not-reproduced": f"not reproduced (0 of {evidence.clean}); it takes {self.needed} clean trials to be sure",
+            "not-reproduced": (
+                f"not reproduced (0 of {evidence.clean}); {self.needed} clean trials are "
+                "needed to call it fixed"
+            ),
             "unclear": f"its runs had no verdict: {reason_in(self.why) or 'no check gave a reason'}",
             "fixed": f"fixed (0 of {evidence.clean}, {CONFIDENCE:.0%} confidence)",
             "passes": "stays fixed",

@@ -70,7 +70,8 @@ def run(settings: Settings, seed: int, jobs: int, log: Log, save: Save = lambda 
     except Exception as error:  # noqa: BLE001 - our own bug: what was found until then is reported all the same
         last = traceback.extract_tb(error.__traceback__)[-1]
         night.trouble(
-            f"the night ended early: {error!r} in {last.name}; this is a bug of splitbrain, please report it"
+            f"the nightly run ended early: {error!r} in {last.name}; this is a bug of splitbrain, please report "
+            "it"
         )
     runner.finish()
     return night
@@ -322,7 +323,7 @@ class _NightRunner:
             if not result.is_failure:
                 why = f": {result.reason}" if result.reason else ""
                 self._night.trouble(
-                    f"failure {finding.name}: it did not repeat itself when it was run again{why}"
+                    f"failure {finding.name}: it did not reproduce, so the run is nondeterministic{why}"
                 )
             elif result.run_dir is None:
                 self._night.trouble(f"failure {finding.name}: {result.evidence[-1]}")

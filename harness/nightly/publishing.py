@@ -24,7 +24,10 @@ from splitbrain.harness.errors import ConfigError, SetupError
 
 REMOTE = "origin"
 SUBJECT = "Update the saved failures"
-BODY = "Saved failures of `splitbrain nightly`, with their evidence. Nights recheck them also before this is merged."
+BODY = (
+    "Saved failures of `splitbrain nightly`, with their evidence. Nightly runs recheck them even before this "
+    "is merged."
+)
 COMMAND_TIMEOUT_S = 300.0
 PUSHES_MAX = 10  # each time, another job of a matrix may have pushed first
 _RESTORED = "refs/splitbrain/restored"  # the tree with which this job's night began

@@ -44,7 +44,7 @@ _HEADLINES: dict[Valid, str] = {"valid": "Valid", "invalid": "Failures", "unknow
 _STATES = {
     "new": "New failures", "back": "Fixed before, failing again", "known": "Known failures that still fail",
     "not-reproduced": "Not reproduced, but not yet shown to be fixed",
-    "unclear": "Saved failures without a verdict", "fixed": "Fixed since the last night", "passes": "Stay fixed",
+    "unclear": "Saved failures without a verdict", "fixed": "Fixed since the last nightly run", "passes": "Stay fixed",
 }  # fmt: skip
 _REASONS = ("no order is possible for:", "because")
 _EVENT = re.compile(r"^\s*-?[\d.]+\s+(client|FAULT)\b|becomes leader|went wrong$|<== violation$")
@@ -78,7 +78,8 @@ def write(night: Night, folder: Path) -> None:
 def unwritable(folder: Path, error: OSError) -> SetupError:
     """What to say where there can be no reports."""
     return SetupError(
-        f"artifacts {folder}: cannot be written ({error.strerror}); make room, or name another folder in the settings"
+        f"artifacts {folder}: cannot be written ({error.strerror}); free some space, or name another folder in "
+        "the settings"
     )
 
 
@@ -89,9 +90,9 @@ def markdown(night: Night) -> str:
     """The page."""
     lines = [f"# {_HEADLINES[night.valid]}: night of {night.day}", "", _headline(night), ""]
     if night.interrupted:
-        lines += ["The night was interrupted. What it had found until then is below.", ""]
+        lines += ["The nightly run was interrupted. Its findings so far are below.", ""]
     elif not night.ended:
-        lines += ["The night has not come to its end: it goes on, or it was killed.", ""]
+        lines += ["The nightly run has not finished: it is still running, or was killed.", ""]
     for problem in night.problems:
         lines += [*_fenced([problem]), ""]
     lines += [line for note in night.notes for line in (note, "")]
@@ -120,7 +121,7 @@ def markdown(night: Night) -> str:
     lines += ["", *(line for campaign in night.campaigns for line in _unclear(campaign))]
     again = shell_command("splitbrain", "nightly", *night.arguments, "--seed", str(night.seed))
     commit = f" The tested commit is {_code(night.commit)}." if night.commit else ""
-    lines.append(f"{_code(again)} draws the same seeds again.{commit}")
+    lines.append(f"{_code(again)} runs the same seeds again.{commit}")
     return "\n".join(lines) + "\n"
 
 
@@ -271,7 +272,7 @@ def junit(night: Night) -> bytes:
     problems = list(night.problems)
     if night.interrupted or not night.ended:
         problems.append(
-            "the night was interrupted" if night.interrupted else "the night has not come to its end"
+            "the nightly run was interrupted" if night.interrupted else "the nightly run has not finished"
         )
     if problems:
         suite = ET.SubElement(root, "testsuite", name="nightly")

@@ -173,9 +173,8 @@ def read(
         told = msgspec.convert(configs.read_toml(file), _File, strict=False)
     except msgspec.ValidationError as error:
         raise ConfigError(
-            f"{file}: {error}; a night has budget, runs, failures, artifacts, artifacts_size, [accept] and "
-            "[suites.NAME]"
-            f"{line_of(file, configs.setting_in(str(error)))}"
+            f"{file}: {error}; the valid keys are budget, runs, failures, artifacts, artifacts_size, [accept] "
+            f"and [suites.NAME]{line_of(file, configs.setting_in(str(error)))}"
         ) from None
     if not told.suites:
         raise ConfigError(
@@ -183,13 +182,13 @@ def read(
         )
     if told.runs is not None and told.runs < 1:
         raise ConfigError(
-            f"{file}: runs is {told.runs}; give a number from 1 on, or leave it out{line_of(file, 'runs')}"
+            f"{file}: runs is {told.runs}; give a number from 1 on, or remove it{line_of(file, 'runs')}"
         )
     where = file.resolve().parent
     artifacts, failures = (where / told.artifacts).resolve(), (where / told.failures).resolve()
     if artifacts in (where, *where.parents) or failures.is_relative_to(artifacts):
         raise ConfigError(
-            f"{file}: artifacts is {told.artifacts!r}, where other things are; give a folder of its own, since "
+            f"{file}: artifacts is {told.artifacts!r}, which holds other files; give a separate folder, since "
             "old runs are removed there"
         )
     if unknown := next((name for name in only if name not in told.suites), None):
@@ -246,12 +245,14 @@ def _suite(file: Path, name: str, given: Mapping[str, Any], artifacts: Path) -> 
             f"{where}: share is {share!r}; give a number above 0, at most 1000000{line_of(file, 'share', name)}"
         )
     if "store" in given:
-        raise ConfigError(f"{where}: the runs of a night go into the folder of artifacts; leave store out")
+        raise ConfigError(f"{where}: nightly runs are stored in the artifacts folder; remove store")
     defaults = {} if "scenario" in given else {"time_limit_s": TIME_LIMIT_S}
     options = {**defaults, **given, "store": str(paths.from_here(artifacts / "runs"))}
     options.pop("share", None)
     if "seed" in options:
-        raise ConfigError(f"{where}: a night takes fresh seeds; leave seed out; --seed repeats a night")
+        raise ConfigError(
+            f"{where}: a nightly run draws new seeds; remove seed, and use --seed to repeat a run"
+        )
     try:
         config = subject_settings.load(None, options, beside=file.resolve().parent)
         # What the machine lacks is told by this suite's runs, and others go on.

@@ -52,7 +52,7 @@ def read_faults(path: Path) -> tuple[FaultEvent, ...]:
     try:
         data = read_json(path, "fault plan", FAULT_PLAN_BYTES_MAX)
     except OSError as error:
-        raise ConfigError(f"fault plan {path}: {error.strerror}; give a file that can be read") from None
+        raise ConfigError(f"fault plan {path}: {error.strerror}; give a readable file") from None
     try:
         return decode(data)
     except FaultError as error:

@@ -84,7 +84,9 @@ class LivenessRecord:
             return []
         bound_s = self.plan.bound_ms / 1000
         worst = min(self.stuck, key=lambda client: (self.stuck[client], client))
-        outside = f"outside it {'; '.join(self.outside)}" if self.outside else "with nobody outside it"
+        outside = (
+            f"outside it {'; '.join(self.outside)}" if self.outside else "with no faulty node outside it"
+        )
         return [
             (
                 f"no progress: {len(self.stuck)} of {len(self.answered)} clients of a healthy majority did not get "

@@ -79,10 +79,13 @@ class Replicas:
         if self._held:
             last = ", ".join(f"{node} at {position}" for node, position in sorted(self._last.items()))
             return (
-                f"replicas were not compared: no two nodes told what they hold at one position; the last were {last}",
+                (
+                    "replicas were not compared: no two nodes reported their state at the same position; the last "
+                    f"were {last}"
+                ),
             )
         return (
-            f"replicas were not compared: no node told what it holds{self.trouble and f' ({self.trouble})'}",
+            f"replicas were not compared: no node reported its state{self.trouble and f' ({self.trouble})'}",
         )
 
 

@@ -77,8 +77,9 @@ class _Drive:
             if isinstance(event, Pending):
                 if not self._going_on:
                     raise GeneratorError(
-                        f"the generator waits at {context.time_us / 1e6:.3f} s for nothing that is going on; does it "
-                        "ask for threads that there are not, or for the nemesis, whose faults are in the plan?"
+                        f"the generator is blocked at {context.time_us / 1000000.0:.3f} s with no operation in "
+                        "flight; does it use threads that do not exist, or for the nemesis, whose faults are "
+                        "in the plan?"
                     )
                 self._tell(*await self._next(), now_us())
             elif await self._until(event, limit_us, now_us) and event.time_us < limit_us:

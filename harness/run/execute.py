@@ -131,9 +131,7 @@ def checked(config: Config) -> Config:
     """
     components = resolve(config)
     if config.with_log and components.model is None:
-        raise ConfigError(
-            f"with log bounds what a model allows, and the workload {config.workload} has none; leave it out"
-        )
+        raise ConfigError(f"--with-log needs a model, and the workload {config.workload} has none; remove it")
     clusters.require(config.cluster)
     _refuse_idle_faults(components)
     return compose.with_nodes(config)
@@ -149,7 +147,7 @@ def _refuse_idle_faults(components: Components) -> None:
     for name, other in wanted.items():
         if other is not None and not any(one.startswith(other) for one in kinds):
             raise ConfigError(
-                f"fault {name!r} is set off by what the fault {other!r} does, and the run has none; add --fault {other}"
+                f"fault {name!r} is triggered by the fault {other!r}, which the run lacks; add --fault {other}"
             )
 
 
@@ -161,11 +159,12 @@ def online_check(plan: Plan, model: Model | None) -> Online:
     """
     if not isinstance(model, Register):
         raise ConfigError(
-            f"online checks registers, and the workload {plan.config.workload} has none; leave it out"
+            f"--online checks only registers, and the workload {plan.config.workload} has none; remove it"
         )
     other = next((op.f for op in (*plan.ops, *plan.final) if op.f not in ("read", "write")), None)
     if other is not None:
         raise ConfigError(
-            f"online checks reads and writes only, and the plan has {other}; add --option cas=false, or leave it out"
+            f"--online checks only reads and writes, and the plan has {other}; add --option cas=false, or "
+            "remove it"
         )
     return Online(model.start, silent_nil=not model.strict_nil, model=model.name)

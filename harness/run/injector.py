@@ -158,7 +158,7 @@ class Injector:
                 stop_ns = record.stopped_ns if record.stopped_ns is not None else self._cluster.now_ns()
                 record.caused = self._between(record.started_ns, stop_ns)
             if record.evidence.verdict == "refuted":
-                self.problems.append(f"fault {record.event.id} was not in force: {record.evidence.lines[0]}")
+                self.problems.append(f"fault {record.event.id} was not active: {record.evidence.lines[0]}")
 
     def in_force(self) -> list[str]:
         """Descriptions of what is in force."""

@@ -45,7 +45,10 @@ class PlainProgress:
         self._last_s = time.monotonic()
         faults = "; ".join(faults_in_force[:FAULTS_SHOWN]) or "none"
         self._console.print(
-            f"{now_s:7.1f} s of {self._plan.config.time_limit_s:g} s  {_counts(recorder)}  faults in force: {faults}",
+            (
+                f"{now_s:7.1f} s of {self._plan.config.time_limit_s:g} s  {_counts(recorder)}  active faults: "
+                f"{faults}"
+            ),
             highlight=False,
             markup=False,
             soft_wrap=True,

@@ -38,7 +38,7 @@ def check_test(error: BaseException | None) -> Check:
     if is_pytest_outcome(error):
         return Check("test", "unknown", (f"the test did not run to its end: {type(error).__name__}{detail}",))
     if isinstance(error, InternalError) and not isinstance(error, SimDeadlock):
-        return Check("test", "unknown", (f"the run was given up{detail}",))
+        return Check("test", "unknown", (f"the run was aborted{detail}",))
     name = type(error).__name__
     anomaly = name if is_assertion and source else f"{name}{normalize(detail)}"
     anomaly += f" at `{source}`" if source else ""

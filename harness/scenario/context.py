@@ -256,13 +256,15 @@ def _check_json(f: str, part: Any) -> None:
         msgspec.json.encode(part)
         _check_numbers(part)
     except (TypeError, ValueError, OverflowError) as error:
-        raise ConfigError(f"the scenario recorded {f} of {part!r}, which is no JSON: {error}") from None
+        raise ConfigError(
+            f"the scenario recorded {f} of {part!r}, which is not valid JSON: {error}"
+        ) from None
 
 
 def _check_numbers(part: Any) -> None:
     """Numbers that JSON does not have would be written as null."""
     if isinstance(part, float) and not math.isfinite(part):
-        raise ValueError(f"{part} is no number of it")
+        raise ValueError(f"{part} is not a JSON number")
     if isinstance(part, (list, tuple)):
         for inner in part:
             _check_numbers(inner)

@@ -154,14 +154,15 @@ def run(  # noqa: PLR0913 - a released signature
             return _with_faults(result, kinds, require_effect=require_effect) if kinds else result
         if watcher is None:  # its output was shown
             sys.stderr.write(
-                "note: hosts shared what an installed package keeps; the seed runs again without that\n"
+                "note: hosts shared global state of an installed package; rerunning the seed with that state "
+                "isolated\n"
             )
         for one in (watcher, lateness):
             if one is not None:
                 one.forget()
         expect_rerun()
     raise InternalError(
-        f"in each of {ATTEMPTS_MAX} runs of seed {seed}, hosts shared more of what installed packages keep in modules"
+        f"in each of {ATTEMPTS_MAX} runs of seed {seed}, hosts shared more global state of installed packages"
     )
 
 
@@ -226,7 +227,10 @@ def _run(scenario: Scenario, sim: Sim, injector: FaultInjector, timeout_s: float
     except BaseException as error:  # noqa: BLE001 - whatever the test raises is its verdict, `sys.exit` too
         failure = _unwrap(error)
     checks = [check_test(failure), check_properties(claims.broken)]
-    unsupported = [f"{host} was refused something and went on: {what}" for host, what in world.unsupported]
+    unsupported = [
+        f"{host} caught the error of an unsupported call and continued: {what}"
+        for host, what in world.unsupported
+    ]
     if unsupported:
         checks = [_as_unknown(check) for check in checks]
     problems = (*unsupported, *injector.problems())
@@ -288,8 +292,8 @@ async def _whole_test(scenario: Any, sim: Sim) -> None:
     returned = await scenario(sim)
     if callable(returned):
         raise ConfigError(
-            "the async scenario returned a function, which nobody would run; make the scenario a plain function, "
-            "or the test itself"
+            "the async scenario returned a function, which would never be called; make the scenario a plain "
+            "function, or the test itself"
         )
 
 
@@ -337,6 +341,6 @@ def _model_warnings(sim: Sim) -> Iterator[str]:
     empty = sum(op.type == "ok" and op.f == "read" and op.value is None for op in sim.ops) if strict else 0
     if empty:
         yield (
-            f"to the model {sim.model} a read that finds nothing says nothing ({empty} did), and so a lost write can "
-            f"pass; {strict} takes it to say that the key is absent"
+            f"the model {sim.model} ignores reads that return nothing ({empty} did), so a lost write can pass; "
+            f"{strict} treats them as an absent key"
         )

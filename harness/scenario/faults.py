@@ -66,13 +66,11 @@ def fit_faults(world: World, kinds: Sequence[str], length_s: float) -> FaultPlan
 def _check_kind(asked: FaultKind) -> None:
     why = None
     if asked.category == "membership":
-        why = "changes the members of a cluster, and nodes of a scenario are members of nothing"
+        why = "changes a cluster's membership, which a scenario does not have"
     elif asked.draw_trigger is not None:
-        why = "waits for what a cluster tells of itself, and nodes of a scenario tell nothing"
+        why = "is triggered by cluster events, which a scenario does not report"
     if why is not None:
-        raise ConfigError(
-            f"the fault {asked.name} {why}; take one that comes by itself, as kill or partition"
-        )
+        raise ConfigError(f"the fault {asked.name} {why}; use a scheduled fault, such as kill or partition")
 
 
 @dataclass(slots=True)
@@ -118,7 +116,7 @@ class FaultInjector:
         try:
             if not inspect.isawaitable(made):
                 raise ConfigError(
-                    f"the test returned {made!r} and nothing to wait for; make it an async function"
+                    f"the test returned {made!r} instead of an awaitable; make it an async function"
                 )
             await made
         finally:

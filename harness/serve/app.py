@@ -194,7 +194,7 @@ class _Pages:
         nights = {night.name: night for night in self.site.nights()}
         night = nights.get(request.path_params["name"])
         if night is None:
-            raise HTTPException(404, "there is no such night")
+            raise HTTPException(404, "there is no such nightly run")
         return self._show(
             "night.html", request, night=night, goes_on=not night.ended and self.site.night_goes_on()
         )

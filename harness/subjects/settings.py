@@ -101,7 +101,7 @@ def configure(test: str, settings: Mapping[str, Any], beside: Path | None = None
     known = (*_SHARED, *_OWN, "time_limit_s")
     if unknown := next((name for name in settings if name not in known), None):
         raise ConfigError(
-            f"{unknown} does not apply to a scenario, which starts its own nodes; leave it out",
+            f"{unknown} does not apply to a scenario, which starts its own nodes; remove it",
             setting=unknown,
         )
     shared = {name: settings[name] for name in _SHARED if name in settings}

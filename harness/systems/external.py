@@ -151,8 +151,8 @@ class ExternalDriver:
         if not lacking:
             return ""
         return (
-            f"the system {self.name} does not serve the workload {workload}: it has no {' and no '.join(lacking)}; it "
-            f"serves {', '.join(self.contracts) or 'none'}"
+            f"the system {self.name} does not support the workload {workload}: it has no "
+            f"{' and no '.join(lacking)}; it supports {', '.join(self.contracts) or 'none'}"
         )
 
     def commands(self, nodes: Sequence[str]) -> list[str]:

@@ -72,12 +72,13 @@ class MaelstromClient:
             code = answer.get("code")
             if type(code) is not int:
                 raise MistakeError(
-                    f'answered {told(answer)}; the protocol asks for a whole number as the "code" of an error'
+                    f'answered {told(answer)}; the protocol requires a whole number as the "code" of an error'
                 )
             raise RpcError(code, str(answer.get("text", "")))
         if answer["type"] != wanted:
             raise MistakeError(
-                f'answered the request {told(body)} with the type "{answer["type"]}"; the protocol asks for "{wanted}"'
+                f'answered the request {told(body)} with the type "{answer["type"]}"; the protocol requires '
+                f'"{wanted}"'
             )
         return answer
 

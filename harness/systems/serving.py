@@ -261,7 +261,7 @@ class Server:
         self._closing += 1
         if self._closing > HANGING_MAX:
             sys.stderr.write(
-                f"{HANGING_MAX} operations still hang although their time is long over; give your driver the "
+                f"{HANGING_MAX} operations are still blocked long after their timeout; give your driver the "
                 "`timeout_s` of `connect`\n"
             )
             sys.stderr.flush()
@@ -329,7 +329,9 @@ class Server:
 def _by_position(held: Any) -> dict[str, Digest]:
     """What a node holds, by position."""
     if not isinstance(held, Mapping):
-        raise TypeError(f"digests returned {held!r:.40}, not what is held by position, as in {{7: state}}")
+        raise TypeError(
+            f"digests returned {held!r:.40}, not a mapping from log position to state, such as {{7: state}}"
+        )
     return {_position(at): digest_of(what) for at, what in held.items()}
 
 

@@ -33,7 +33,7 @@ def tuned(system: Driver, options: Mapping[str, Any]) -> Driver:
     if not options:
         return system
     if not isinstance(system, TunableDriver):
-        raise ConfigError(f"the system {system.name} has no options; leave out --system-option")
+        raise ConfigError(f"the system {system.name} has no options; remove --system-option")
     unknown = next((name for name in options if name not in system.tunables), None)
     if unknown is not None:
         close = difflib.get_close_matches(unknown, system.tunables, n=1)

@@ -38,7 +38,7 @@ def pytest_addoption(parser: Any) -> None:
     group.addoption("--splitbrain-seeds", type=int, metavar="N", help="how many seeds each test runs")
     group.addoption(
         "--splitbrain-watch", action="append", default=[], metavar="NAME",
-        help="tell every value of this variable or attribute in a failing seed, repeatable",
+        help="show every value of this variable or attribute in a failing seed, repeatable",
     )  # fmt: skip
 
 
@@ -125,7 +125,8 @@ def _saved(item: Any) -> tuple[int, ...]:
             continue
         if not (seed.isascii() and seed.isdigit() and test):
             warnings.warn(
-                f"{path}, line {number}: {line!r} is no seed and its test; mend or remove it", stacklevel=1
+                f"{path}, line {number}: {line!r} is not a seed followed by a test; fix or remove it",
+                stacklevel=1,
             )
         elif test.strip() == item.nodeid:
             found.append(int(seed))

@@ -131,7 +131,7 @@ def _with_system(system: type[System] | str, settings: dict[str, Any]) -> dict[s
 
 def _decorate(test: AsyncTest, *, seeds: int, settings: Mapping[str, Any]) -> Callable[..., None]:
     if not inspect.iscoroutinefunction(test):
-        raise ConfigError(f"splitbrain.simulate: {test!r} is no async function; write `async def`")
+        raise ConfigError(f"splitbrain.simulate: {test!r} is not an async function; write `async def`")
     signature = inspect.signature(test)
     if "sim" not in signature.parameters:
         raise ConfigError(f"splitbrain.simulate: {test.__name__} has no argument `sim`; add it")
@@ -142,8 +142,8 @@ def _decorate(test: AsyncTest, *, seeds: int, settings: Mapping[str, Any]) -> Ca
         __tracebackhide__ = True
         if asyncio._get_running_loop() is not None:  # noqa: SLF001 - asyncio offers no question that does not raise
             raise ConfigError(
-                f"{test.__name__} has an event loop of its own, and was called in one that runs; call it from a plain "
-                "function"
+                f"{test.__name__} runs its own event loop, but was called inside a running one; call it from a "
+                "plain function"
             )
         scenario = functools.partial(_body, test, args, tuple(kwargs.items()))
         try:

@@ -107,7 +107,7 @@ def without_effect(
         injected = [fault for fault in mine if fault.started_ns is not None]
         overlapped = [fault for fault in injected if overlaps.count(fault)]
         if is_test_driven and not overlapped:
-            missing[kind] = "the test asked nothing after it had begun" if injected else TEST_WAS_OVER
+            missing[kind] = "the test made no request after it was injected" if injected else TEST_WAS_OVER
         elif not mine:
             missing[kind] = "none was planned: the run is too short for it, or has too few nodes"
         elif not injected:
@@ -121,7 +121,7 @@ def without_effect(
 
 def _why_not_injected(faults: Sequence[FaultRecord]) -> str:
     if all(fault.event.when is not None for fault in faults):
-        return "nothing set it off"
+        return "it was never triggered"
     return (
         "the cluster was too slow for it"
         if all(fault.is_late for fault in faults)
@@ -131,7 +131,7 @@ def _why_not_injected(faults: Sequence[FaultRecord]) -> str:
 
 def _why_unproved(faults: Sequence[FaultRecord]) -> str:
     lines = [line for fault in faults for line in fault.evidence.lines]
-    return f"nothing proved that it was in force{f' ({lines[0]})' if lines else ''}"
+    return f"no probe confirmed that it was active{f' ({lines[0]})' if lines else ''}"
 
 
 def to_json(fault: FaultRecord, overlaps: Overlaps) -> dict[str, Any]:

@@ -187,7 +187,7 @@ def _figures(result: dict[str, Any]) -> list[str]:
             + ("" if recovery_s is None else f"; at most {recovery_s:.2f} s from a heal to the next answer")
         )
     lines.append(
-        f"time: {result['sim_seconds']:g} s on the cluster's clock, {result['wall_seconds']:g} s to run and check"
+        f"time: {result['sim_seconds']:g} s of cluster time, {result['wall_seconds']:g} s to run and check"
     )
     lines.append(f"history sha256: {result['history_sha256']}")
     return lines
@@ -196,14 +196,12 @@ def _figures(result: dict[str, Any]) -> list[str]:
 def _fault_lines(events: Sequence[dict[str, Any]]) -> list[str]:
     if not events:
         return ["faults: none"]
-    lines = [
-        "faults (seconds in force, operations overlapped, what proved it, what the cluster did meanwhile):"
-    ]
+    lines = ["faults (seconds active, overlapping operations, proof of effect, cluster events):"]
     set_off: Counter[str] = Counter()
     for event in events:
         if "set_off" in event:
             set_off[event["description"] or event["kind"]] += event["set_off"]
-    lines += [f"  armed, set off {count} times  {description}" for description, count in set_off.items()]
+    lines += [f"  armed, triggered {count} times  {description}" for description, count in set_off.items()]
     events = [event for event in events if "set_off" not in event]
     for event in events[:FAULTS_LISTED]:
         if event["start_s"] is None:

@@ -111,7 +111,7 @@ def checkers_of(config: Config) -> tuple[CheckerCall, ...]:
         raise ConfigError(str(error)) from None
     if not calls and not workload.model:
         raise ConfigError(
-            f"nothing decides about the workload {workload.name}: it has neither a model nor checkers; give it one, or "
+            f"nothing checks the workload {workload.name}: it has neither a model nor checkers; give it one, or "
             "add --checker"
         )
     return calls

@@ -61,7 +61,7 @@ class _Collection:
 
 SET = _Collection(
     "set",
-    "adds to sets, read once at the end; finds acknowledged elements that are gone",
+    "adds to sets, read once at the end; finds lost elements",
     put="add",
     take="read",
     final="read",

@@ -110,7 +110,7 @@ class LockSetWorkload:
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
-        "fencing": Option(default=True, help="whether writes are refused once the lease has ended"),
+        "fencing": Option(default=True, help="whether writes are rejected once the lease has ended"),
         "ttl_ms": Option(
             150, "how long a lease lasts, in ms; below the time that an operation may take", 1, 60_000
         ),
@@ -221,6 +221,7 @@ class MembershipWorkload(RegisterWorkload):
 
     name = "membership"
     summary = (
-        "reads, writes and cas while nodes leave, join and hand over; finds what membership changes break"
+        "reads, writes and cas during membership changes and leadership transfers; finds bugs in "
+        "reconfiguration"
     )
     faults: tuple[str, ...] = ("membership", "partition-in-joint")

@@ -31,8 +31,8 @@ class BankWorkload:
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
         "accounts": Option(5, "accounts of a bank", 2, 100),
-        "balance": Option(10, "what each account has at first", 1, 1_000_000),
-        "max_transfer": Option(5, "the most that is transferred at once", 1, 1_000_000),
+        "balance": Option(10, "the initial balance of each account", 1, 1_000_000),
+        "max_transfer": Option(5, "the largest amount of a transfer", 1, 1_000_000),
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
@@ -94,7 +94,7 @@ class UniqueIdsWorkload:
     """See the module."""
 
     name = "unique-ids"
-    summary = "identifiers for all clients at once; finds duplicates"
+    summary = "concurrent requests for identifiers; finds duplicates"
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {}

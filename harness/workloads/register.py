@@ -38,9 +38,9 @@ class RegisterWorkload:
     model = "etcd-register"
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
-        "cas": Option(default=True, help="whether there are compare-and-sets; else these are writes too"),
-        "reads": Option(50, "how many of 100 operations are reads", 0, 100),
-        "readers": Option(0, "how many of 100 clients only read", 0, 100),
+        "cas": Option(default=True, help="use compare-and-set operations; if false they become writes"),
+        "reads": Option(50, "percentage of operations that are reads", 0, 100),
+        "readers": Option(0, "percentage of clients that only read", 0, 100),
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:

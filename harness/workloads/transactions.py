@@ -23,7 +23,7 @@ from splitbrain.harness.workloads.base import Option, OpTuple, Settings
 from splitbrain.harness.workloads.planning import Keys, finals, forever, planned
 
 _OPTIONS: Mapping[str, Option] = {
-    "txn_length": Option(4, "the most operations of a transaction", 1, 100),
+    "txn_length": Option(4, "maximum number of operations in a transaction", 1, 100),
     "model": Option("strict-serializable", "the consistency model to check, or several joined by +"),
 }
 
@@ -74,7 +74,7 @@ APPEND = _Transactions(
     "append",
     "append",
     "list-append",
-    "transactions that append to lists and read them; finds every anomaly that Adya names, with the cycle",
+    "transactions that append to lists and read them; finds Adya's anomalies, and shows their cycles",
 )
 WR = _Transactions(
     "wr",

@@ -39,7 +39,7 @@ class VettedWorkload:
         self._workload = workload
         lacks = next((name for name in _NEEDED if not hasattr(workload, name)), None)
         if lacks is not None:
-            raise self._wrong(f"it has no {lacks}", "give a class that is made of splitbrain.Workload")
+            raise self._wrong(f"it has no {lacks}", "give a subclass of splitbrain.Workload")
         self.name = str(workload.name)
         self.summary = str(getattr(workload, "summary", ""))
         self.contract = str(getattr(workload, "contract", "") or "")
@@ -62,7 +62,7 @@ class VettedWorkload:
                 raise self._wrong(f"plan has the operation {_shown(op)}", remedy)
             if not isinstance(op[2], str):
                 raise self._wrong(f"an operation is called {_shown(op[2])}", "give its name, such as 'read'")
-        with self._told("its operations cannot be stored", "ask with keys and values that JSON has"):
+        with self._told("its operations cannot be stored", "use JSON keys and values"):
             msgspec.to_builtins(planned)
         return planned[0], planned[1]
 
@@ -70,7 +70,9 @@ class VettedWorkload:
         """See `harness.workloads.base.Workload`."""
         given = self._workload.checkers
         if callable(given):
-            with self._told("its checkers cannot be had", "let checkers(self, settings) return their names"):
+            with self._told(
+                "its checkers cannot be loaded", "let checkers(self, settings) return their names"
+            ):
                 given = given(settings)
         given = [given] if isinstance(given, str | CheckerCall) else given
         if not isinstance(given, list | tuple) or not all(

@@ -210,7 +210,7 @@ def check_supported(
                 help_ = f"{remedy(why)}; or " if remedy(why) else ""
                 raise FaultError(
                     f"fault {name_of(fault)!r} needs {name!r}, which this cluster cannot do{because}; "
-                    f"{help_}leave the fault out or take another cluster"
+                    f"{help_}remove the fault or use another cluster"
                 )
 
 

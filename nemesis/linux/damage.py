@@ -54,7 +54,7 @@ def inflict(directory: Path, damage: Damage) -> str:
     sizes = {file: written_bytes(file) for file in found}
     files = [file for file in found if sizes[file]]
     if not files:
-        raise NothingToDamageError(f"no file {pattern} with anything in it below {directory.name}")
+        raise NothingToDamageError(f"no non-empty file {pattern} below {directory.name}")
     if damage.kind == "truncate":
         last = max(files, key=lambda file: (file.stat().st_mtime_ns, file))
         left = max(0, sizes[last] - damage.amount)

@@ -133,10 +133,10 @@ def _become(user: str) -> None:
     try:
         entry = pwd.getpwnam(user)
     except KeyError:
-        sys.exit(f"there is no user {user!r} here, whom the programs of this node must be run as")
+        sys.exit(f"the user {user!r}, as whom this node's programs must run, does not exist")
     gid = os.getegid()
     if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWUSER):
-        sys.exit(f"no user namespace, in which to be {user!r}: {os.strerror(ctypes.get_errno())}")
+        sys.exit(f"cannot create a user namespace to run as {user!r}: {os.strerror(ctypes.get_errno())}")
     Path("/proc/self/setgroups").write_text("deny", encoding="ascii")
     Path("/proc/self/uid_map").write_text(f"{entry.pw_uid} 0 1", encoding="ascii")
     Path("/proc/self/gid_map").write_text(f"{entry.pw_gid} {gid} 1", encoding="ascii")

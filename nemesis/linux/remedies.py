@@ -6,9 +6,9 @@ REMEDIES = (
     ("not found", "apt-get install iproute2 iptables (Debian, Ubuntu)"),
     (
         "TABLE_ADD failed",
-        "modprobe nf_tables nft_compat, or take the other iptables: update-alternatives --config iptables",
+        "modprobe nf_tables nft_compat, or switch the iptables backend: update-alternatives --config iptables",
     ),
-    ("qdisc kind is unknown", "load the module or take a kernel that has it: modprobe sch_netem sch_htb"),
+    ("qdisc kind is unknown", "load the module or use a kernel that has it: modprobe sch_netem sch_htb"),
     ("ermission", "run as root, or where user namespaces are allowed"),
     ("permitted", "run as root, or where user namespaces are allowed"),
 )

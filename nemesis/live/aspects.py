@@ -83,19 +83,19 @@ def crash_point(node: str, impacts: Sequence[Impact]) -> CrashPoint | None:
 
 DISK = Aspect(
     "set_disk", HEALTHY_DISK, disk, DiskTarget, lambda target, *what: target.set_disk(*what),
-    "this cluster cannot break disks; leave the fault out",
+    "this cluster does not support disk faults; remove the fault",
 )  # fmt: skip
 CRASH = Aspect(
     "set_crash_point", None, crash_point, CrashTarget, lambda target, *what: target.set_crash_point(*what),
-    "this cluster cannot let processes die at a chosen point; leave the fault 'crash' out",
+    "this cluster does not support crash points; remove the fault 'crash'",
 )  # fmt: skip
 CLOCK = Aspect(
     "set_clock", RIGHT_CLOCK, clock, ClockTarget, lambda target, *what: target.set_clock(*what),
-    "this cluster cannot shift clocks; leave the fault out",
+    "this cluster cannot shift clocks; remove the fault",
 )  # fmt: skip
 PACE = Aspect(
     "set_slowness", 1.0, slowness, SlowTarget, lambda target, *what: target.set_slowness(*what),
-    "this cluster cannot slow processes down; leave the fault 'slow' out",
+    "this cluster cannot slow processes down; remove the fault 'slow'",
 )  # fmt: skip
 
 # A node that is started must not find the disk it died of, nor the point at which it did.

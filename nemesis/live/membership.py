@@ -98,7 +98,7 @@ class MembershipDriver:
         if view is None:
             self._problem = "nobody leads"
         elif not view.is_settled:
-            self._problem = "a change of membership does not end"
+            self._problem = "a membership change did not complete"
             view = None
         else:
             self.voters = frozenset(view.voters)

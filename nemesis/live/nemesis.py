@@ -248,7 +248,7 @@ class Nemesis:
 
     async def _transfer(self, event: FaultEvent, node: str) -> dict[str, Any]:
         if not isinstance(self._target, MembershipTarget):
-            self._note(event, "transfer", node, FaultError("this cluster cannot hand over leadership"))
+            self._note(event, "transfer", node, FaultError("this cluster cannot transfer leadership"))
             return {}
         try:
             await self._target.transfer(node)
@@ -305,7 +305,9 @@ class Nemesis:
             wiped = {node for impact in impacts for node in impact.wiped}
             self._members.want(removed, wiped, is_hasty=any(impact.is_hasty for impact in impacts))
         elif removed:
-            error = FaultError("this cluster cannot change its members; leave the fault 'membership' out")
+            error = FaultError(
+                "this cluster does not support membership changes; remove the fault 'membership'"
+            )
             self._note(event, "change_members", None, error)
 
     async def _settle_network(self, event: FaultEvent | None, rules: Ruleset) -> None:

@@ -144,7 +144,7 @@ class Prover:
                 for look in looks:
                     begun.found.append(await self._safely(look))
         except TimeoutError:
-            begun.found.append(Evidence("unproved", ("the last look took too long",)))
+            begun.found.append(Evidence("unproved", ("the last probe timed out",)))
 
     async def after_heal(self, begun: Begun) -> Evidence:
         """Count what the fault did; all that was found."""
@@ -205,9 +205,9 @@ class Prover:
             if state == asked or (state == "down" and asked == "paused"):
                 return Evidence("proved", (f"{node} is {state}",))
             if not self._nemesis.holds(node):
-                return Evidence("unproved", (f"{node} was released while it was looked at",))
+                return Evidence("unproved", (f"{node} was healed during the probe",))
             await asyncio.sleep(STATE_PAUSE_S)  # a process in a system call stops when that ends
-        return Evidence("refuted", (f"{node} is to be {asked} and is {state}",))
+        return Evidence("refuted", (f"{node} should be {asked} but is {state}",))
 
     async def _clock(self, probes: ProbeTarget, *, node: str, rule: ClockRule, begun: Begun) -> Evidence:
         wanted: ClockRule = self._nemesis.wanted(aspects.CLOCK, node)
@@ -261,7 +261,7 @@ class Prover:
         met = sum(max(0, now.get(link, 0) - begun.met.get(link, 0)) for link in begun.impact.rules.links)
         if met > PACKETS_PER_PROBE * begun.probes_sent:
             return Evidence("proved", (f"{met} packets met it",))
-        return Evidence("unproved", (f"{met} packets met it, probes among them",))
+        return Evidence("unproved", (f"{met} packets were affected, including probes",))
 
     async def _drift(self, probes: ProbeTarget, *, node: str, rule: ClockRule, begun: Begun) -> Evidence:
         wanted: ClockRule = self._nemesis.wanted(aspects.CLOCK, node)
@@ -281,15 +281,15 @@ class Prover:
         assert isinstance(self._target, MembershipTarget), "only such a target removes members"
         view = await self._target.members()
         if view is None:
-            return Evidence("unproved", ("nobody leads, so nobody says who the members are",))
+            return Evidence("unproved", ("there is no leader to report the membership",))
         is_out = not set(impact.removed) & set(view.voters)
         return Evidence("proved" if is_out else "unproved", (f"the voters are {' '.join(view.voters)}",))
 
 
 async def _crashed(node: str, probes: ProbeTarget) -> Evidence:
     if await probes.probe_process(node) == "down":
-        return Evidence("proved", (f"{node} is down: it got to its crash point, or died before",))
-    return Evidence("unproved", (f"{node} did not get to its crash point",))
+        return Evidence("proved", (f"{node} is down: it reached its crash point, or exited earlier",))
+    return Evidence("unproved", (f"{node} did not reach its crash point",))
 
 
 def _losing(impact: Impact) -> list[str]:
@@ -313,7 +313,7 @@ async def _troubled(node: str, before: Mapping[str, int], probes: ProbeTarget) -
     now = await probes.probe_troubles(node)
     grown = {name: count - before.get(name, 0) for name, count in now.items() if count > before.get(name, 0)}
     if not grown:
-        return Evidence("unproved", (f"{node} did nothing that it would have troubled",))
+        return Evidence("unproved", (f"{node} made no call that the fault affects",))
     shown = ", ".join(f"{name} {count}" for name, count in grown.items())
     return Evidence("proved", (f"{node}: {shown}",))
 
@@ -328,7 +328,7 @@ def judge_link(name: str, there: LinkRule, back: LinkRule, found: LinkProbe) -> 
     """
     if there.blocked or back.blocked:
         if found.answered:
-            return Evidence("refuted", (f"{name} is to be blocked, and a probe was answered",))
+            return Evidence("refuted", (f"{name} should be blocked, but a probe got through",))
         return Evidence("proved", (f"{name}: a probe was not answered",))
     lost = found.sent - found.answered
     can_lose = any(rule.loss or rule.corrupt or rule.reset for rule in (there, back))

@@ -56,7 +56,7 @@ def parse(text: str) -> Composition:
     tokens = _tokens(text)
     composition = _read(tokens, text, 0)
     if tokens:
-        raise FaultError(f"fault {text!r} goes on with {tokens[-1]!r} where it should end; {_REMEDY}")
+        raise FaultError(f"fault {text!r} has unexpected trailing text {tokens[-1]!r}; {_REMEDY}")
     return composition
 
 

@@ -96,8 +96,8 @@ class Partition(AnyFault, frozen=True, kw_only=True, tag_field="fault", tag="par
         for node, lost in (self.grudge or {}).items():
             if node in lost:
                 raise FaultError(
-                    f"partition custom: {node!r} is not to hear {node!r}, and a node always hears itself; "
-                    "take it out of its own list"
+                    f"partition custom: {node!r} is listed as blocking {node!r}, but a node cannot block "
+                    "itself; remove it from its own list"
                 )
         if self.topology != "custom":
             require_nodes(f"partition {self.topology}", self.nodes)
@@ -328,7 +328,7 @@ class Disk(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="disk"):
         require_probability("disk", self.misdirect, "misdirect")
         if self.rule() == HEALTHY_DISK:
             raise FaultError(
-                "disk: nothing is wrong with it; give sync_delay_ms, sync_error, write_error, stalled or misdirect"
+                "disk: no effect is set; give sync_delay_ms, sync_error, write_error, stalled or misdirect"
             )
 
     def rule(self) -> DiskRule:

@@ -195,7 +195,7 @@ def kind(name: str) -> FaultKind:
         return FAULTS[name]
     near = difflib.get_close_matches(name, FAULTS, n=1)
     hint = f"did you mean {near[0]!r}? See" if near else "see"
-    raise FaultError(f"there is no fault {name!r}; {hint} `splitbrain faults`")
+    raise FaultError(f"unknown fault {name!r}; {hint} `splitbrain faults`")
 
 
 def default_kinds(nodes: Nodes) -> tuple[str, ...]:
@@ -260,7 +260,7 @@ _MIXED: tuple[FaultKind, ...] = (
     ),
     FaultKind("loss", "5 to 40 % of messages are lost", draw_losses, nodes_min=2),
     FaultKind("duplicate", "10 to 50 % of messages arrive twice", draw_duplicates, nodes_min=2),
-    FaultKind("reorder", "10 to 50 % of messages overtake others", draw_reorderings, nodes_min=2),
+    FaultKind("reorder", "10 to 50 % of messages are reordered", draw_reorderings, nodes_min=2),
     FaultKind("corrupt", "1 to 20 % of messages arrive damaged", draw_corruptions, nodes_min=2),
     FaultKind("rate", "links pass at most 32 to 4000 kbit/s", draw_rates, nodes_min=2),
     FaultKind(
@@ -281,9 +281,7 @@ _PARTITIONS: tuple[FaultKind, ...] = (
     _partition_kind("partition-halves", "the network splits into two halves", "halves", 2),
     _partition_kind("partition-one", "one node is cut off", "one", 2),
     _partition_kind("partition-minority", "less than a third of the nodes are cut off", "minority-third", 2),
-    _partition_kind(
-        "partition-ring", "each node hears a majority, no two the same one", "majorities-ring", 3
-    ),
+    _partition_kind("partition-ring", "each node reaches a different majority", "majorities-ring", 3),
     _partition_kind("partition-bridge", "two sides are connected through one node only", "bridge", 3),
     FaultKind(
         "partition-leader",
@@ -293,7 +291,7 @@ _PARTITIONS: tuple[FaultKind, ...] = (
         storm=Storm(cut_leader, HUNT),
         nodes_min=2,
     ),
-    _partition_kind("partition-primaries", "each node that thinks it leads is cut off", "primaries", 2),
+    _partition_kind("partition-primaries", "each node that claims to be leader is cut off", "primaries", 2),
     _partition_kind(
         "partition-leader-minority",
         "the network splits, with the leader in the largest minority",
@@ -316,7 +314,10 @@ _PARTITIONS: tuple[FaultKind, ...] = (
     ),
     FaultKind(
         "moving-majority",
-        "another majority is connected every time, with as few of the last one as can be, and these restart",
+        (
+            "a new majority is connected each time; it overlaps the last one minimally, and the overlapping nodes "
+            "restart"
+        ),
         draw_moving_majorities,
         storm=Storm(draw_moving_majorities, MAJORITIES),
         nodes_min=3,
@@ -334,7 +335,7 @@ _LINKS: tuple[FaultKind, ...] = (
     FaultKind("loss-bursts", "5 to 40 % of messages are lost, many in a row", draw_bursts, nodes_min=2),
     FaultKind(
         "delay-then-cut",
-        "what the leader hears or says comes 10 to 250 ms late; in the middle of it others do not hear it",
+        "the leader's messages are delayed by 10 to 250 ms; meanwhile a one-way partition cuts it off",
         draw_two_steps,
         storm=Storm(draw_two_steps, STEPS),
         nodes_min=2,
@@ -342,14 +343,14 @@ _LINKS: tuple[FaultKind, ...] = (
     ),
     FaultKind(
         "distance",
-        "nodes are 8 to 90 ms further apart, all or in two places, most of the time",
+        "a lasting delay of 8 to 90 ms between all nodes, or between two regions",
         draw_distances,
         nodes_min=2,
         is_lasting=True,
     ),
     FaultKind(
         "stragglers",
-        "10 to 50 % of messages come 60 to 600 ms late, most of the time",
+        "10 to 50 % of messages are delayed by 60 to 600 ms, for most of the run",
         draw_stragglers,
         nodes_min=2,
         is_lasting=True,
@@ -372,7 +373,7 @@ _PROCESSES: tuple[FaultKind, ...] = (
     FaultKind("slow", "processes run 2 to 50 times slower", draw_slow, category="process"),
     FaultKind(
         "crash",
-        "processes die before a sync, after one, during a snapshot, or during a membership change",
+        "processes crash before a sync, after one, during a snapshot, or during a membership change",
         draw_crashes,
         category="process",
     ),
@@ -381,14 +382,16 @@ _PROCESSES: tuple[FaultKind, ...] = (
         category="process",
     ),
     FaultKind(
-        "kill-primaries", "each process that thinks it leads is killed", draw_kills(("primaries",)), category="process"
+        "kill-primaries", (
+            "each process that claims to be leader is killed"
+        ), draw_kills(("primaries",)), category="process"
     ),
     FaultKind(
         "pause-minority", "less than a third of the processes are paused", draw_pauses(("minority-third",)),
         category="process",
     ),
     FaultKind(
-        "pause-primaries", "each process that thinks it leads is paused", draw_pauses(("primaries",)),
+        "pause-primaries", "each process that claims to be leader is paused", draw_pauses(("primaries",)),
         category="process",
     ),
     FaultKind("pause-all", "all processes are paused at once", draw_pauses(("all",)), category="process"),
@@ -443,7 +446,7 @@ _MEMBERSHIP: tuple[FaultKind, ...] = (
         draw_changes(CHANGES), nodes_min=3, category="membership",
     ),
     FaultKind(
-        "membership-hasty", "nodes leave and rejoin, and a second change is asked for while the first is open",
+        "membership-hasty", "nodes leave and rejoin, and a second change overlaps the first",
         draw_hasty_changes, nodes_min=3, category="membership",
     ),
     FaultKind(
@@ -456,7 +459,10 @@ _MEMBERSHIP: tuple[FaultKind, ...] = (
     ),
     FaultKind(
         "transfer-in-trouble",
-        "leadership is transferred as the leader begins to hear late, or to a node that dies or turns deaf just then",
+        (
+            "leadership is transferred while the leader's messages are delayed, or to a node that is killed or cut "
+            "off at that moment"
+        ),
         draw_troubled_transfers, storm=Storm(draw_troubled_transfers, AT_ONCE), nodes_min=3, category="membership",
         only_flaps=True,
     ),
@@ -485,7 +491,7 @@ _REACTIVE: tuple[FaultKind, ...] = (
     ),
     FaultKind(
         "split-in-change",
-        "the network splits along the lines of a membership change, with the leader among those who come or go",
+        "the network splits between old and new members during a membership change",
         draw_partitions(("leader-with-new", "leader-with-new", "leader-with-strangers"), one_way=False),
         nodes_min=3, draw_trigger=_changes_of_members, is_lasting=True, only_with="membership",
     ),
@@ -496,7 +502,7 @@ _SUCCESSIONS: tuple[FaultKind, ...] = (
         "succession", "each new leader is cut off until the next one is elected", succession.cuts, "network"
     ),
     _succession(
-        "succession-restart", "each new leader is cut off, and all other nodes restart in that moment",
+        "succession-restart", "each new leader is cut off, and all other nodes restart at that moment",
         succession.restarts, "process",
     ),
     _succession(
@@ -504,7 +510,7 @@ _SUCCESSIONS: tuple[FaultKind, ...] = (
         succession.unsynced, "disk",
     ),
     _succession(
-        "succession-unnoticed", "each new leader is paused, or hears late and is not heard, while the next is elected",
+        "succession-unnoticed", "each new leader is paused or cut off one way while the next is elected",
         succession.unnoticed, "network",
     ),
 )  # fmt: skip

@@ -360,6 +360,6 @@ def _check_arguments(
     for one in kinds:
         if len(nodes) < one.nodes_min:
             raise FaultError(
-                f"fault {one.name!r} needs at least {one.nodes_min} nodes and the cluster has {len(nodes)}; "
-                "add nodes or leave the fault out"
+                f"fault {one.name!r} needs at least {one.nodes_min} nodes and the cluster has {len(nodes)}; add "
+                "nodes or remove the fault"
             )

@@ -481,7 +481,7 @@ def test_what_a_run_has_said_of_itself(capsys, tmp_path):
     assert check(capsys, tmp_path)[0] == 0, "no run of ours"
     (tmp_path / "plan.json").write_text("{}")
     code, out, _ = check(capsys, tmp_path)
-    assert (code, "the run has not come to its end" in out) == (2, True)
+    assert (code, "the run has not finished" in out) == (2, True)
     harness = {"valid": "unknown", "lines": ["interrupted at 0.5 s"]}
     checks = {"linearizable": {"valid": True}, "harness": harness, "stats": {"valid": True}}
     (tmp_path / "results.json").write_text(json.dumps({"valid": "unknown", "checks": checks}))

@@ -26,7 +26,7 @@ def test_an_adapter_its_test_and_a_nightly_job(tmp_path, capsys):
     argv = system.service.argv("python3", "n1", {"n1": "10.0.0.1", "n2": "10.0.0.2"}, Path("/data"), None)
     assert argv[:3] == ["python3", "-m", "splitbrain.nemesis.linux.programs"]
     assert cli.main(["verify", f"{tmp_path}/my_db.py:MyDb"]) == 255
-    assert "needs the program my_db-server, which is not here" in capsys.readouterr().err
+    assert "needs the program my_db-server, which is not installed" in capsys.readouterr().err
 
 
 def test_the_files_have_the_style_of_the_project(tmp_path):
@@ -50,5 +50,5 @@ def test_a_name_that_is_none(tmp_path, capsys, name, says):
 def test_nothing_is_written_over(tmp_path, capsys):
     (tmp_path / "test_mydb.py").write_text("mine")
     assert cli.main(["init", "mydb", "--directory", str(tmp_path)]) == 254
-    assert "test_mydb.py is there already" in capsys.readouterr().err
+    assert "test_mydb.py already exists" in capsys.readouterr().err
     assert [path.name for path in tmp_path.iterdir()] == ["test_mydb.py"]

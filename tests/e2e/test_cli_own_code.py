@@ -128,11 +128,11 @@ def test_a_file_may_have_the_name_of_the_library_that_it_uses(tmp_path):
     [
         (("--workload", "mine.py:Nope"), "has no Nope"),
         (("--workload", "nope.py:Hot"), "there is no file"),
-        (("--workload", "mine.py:Plain"), "made of splitbrain.Workload"),
-        (("--workload", "mine.py:Undecided"), "nothing decides about the workload undecided"),
+        (("--workload", "mine.py:Plain"), "a subclass of splitbrain.Workload"),
+        (("--workload", "mine.py:Undecided"), "nothing checks the workload undecided"),
         (("--checker", "mine.py:Plain"), "it has no method check"),
         (("--checker", "nope"), "unknown checker 'nope'"),
-        (("--system", "mine.py:Plain"), "made of splitbrain.System"),
+        (("--system", "mine.py:Plain"), "a subclass of splitbrain.System"),
         (("--system", "nope"), "unknown system 'nope'"),
     ],
 )

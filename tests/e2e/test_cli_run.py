@@ -200,7 +200,7 @@ def test_faults_written_wrongly_are_refused_before_anything_is_made(
         (lambda plan: plan["ops"][-1].update(at_us=10**12), "an operation at 1e+06 s, but the time limit is 8 s"),
         (lambda plan: plan["faults"].append(plan["faults"][0]), "two events with the id"),
         (lambda plan: plan["config"].update(nodes=-3), "nodes is -3"),
-        (lambda plan: plan["config"].update(faults=["meteor"]), "there is no fault 'meteor'"),
+        (lambda plan: plan["config"].update(faults=["meteor"]), "unknown fault 'meteor'"),
         (lambda plan: plan.update(fault=[]), "unknown field `fault`"),
         (lambda plan: plan["ops"][3].update(vale=5), "unknown field `vale` - at `$.ops[3]`"),
         (lambda plan: plan["network"].update(los=0.5), "unknown field `los` - at `$.network`"),
@@ -225,8 +225,8 @@ def test_a_plan_edited_wrongly_is_refused(capsys, tmp_path, edit, sentence):
     [
         ("register", {"f": "cas", "key": "k", "value": 5}, "cas of key 'k' cannot be performed with the value 5 (Type"),
         ("append", {"f": "txn", "value": [["w", "x"]]}, "the operation txn of key None cannot be performed"),
-        ("append", {"f": "txn", "value": [["x", "x", 1]]}, "'x' is no operation of a transaction"),
-        ("bank", {"f": "transfer", "key": "b", "value": {"from": 0, "to": 1}}, "(KeyError: 'amount'); mend the plan"),
+        ("append", {"f": "txn", "value": [["x", "x", 1]]}, "'x' is not an operation of a transaction"),
+        ("bank", {"f": "transfer", "key": "b", "value": {"from": 0, "to": 1}}, "(KeyError: 'amount'); fix the plan"),
     ],
 )  # fmt: skip
 def test_a_value_that_an_operation_cannot_have_is_the_plans_mistake(capsys, tmp_path, workload, op, sentence):
@@ -258,8 +258,8 @@ def test_a_value_that_an_operation_cannot_have_is_the_plans_mistake(capsys, tmp_
             254,
             "fault 'timer-drift' needs 'clock-timers', which cluster 'docker' cannot do",
         ),
-        (["run", "--cluster", "ssh", *["--node", "a@host"] * 3], 254, "node 'a@host' is there twice"),
-        (["run", "--cluster", "ssh", *TWO_PORTS, "--node", "a@d=10.0.0.1"], 254, "is there twice"),
+        (["run", "--cluster", "ssh", *["--node", "a@host"] * 3], 254, "node 'a@host' is listed twice"),
+        (["run", "--cluster", "ssh", *TWO_PORTS, "--node", "a@d=10.0.0.1"], 254, "is listed twice"),
         (["dance"], 254, "dance"),
         (["replay", "/nonexistent"], 254, "/nonexistent: no such directory"),
     ],

@@ -233,12 +233,12 @@ def notes(sim):
         ("nothing", "the scenario raised TypeError: nothing() takes 0 positional arguments"),
         ("twice", "the scenario raised ValueError: there are two hosts named 'a'"),
         ("no_program", "the program of node 'a' is 3; give an async function"),
-        ("waits", "the async scenario returned a function, which nobody would run"),
-        ("no_test", "the test returned 3 and nothing to wait for; make it an async function"),
+        ("waits", "the async scenario returned a function, which would never be called"),
+        ("no_test", "the test returned 3 instead of an awaitable; make it an async function"),
         ("no_model", "sim.model: unknown model 'nosuch'"),
         ("flies", "the model register knows read, write only, not 'fly'"),
         ("no_json", "the scenario recorded write of <object object at"),
-        ("no_number", "which is no JSON: nan is no number of it"),
+        ("no_number", "which is not valid JSON: nan is not a JSON number"),
         ("model_5", "sim.model is 5; give the name of a model"),
     ],
 )
@@ -293,9 +293,9 @@ def test_what_a_scenario_keeps_when_it_is_imported_is_virtual_in_its_runs(tmp_pa
 @pytest.mark.parametrize(
     ("fault", "says"),
     [
-        ("membership", "the fault membership changes the members of a cluster"),
-        ("mix(kill, transfer)", "the fault transfer changes the members of a cluster"),
-        ("kill-in-snapshot", "the fault kill-in-snapshot waits for what a cluster tells of itself"),
+        ("membership", "the fault membership changes a cluster's membership"),
+        ("mix(kill, transfer)", "the fault transfer changes a cluster's membership"),
+        ("kill-in-snapshot", "the fault kill-in-snapshot is triggered by cluster events"),
     ],
 )
 def test_faults_that_nodes_of_a_scenario_cannot_suffer_are_refused(tmp_path, fault, says):
@@ -363,7 +363,7 @@ def test_what_nobody_caught_is_told(tmp_path):
         (("nowhere",), "give FILE.py:FACTORY or MODULE:FACTORY"),
         (("nowhere.py:x",), "no such file"),
         ((f"{EXAMPLE}:nothing",), "has no nothing"),
-        ((f"{EXAMPLE}:scenario", "--fault", "meteor"), "there is no fault 'meteor'"),
+        ((f"{EXAMPLE}:scenario", "--fault", "meteor"), "unknown fault 'meteor'"),
         ((f"{EXAMPLE}:scenario", "--seeds", "x"), "seeds are 'x'"),
     ],
 )

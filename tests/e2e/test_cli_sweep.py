@@ -124,7 +124,7 @@ def test_what_seeds_draw_is_no_reason_to_refuse(tmp_path, args):
         (("--swarm", "--nodes", "1"), "needs at least 2 nodes and the cluster has 1"),
         (("--as-stated", "--nodes", "1"), "needs at least 2 nodes and the cluster has 1"),
         (("--via", "lb"), "cluster 'sim' has no load balancer"),
-        (("--swarm", "--as-stated"), "leave one of them out"),
+        (("--swarm", "--as-stated"), "remove one of them"),
     ],
 )
 def test_what_a_user_can_get_wrong_is_said_in_one_sentence(tmp_path, args, says):
@@ -143,7 +143,7 @@ def test_guided_is_the_default_search_and_says_so(tmp_path):
         splitbrain("sweep", "--seeds", "0:3", *flag, *SMALL, cwd=tmp_path) for flag in ((), ("--guided",))
     )
     assert guided.returncode == 0
-    assert "--guided has no effect any more" in guided.stderr
+    assert "--guided is ignored" in guided.stderr
     assert last_json(guided)["ops"] == last_json(plain)["ops"] > 0
     path = tmp_path / last_json(guided)["results_file"]
     header, first, *_ = path.read_text().splitlines(keepends=True)

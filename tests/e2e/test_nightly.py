@@ -83,7 +83,7 @@ def test_three_nights_and_a_mended_bug(night, tmp_path):
 
     code, summary, page = night(4, "", 1)
     assert (code, states(summary)) == (0, ["fixed"])
-    assert "## Fixed since the last night" in page
+    assert "## Fixed since the last nightly run" in page
 
     assert states(night(5, "", 1)[1]) == ["passes"]
     assert states(night(6, 'bug = "stale-read"', 1)[1])[0] == "back"
@@ -181,12 +181,12 @@ def test_a_damaged_saved_failure_is_told_and_ends_nothing(night, tmp_path):
         ('budget = "soon"\n[suites.a]', "budget is 'soon'; give a time as in 90s, 10m or 2h"),
         ('[suites.a]\nworkload = "regster"', "suite 'a': unknown workload 'regster'"),
         ("[suites.a]\nshare = -1", "suite 'a': share is -1; give a number above 0"),
-        ("[suites.a]\nseed = 1", "suite 'a': a night takes fresh seeds"),
+        ("[suites.a]\nseed = 1", "suite 'a': a nightly run draws new seeds"),
         ('[suites."a b"]', "suite 'a b': a name has 1 to 60 ASCII letters"),
         ("runs = 0\n[suites.a]", "runs is 0; give a number from 1 on"),
-        ('artifacts = "."\n[suites.a]', "artifacts is '.', where other things are"),
-        ('artifacts = "failures"\n[suites.a]', "artifacts is 'failures', where other things are"),
-        ('[suites.a]\nstore = "mine"', "suite 'a': the runs of a night go into the folder of artifacts"),
+        ('artifacts = "."\n[suites.a]', "artifacts is '.', which holds other files"),
+        ('artifacts = "failures"\n[suites.a]', "artifacts is 'failures', which holds other files"),
+        ('[suites.a]\nstore = "mine"', "suite 'a': nightly runs are stored in the artifacts folder"),
     ],
 )
 def test_settings_that_cannot_be(tmp_path, capsys, text, told):
@@ -206,8 +206,8 @@ def test_a_night_that_was_killed_has_reports_which_say_so(tmp_path):
     nights.run(wanted, 1, 1, lambda _line: None, save)
     verdict, page, junit = seen[0]
     assert verdict == "unknown"
-    assert "it goes on, or it was killed" in page
-    assert b"the night has not come to its end" in junit
+    assert "it is still running, or was killed" in page
+    assert b"the nightly run has not finished" in junit
 
 
 def test_an_interrupted_night_keeps_what_it_found(tmp_path):
@@ -232,7 +232,7 @@ def test_two_nights_at_once_in_one_folder(night, tmp_path, capsys):
     (tmp_path / "splitbrain.toml").write_text(SETTINGS.format(runs=1, more=""))
     with taken(tmp_path / "nightly"):
         assert main(["nightly", str(tmp_path / "splitbrain.toml")]) == 255
-    assert "another night writes there" in capsys.readouterr().err
+    assert "in use by another nightly run" in capsys.readouterr().err
 
 
 def test_a_failure_that_cannot_be_stored_is_one_all_the_same(tmp_path):

@@ -115,7 +115,7 @@ def test_a_failing_seed_is_told_kept_and_run_first(tmp_path):
     (tmp_path / "splitbrain-seeds.txt").write_bytes(b"\xef\xbb\xbfnonsense\r\n")
     one = pytest_of(tmp_path, "test_store.py::test_later", "--splitbrain-seeds=1")
     assert "1 passed" in one
-    assert "line 1: 'nonsense' is no seed and its test" in one
+    assert "line 1: 'nonsense' is not a seed followed by a test" in one
     assert "1 failed" in pytest_of(tmp_path, "test_store.py::test_later", f"--splitbrain-seed={seed}")
 
 

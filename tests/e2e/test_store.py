@@ -85,7 +85,7 @@ def test_tidying_up_keeps_every_failure(store, capsys):
         (store / "20260106T000000-good6/results.json").unlink()
         out = call(capsys, *prune)[1]
     assert names(store) == ["good6", "bad"]
-    assert "failures and runs that go on are never removed" in out
+    assert "failures and unfinished runs are never removed" in out
 
 
 def test_a_folder_of_artifacts_keeps_a_run_of_each_failure(store, made):
@@ -179,7 +179,7 @@ def test_damage_is_found_and_named(store, capsys):
     told = {line.partition(": ")[0]: line for line in out.splitlines()[:-1]}
     assert "history.jsonl: damaged gzip" in told[str(good[0])]
     assert "results.json is missing" in told[str(good[1])]
-    assert "is not what the run recorded" in told[str(good[2])]
+    assert "was modified after the run" in told[str(good[2])]
     assert "plan.json" in told[str(good[3])]
     assert len(told) == 4
     assert out.endswith("6 runs: 2 whole, 4 damaged or unfinished\n")

@@ -444,7 +444,7 @@ def test_latency_is_what_was_asked_and_a_container_that_ended_gets_its_rules_aga
 
     cluster.run(main)
     assert cluster.facts()["network_reached_by"] == way
-    assert [words.partition(", its last words")[0] for words in cluster.deaths()] == [
+    assert [words.partition(", last output")[0] for words in cluster.deaths()] == [
         "n1 ended with its container, exit code 137"
     ]
     assert left_by(engine, os.getpid()) == []

@@ -74,7 +74,7 @@ def test_a_node_that_ends_at_its_start_is_named_with_its_last_words(kind, tmp_pa
     with pytest.raises(SetupError) as caught:
         cluster.run(cluster.open)
     said = str(caught.value)
-    assert re.match(rf"cluster '{kind.kind}': n\d ended with exit code 254, its last words: raft: ", said)
+    assert re.match(rf"cluster '{kind.kind}': n\d ended with exit code 254, last output: raft: ", said)
     assert "--no-such-option" in said
     assert len(said.splitlines()) == 1
     assert directories() == set()

@@ -234,7 +234,7 @@ def test_an_unknown_host_key_is_refused(hosts, tmp_path):
 def test_a_key_that_is_refused_is_named(hosts, tmp_path):
     names, (_, known), _ = hosts
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(tmp_path / "key")], check=True)
-    with pytest.raises(SetupError, match=r"our keys are refused; put one there with: ssh-copy-id tester@"):
+    with pytest.raises(SetupError, match=r"authentication failed; install a key with: ssh-copy-id tester@"):
         ssh.probe(tuple(names.values()), str(tmp_path / "key"), known)
 
 
@@ -263,7 +263,7 @@ def test_a_port_in_use_is_told_in_the_words_of_the_node(hosts, tmp_path):
         listener.close()
     assert done.returncode == 255
     line = done.stderr.strip().splitlines()[-1]
-    assert line.startswith("splitbrain: cluster 'ssh': n2 ended with exit code 255, its last words: ")
+    assert line.startswith("splitbrain: cluster 'ssh': n2 ended with exit code 255, last output: ")
     assert "address already in use" in line
     assert eventually(lambda: left_on(hosts) == {}), left_on(hosts)
 

@@ -336,14 +336,14 @@ def test_a_node_that_lost_its_rules_gets_them_again(lab, backend):
 
 
 def test_the_queue_takes_20_000_packets_a_second(lab):
-    """Measured as processor time for each packet, against what this processor needs for a thousand turns of a loop."""
+    """Measured as CPU time for each packet, against what this processor needs for a thousand turns of a loop."""
 
     def seconds_used(pid):
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
     def turns_us():
-        """A thousand turns, in processor time; the median, for a processor's speed changes."""
+        """A thousand turns, in CPU time; the median, for a processor's speed changes."""
         found = []
         for _ in range(9):
             before_s, total = time.process_time(), 0
@@ -362,7 +362,7 @@ def test_the_queue_takes_20_000_packets_a_second(lab):
         used_us = (seconds_used(daemon) - before_s) / 40_000 * 1e6
         bound_us = max(50, turns_us() / 4)
         print(
-            f"sent {rate:.0f}/s, arrived {arrived} of 40000, {used_us:.1f} of {bound_us:.1f} us of processor time each"
+            f"sent {rate:.0f}/s, arrived {arrived} of 40000, {used_us:.1f} of {bound_us:.1f} us of CPU time each"
         )
         assert counts_as_sent(await network.evidence(), {("n1", "n2"): 40_000})
         assert used_us < bound_us

@@ -177,4 +177,4 @@ def test_a_sweep_ends_when_no_worker_is_left(threaded, capsys, monkeypatch):
     monkeypatch.setattr(SweepDisplay, "announce", lose_workers)
     Path("cases.py").write_text("async def fine(sim):\n    pass\n")
     code, _, err = sweep_on(threaded, capsys, "--scenario", "cases.py:fine", "--seeds", "1000000")
-    assert (code, "no worker is left" in err, "--resume" in err) == (2, True, True)
+    assert (code, "no worker for" in err, "--resume" in err) == (2, True, True)

@@ -107,13 +107,13 @@ def test_members_are_compared_by_what_they_hold(tmp_path, is_well):
         ((), "needs real nodes, and cluster 'sim' has none; add --cluster local"),
         (
             ("--cluster", "local", "--workload", "log"),
-            "does not serve the workload log: it has no send",
+            "does not support the workload log: it has no send",
         ),
         (
             ("--cluster", "local", "--fault", "clock"),
-            "cannot be tested with the fault 'clock': its program asks",
+            "cannot be tested with the fault 'clock': its program makes system calls",
         ),
-        (("--cluster", "local", "--fault", "membership"), "nobody knows how its members are changed"),
+        (("--cluster", "local", "--fault", "membership"), "its adapter cannot change the membership"),
         (("--cluster", "local", "--via", "lb"), "without a load balancer"),
     ],
 )

@@ -143,22 +143,42 @@ def test_a_good_adapter_has_none(verified):
 @pytest.mark.parametrize(
     ("name", "what", "says"),
     [
-        ("TimeoutsAreRefusals", "a time-out is unknown, and comes in time", "out of `refusals`"),
-        ("ForgetsTheTimeout", "a time-out is unknown, and comes in time", "give the driver the `timeout_s`"),
-        ("Shared", "each client has a connection of its own", "returned the same object twice"),
-        ("Retries", "the driver does not try again by itself", "it was sent twice"),
-        ("CasIgnoresTheOldValue", "a cas changes the value it expects, and no other", "from None on a key"),
-        ("LateAnswers", "a late answer is not taken for the next", "must not hand out the old connection"),
-        ("RedisTimeoutsAreRefusals", "a time-out is unknown, and comes in time", "out of `refusals`"),
-        ("RedisAsItsManualBegins", "the driver does not try again by itself", "it was sent twice"),
+        (
+            "TimeoutsAreRefusals",
+            "a timeout is prompt, and is reported as an unknown outcome",
+            "out of `refusals`",
+        ),
+        (
+            "ForgetsTheTimeout",
+            "a timeout is prompt, and is reported as an unknown outcome",
+            "give the driver the `timeout_s`",
+        ),
+        ("Shared", "each client has its own connection", "returned the same object twice"),
+        ("Retries", "the driver does not retry writes", "it was sent twice"),
+        (
+            "CasIgnoresTheOldValue",
+            "a cas succeeds only on the expected value",
+            "from None on an existing key",
+        ),
+        (
+            "LateAnswers",
+            "a late response is not mistaken for the next one",
+            "must not return the old connection",
+        ),
+        (
+            "RedisTimeoutsAreRefusals",
+            "a timeout is prompt, and is reported as an unknown outcome",
+            "out of `refusals`",
+        ),
+        ("RedisAsItsManualBegins", "the driver does not retry writes", "it was sent twice"),
         (
             "RedisReadsNextDoor",
-            "a node that is cut off does not answer reads with what is old",
-            "ask the leader",
+            "an isolated node serves no stale reads",
+            "read from the leader",
         ),
         (
             "etcd:StaleReads",
-            "a node that is cut off does not answer reads with what is old",
+            "an isolated node serves no stale reads",
             "linearizable read",
         ),
     ],

@@ -65,7 +65,7 @@ def test_the_container_of_a_node_is_removed_in_the_middle(engine, tmp_path):
     results = json.loads((run_dir / "results.json").read_text())
     assert results["valid"] == "unknown"
     assert results["checks"]["linearizable"]["valid"] is True
-    assert "n2 ended with its container, which somebody else removed" in said
+    assert "n2 ended with its container, which was removed externally" in said
     assert left_by(engine, process.pid) == []
 
 

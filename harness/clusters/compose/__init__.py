@@ -79,7 +79,8 @@ def with_nodes(config: Config) -> Config:
         names = names or tuple(there)
     if not names:
         raise ConfigError(
-            "cluster 'compose' needs containers; give --file compose.yaml, or each that runs with --node NAME"
+            "cluster 'compose' needs containers; give --file compose.yaml, or name each running container with "
+            "--node NAME"
         )
     taken = next((name for name in names if name in TAKEN or names.count(name) > 1), None)
     if taken is not None:
@@ -97,7 +98,7 @@ def require() -> None:
     """
     if os.geteuid() != 0 or shutil.which("nsenter") is None:
         raise SetupError(
-            "cluster 'compose' breaks containers from outside; run as root, with nsenter (util-linux)"
+            "cluster 'compose' injects faults from the host; run as root, with nsenter (util-linux)"
         )
     with contextlib.closing(engine()) as client:
         if is_rootless(client):
@@ -177,7 +178,7 @@ class ComposeCluster(RealCluster):
     async def _begin(self) -> None:
         if self._project is not None:
             await self._compose(self._project, "up", "--no-start")
-            await self._call("the volumes were not looked at", self._refuse_shared_data)
+            await self._call("the volumes could not be inspected", self._refuse_shared_data)
             await self._compose(self._project, "up", "--detach")
         self._deployed = await self._call("no containers", lambda: Deployed(self._client, self._found()))
         if self._project is None:
@@ -231,8 +232,9 @@ class ComposeCluster(RealCluster):
             for mount in container.attrs["Mounts"]:
                 if mount["RW"] and mount.get("Source") in used:
                     raise ConfigError(
-                        f"{mount['Source']} is in use by the container {used[mount['Source']]}, which runs; stop "
-                        "that, or test it as it is: leave out --file, and name its containers with --node"
+                        f"{mount['Source']} is in use by the container {used[mount['Source']]}, which is "
+                        "running; stop it, or test it as it is: remove --file, and name its containers with "
+                        "--node"
                     )
 
     def _found(self) -> dict[str, Any]:
@@ -250,7 +252,7 @@ class ComposeCluster(RealCluster):
             if containers[0].attrs["State"]["Status"] != "running":
                 said = last_words(containers[0].logs(tail=3).decode(errors="replace"))
                 raise SetupError(
-                    f"cluster 'compose': the service {node} ended at its start, its last words: {said}"
+                    f"cluster 'compose': the service {node} exited at startup, last output: {said}"
                 )
         return {node: containers[0] for node, containers in by_service.items()}
 
@@ -302,8 +304,10 @@ class ComposeCluster(RealCluster):
     async def _ended(self, node: str) -> str | None:
         if self._there.is_running(node):
             return None
-        how = await self._call(f"{node} was not looked at", lambda: self._there.how_it_ended(node))
-        self.log_file(node).write_bytes(await self._call(f"no log of {node}", lambda: self._there.logs(node)))
+        how = await self._call(f"{node} could not be inspected", lambda: self._there.how_it_ended(node))
+        self.log_file(node).write_bytes(
+            await self._call(f"cannot read the log of {node}", lambda: self._there.logs(node))
+        )
         if self._network is not None:
             await self._network.leave(node)
         return how
@@ -350,7 +354,7 @@ class ComposeCluster(RealCluster):
             return "down"
 
     async def _lose(self, node: str, *, torn: bool) -> int:
-        raise NotImplementedError(f"disks are not broken here: {node} {torn}")
+        raise NotImplementedError(f"disk faults are not supported here: {node} {torn}")
 
     async def _wall_ahead_ms(self, node: str) -> float:
-        raise NotImplementedError(f"clocks are not broken here: {node}")
+        raise NotImplementedError(f"clock faults are not supported here: {node}")

@@ -55,8 +55,8 @@ class Deployed:
             others = [other for other, one in spaces.items() if one == space and other != node]
             if space == _network_of(os.getpid()):
                 raise ConfigError(
-                    f"container {node} uses the network of this machine, which faults would break as well; give it "
-                    "one of its own: leave out network_mode: host"
+                    f"container {node} uses the network of this machine, which faults would affect too; remove "
+                    "network_mode: host"
                 )
             if others:
                 raise ConfigError(f"{node} and {others[0]} share one network stack; name only one of them")

@@ -60,17 +60,17 @@ def services(file: Path) -> list[str]:
     command = [*tool(), "--file", str(file), "config", "--services"]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=ASK_TIMEOUT_S)  # noqa: S603
     if done.returncode:
-        raise ConfigError(f"compose file {file}: {last_words(done.stderr)}; mend the file")
+        raise ConfigError(f"compose file {file}: {last_words(done.stderr)}; fix the file")
     found = done.stdout.split()
     if not found:
-        raise ConfigError(f"compose file {file} has no services; mend the file")
+        raise ConfigError(f"compose file {file} has no services; fix the file")
     return found
 
 
 def last_words(said: str) -> str:
     """What a tool said that matters: its last lines, as one."""
     lines = [line.strip() for line in said.splitlines() if line.strip()]
-    return " ".join(lines[-3:])[-300:] or "it does not say why"
+    return " ".join(lines[-3:])[-300:] or "no error message"
 
 
 def _mine() -> str:

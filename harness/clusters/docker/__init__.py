@@ -122,8 +122,9 @@ def check(plan: Plan) -> None:
         place = Path(tempfile.gettempdir()).resolve()
         if (kinds := shims.needed(plan)) and not containers.sees_our_files(client, place):
             raise ConfigError(
-                f"faults of the {kinds[0]} are steered by files in {place}, which the Docker engine does not see: "
-                f"splitbrain runs in a container; start that with -v {place}:{place}, or leave these faults out"
+                f"faults of the {kinds[0]} are controlled by files in {place}, which the Docker engine does not "
+                f"see: splitbrain runs in a container; start that with -v {place}:{place}, or remove these "
+                "faults"
             )
     backend = backends.choose(_known())
     there = libraries()
@@ -224,8 +225,8 @@ class DockerCluster(RealCluster):
     def _client_command(self, argv: Sequence[str]) -> Sequence[str]:
         if not self._is_direct:
             raise SetupError(
-                "cluster 'docker': containers are not reached by their addresses here, and the driver of your system "
-                "needs that; run splitbrain on the machine of the Docker engine, or take --cluster local"
+                "cluster 'docker': container addresses are unreachable from here, and your system's driver "
+                "needs them; run splitbrain on the machine of the Docker engine, or use --cluster local"
             )
         return argv
 
@@ -270,10 +271,10 @@ class DockerCluster(RealCluster):
     # -- processes ----------------------------------------------------------------------------------------------
 
     async def _ended(self, node: str) -> str | None:
-        how = await self._call(f"{node} was not looked at", lambda: docker_node.ended(self._box, node))
+        how = await self._call(f"{node} could not be inspected", lambda: docker_node.ended(self._box, node))
         if how is not None:
             with contextlib.suppress(SetupError):  # of a container that is gone: what was followed is there
-                said = await self._call(f"no log of {node}", lambda: self._box.logs(node))
+                said = await self._call(f"cannot read the log of {node}", lambda: self._box.logs(node))
                 self.log_file(node).write_bytes(said)
             if self._network is not None and not await asyncio.to_thread(self._box.is_running, node):
                 await self._network.leave(node)
@@ -292,7 +293,9 @@ class DockerCluster(RealCluster):
             return sum(lost.values())
         synced = Path(SHIM_FILES / shims.file_of(node, shims.SYNCED))
         script = shlex.join(power.argv(DATA, synced, torn=torn))
-        return power.lost_bytes(await self._call(f"no loss on {node}", lambda: box.run(node, script)))
+        return power.lost_bytes(
+            await self._call(f"cannot inject data loss on {node}", lambda: box.run(node, script))
+        )
 
     async def _start(self, node: str) -> None:
         if node in self._made and await asyncio.to_thread(self._box.is_running, node):
@@ -313,11 +316,15 @@ class DockerCluster(RealCluster):
         await self._call(f"no {number.name} to {node}", lambda: docker_node.send(self._box, node, number))
 
     async def _state(self, node: str) -> ProcessState:
-        return state_of(await self._call(f"no state of {node}", lambda: docker_node.stat(self._box, node)))
+        return state_of(
+            await self._call(f"cannot read the state of {node}", lambda: docker_node.stat(self._box, node))
+        )
 
     async def _wall_ahead_ms(self, node: str) -> float:
         """From a process in the container, which has the node's environment."""
-        return ahead_ms(await self._call(f"no clock of {node}", lambda: self._box.run(node, CLOCK_SCRIPT)))
+        return ahead_ms(
+            await self._call(f"cannot read the clock of {node}", lambda: self._box.run(node, CLOCK_SCRIPT))
+        )
 
     # -- files ----------------------------------------------------------------------------------------------------
 
@@ -325,7 +332,7 @@ class DockerCluster(RealCluster):
         """Damage a file of a node that is down; that it may not start again is no surprise."""
         self._excused.add(node)
         script = shlex.join(damages.argv(DATA, damage))
-        return await self._call(f"no damage to {node}", lambda: self._box.run(node, script))
+        return await self._call(f"cannot damage the disk of {node}", lambda: self._box.run(node, script))
 
     async def wipe(self, node: str) -> None:
         """Forget the node's files; it comes back as one that joins."""
@@ -334,6 +341,6 @@ class DockerCluster(RealCluster):
             f"{node} was not wiped", lambda: self._box.run(node, f"find {DATA} -mindepth 1 -delete")
         )
         await self._call(
-            f"{node} was not told to join", lambda: docker_node.add_options(self._box, node, options)
+            f"{node} could not be told to join", lambda: docker_node.add_options(self._box, node, options)
         )
         self._joins.add(node)

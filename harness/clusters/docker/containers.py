@@ -282,7 +282,7 @@ class Box:
         """A private network in a subnet that is free; returns the address of each node."""
         self._is_used = True
         types = importlib.import_module("docker").types
-        refusal = "routes of this machine lead to all of them"
+        refusal = "all overlap routes of this machine"
         free = [*addresses.free(addresses.routes(addresses.here()))]
         first = int(self.bridge.partition("-")[2], 16) % max(1, len(free))  # others may be choosing too
         for subnet in free[first:] + free[:first]:
@@ -415,7 +415,7 @@ class Box:
         """What became of a container that does not run."""
         state = self._state(node)
         if state is None:
-            return "which somebody else removed"
+            return "which was removed externally"
         return f"exit code {state['ExitCode']}" + (" (out of memory)" if state.get("OOMKilled") else "")
 
     def run(self, node: str, script: str) -> str:

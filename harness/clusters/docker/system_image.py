@@ -68,5 +68,5 @@ def ensure(client: Any, service: object, say: images.Say) -> None:
             builder.build(client, context, image_of(service), {}, {images.NAME_LABEL: NAME})
     except builder.BuildError as error:
         raise SetupError(
-            f"cluster 'docker': no image for {service.name}: {error}; mend `packages` or `install` of the system"
+            f"cluster 'docker': no image for {service.name}: {error}; fix `packages` or `install` of the system"
         ) from None

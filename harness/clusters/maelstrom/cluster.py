@@ -85,7 +85,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
         workload = workloads.by_name(plan.config.workload)
         if not isinstance(workload, Workload):
             raise SetupError(
-                f"the workload {workload.name} is none of Maelstrom's; take one named maelstrom:NAME"
+                f"the workload {workload.name} is not a Maelstrom workload; use one named maelstrom:NAME"
             )
         self._workload = workload
         self._command = command
@@ -129,13 +129,14 @@ class MaelstromCluster(SimulatedCluster[Any]):
                 answer = await self.ask("c0", node, body, BEGIN_S)
             except TimeoutError:
                 raise SetupError(
-                    f'{node} did not answer the request "{body["type"]}" within {BEGIN_S:g} s; the protocol asks for '
-                    f'the type "{body["type"]}_ok", with the msg_id of the request, a whole number, as "in_reply_to"'
+                    f'{node} did not answer the request "{body["type"]}" within {BEGIN_S:g} s; the protocol '
+                    f'requires the type "{body["type"]}_ok", with the msg_id of the request, a whole number, as '
+                    '"in_reply_to"'
                 ) from None
             if answer["type"] != f"{body['type']}_ok":
                 raise SetupError(
-                    f'{node} answered the request "{body["type"]}" with {told(answer)}; the protocol asks for the type '
-                    f'"{body["type"]}_ok"'
+                    f'{node} answered the request "{body["type"]}" with {told(answer)}; the protocol requires '
+                    f'the type "{body["type"]}_ok"'
                 )
         self._opened_us = self._watch.opened_us = self.loop.now_us
         self.journal.opened_us, self.journal.has_begun = self._opened_us, True
@@ -213,8 +214,8 @@ class MaelstromCluster(SimulatedCluster[Any]):
                 number = self._introduced[machine.name]
                 if message.body.get("in_reply_to") != number:
                     raise SetupError(
-                        f'{machine.name} answered "init" with {told(message.body)}; the protocol asks for the msg_id '
-                        f'of the request, which was {number}, as "in_reply_to" of each answer'
+                        f'{machine.name} answered "init" with {told(message.body)}; the protocol requires the '
+                        f'msg_id of the request, which was {number}, as "in_reply_to" of each answer'
                     )
                 is_ready = True
             elif message.dest in self._services:  # some ask them before they answer; time stands
@@ -266,7 +267,8 @@ class MaelstromCluster(SimulatedCluster[Any]):
         else:
             known = ", ".join((*self.machines, *self._services))
             raise CutShort(
-                f"{machine.name} sent {shown(line)}, but nobody is called {dest!r}; there are {known}"
+                f"{machine.name} sent {shown(line)}, but no node or service is called {dest!r}; there are "
+                f"{known}"
             )
 
     def _answer(self, machine: Machine, message: Message, line: bytes) -> None:
@@ -275,8 +277,8 @@ class MaelstromCluster(SimulatedCluster[Any]):
         number = message.body.get("in_reply_to")
         if number is None:
             raise CutShort(
-                f'{machine.name} answered a client with {shown(line)}, which has no "in_reply_to"; put the msg_id of '
-                "the request there, or the client cannot know what is answered"
+                f'{machine.name} answered a client with {shown(line)}, which has no "in_reply_to"; put the '
+                "msg_id of the request there, so that the client can match the reply"
             )
         waiting = self._waiting.pop((message.dest, number), None) if isinstance(number, int) else None
         if waiting is not None:
@@ -326,8 +328,9 @@ class MaelstromCluster(SimulatedCluster[Any]):
         if client in self._misdirected:  # which is harmless as long as the right answer comes, too
             machine, line = self._misdirected[client]
             sentence = (
-                f"{machine.name} sent {shown(line)}, but {client} never asked that, and had no answer to its request "
-                f'with the msg_id {number}; put the msg_id of the request into "in_reply_to", as a whole number'
+                f"{machine.name} sent {shown(line)}, but {client} sent no such request, and has no reply to its "
+                f'request with the msg_id {number}; put the msg_id of the request into "in_reply_to", as a '
+                "whole number"
             )
             self.loop.fail(CutShort(sentence))
 

@@ -175,8 +175,8 @@ class NodeProcess:
         except OSError:
             lines = []
         if not lines:
-            return "it said nothing on standard error"
-        return "its last words on standard error:\n" + "\n".join(f"    {line}" for line in lines)
+            return "it wrote nothing to standard error"
+        return "its last output on standard error:\n" + "\n".join(f"    {line}" for line in lines)
 
 
 def _started(name: str, command: Sequence[str], log: Path) -> subprocess.Popen[bytes]:
@@ -205,14 +205,12 @@ def why_not_started(name: str, command: Sequence[str], error: OSError) -> str:
     first = _first_line(path)
     if first.startswith(b"#!") and first.endswith(b"\r"):
         return (
-            f"{what}: its first line ends with \\r\\n, as files of Windows do, so that no interpreter is found; run: "
+            f"{what}: its first line ends with \\r\\n, (Windows line endings), so no interpreter is found; run: "
             f"sed -i 's/\\r$//' {shlex.quote(str(path))}"
         )
     if first.startswith(b"#!"):
         interpreter = first[2:].decode(errors="replace").strip()
-        return (
-            f"{what}: its first line asks for {interpreter}, which is not there; mend the line or install it"
-        )
+        return f"{what}: its #! line names {interpreter}, which does not exist; fix the line or install it"
     return (
         f"{what}: the system cannot run it ({error.strerror}); a script needs a first line such as "
         "#!/usr/bin/env python3, and a compiled program must be one for this machine"

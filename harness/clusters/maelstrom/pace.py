@@ -151,8 +151,8 @@ class Pace:
             if time.monotonic() - began_s > BUSY_S_MAX:
                 names = ", ".join(machine.name for machine in waiting)
                 raise CutShort(
-                    f"{names} computed for {BUSY_S_MAX:g} s without waiting for input: does it go round in a loop? "
-                    "A node that has nothing to do must block"
+                    f"{names} computed for {BUSY_S_MAX:g} s without waiting for input: is it in a busy loop? An "
+                    "idle node must block"
                 )
             if looks < SPINS + NAPS:
                 time.sleep(NAP_S)
@@ -243,6 +243,4 @@ def death(name: str, life: NodeProcess) -> str:
     """The sentence for a node that ended although nobody killed it."""
     code = life.ended()
     how = f"with exit code {code}" if code is not None and code >= 0 else f"by signal {-(code or 0)}"
-    return (
-        f"{name} ended by itself {how}; a node runs until its standard input is closed; {life.last_words()}"
-    )
+    return f"{name} exited {how}; a node runs until its standard input is closed; {life.last_words()}"

@@ -417,7 +417,7 @@ class RealCluster(ABC):
     async def committed(self, leader: str | None) -> CommittedRequests | str:
         """What is in the committed log, as the nodes told it."""
         if self._log is None or self._log_task is None:
-            return "the nodes of this system do not tell their log"
+            return "this system does not export its log"
         self._log_task.cancel()
         await asyncio.gather(self._log_task, return_exceptions=True)
         status = await self._status(leader) if leader is not None else None
@@ -502,7 +502,7 @@ class RealCluster(ABC):
             self._stopped_by_disk += 1
         else:
             self._deaths.append(
-                f"{node} ended with {how}, its last words: {self.last_words(node)}{self._limits.told()}"
+                f"{node} ended with {how}, last output: {self.last_words(node)}{self._limits.told()}"
             )
         return False
 
@@ -657,7 +657,7 @@ class RealCluster(ABC):
 
     def _member_service(self) -> MemberService:
         if not isinstance(self._service, MemberService):
-            raise RefusedError("this system cannot change its members")
+            raise RefusedError("this system does not support membership changes")
         return self._service
 
     async def _ask_leader(self, call: Call) -> None:
@@ -701,7 +701,10 @@ class RealCluster(ABC):
         if isinstance(self._service, ExternalService):
             program = await asyncio.to_thread(lambda: linked.deaf(self._programs(node), "libsbclock"))
             if program:
-                raise RefusedError(f"{program} of {node} asks the kernel for the time, and never notices")
+                raise RefusedError(
+                    f"{program} of {node} reads the time directly from the kernel, which bypasses the "
+                    "LD_PRELOAD shim"
+                )
             await self._clock_is_felt(node)
         return await self._wall_ahead_ms(node)
 
@@ -710,7 +713,7 @@ class RealCluster(ABC):
         deadline_s = time.monotonic() + FELT_TIMEOUT_S
         while not clock.is_felt(await self._clock_file(node)):
             if time.monotonic() > deadline_s:
-                raise RefusedError(f"no program of {node} has asked the C library for the time since then")
+                raise RefusedError(f"no program of {node} has read the time through libc since then")
             await asyncio.sleep(FELT_PAUSE_S)
 
     async def _clock_file(self, node: str) -> Path:

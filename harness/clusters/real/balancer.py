@@ -87,7 +87,7 @@ def require() -> str:
     if version is not None and (int(version[1]), int(version[2])) < VERSION_MIN:
         raise SetupError(
             f"the load balancer needs haproxy {VERSION_MIN[0]}.{VERSION_MIN[1]} or newer, and {found} is "
-            f"{version[1]}.{version[2]}; install a newer one, or take --via nodes"
+            f"{version[1]}.{version[2]}; install a newer one, or use --via nodes"
         )
     return found
 

@@ -156,7 +156,7 @@ class Clients:
         except OSError:
             words = []
         return SetupError(
-            f"the process of the clients ended, its last words: {words[0] if words else 'nothing'}; see {self._log}"
+            f"the client process exited, last output: {words[0] if words else 'nothing'}; see {self._log}"
         )
 
     async def close(self) -> None:

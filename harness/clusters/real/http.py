@@ -146,7 +146,7 @@ def _head(head: bytes) -> tuple[int, int, bool]:
     first, *lines = head.decode("latin-1").split("\r\n")
     version, _, rest = first.partition(" ")
     if not version.startswith("HTTP/1.") or not rest[:3].isdigit():
-        raise BadAnswer(f"{first[:100]!r} is no answer in HTTP/1.1")
+        raise BadAnswer(f"{first[:100]!r} is not an HTTP/1.1 response")
     headers = dict(_header(line) for line in lines if line)
     return int(rest[:3]), _length(headers), headers.get("connection", "").lower() != "close"
 

@@ -66,10 +66,10 @@ class LogFollower:
     async def committed(self, leader: str | None, term: int | None) -> CommittedRequests | str:
         """All of it, at the end of the run, where that node leads in that term."""
         if leader is None or term is None:
-            return "no node led at the end of the run"
+            return "there was no leader at the end of the run"
         commit_index = await self._read(leader)
         if commit_index is None:
-            return f"{leader}, who led at the end of the run, did not answer"
+            return f"{leader}, the leader at the end of the run, did not respond"
         if not self._problem:
             await self._compare(leader)
         if self._problem:
@@ -106,7 +106,10 @@ class LogFollower:
                 return
             for entry in part.entries[: len(self._entries) - part.after]:
                 if entry != self._entries[entry.place - 1]:
-                    self._problem = f"two nodes told of different entries {entry.place}: there is no one log"
+                    self._problem = (
+                        f"two nodes reported different entries at index {entry.place}, so "
+                        "there is no single log"
+                    )
                     return
             after = part.after + len(part.entries)
 

@@ -65,8 +65,9 @@ def check(cpus: float | None, memory_mb: int | None) -> None:
     if done.returncode == 3:  # from the script above
         controller = done.stdout.partition(".")[0]
         raise SetupError(
-            f"limits for nodes: systemd does not hand the controller {controller!r} down to your user; run as root, "
-            f"or set Delegate=cpu memory pids for user@.service (systemctl edit user@.service), {leave_out}"
+            f"limits for nodes: systemd does not delegate the controller {controller!r} to your user; run as "
+            "root, or set Delegate=cpu memory pids for user@.service (systemctl edit user@.service), "
+            f"{leave_out}"
         )
     if done.returncode:
         said = (done.stderr.strip().splitlines() or ["no reason given"])[-1]

@@ -32,8 +32,8 @@ US_PER_MS = 1000
 #: about 2,500 callbacks a second, and 25 for each operation; with the whole program three times as many.
 CALLBACKS_MAX_PER_S, CALLBACKS_MAX_PER_OP = 100_000, 1_000
 FLOODED = (
-    "the run was given up after {:,} messages, timers and turns of nodes, far more than its operations need; "
-    "some message is answered with more than one, again and again"
+    "the run was aborted after {:,} events, far more than its operations need; nodes are probably multiplying "
+    "messages in a loop"
 )
 
 
@@ -188,7 +188,7 @@ class SimulatedCluster(Generic[M]):
         if host is None or host.held or host.process is None:
             return None
         if not isinstance(host.process, MemberProcess):
-            raise RefusedError("this system cannot change its members")
+            raise RefusedError("this system does not support membership changes")
         return host.process
 
     async def members(self) -> Members | None:

@@ -114,7 +114,7 @@ def _refuse_twice(hosts: Sequence[str]) -> None:
         host = parse_host(text)
         for place in ((host.name, host.port), host.address):
             if place and place in seen:
-                raise ConfigError(f"node {text!r} is there twice; give each node a host of its own")
+                raise ConfigError(f"node {text!r} is listed twice; give each node its own host")
             seen[place] = None
 
 

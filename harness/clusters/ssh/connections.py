@@ -67,7 +67,7 @@ def parse_host(text: str) -> Host:
     user, _, where = where.rpartition("@")
     name, _, port = where.partition(":")
     if not name or (port and not (port.isdigit() and 0 < int(port) < 1 << 16)):
-        raise ConfigError(f"node {text!r} is not of the form [user@]host[:port][=address]; mend --node")
+        raise ConfigError(f"node {text!r} is not of the form [user@]host[:port][=address]; fix --node")
     known = _settings(name)
     if (proxy := known.get("proxyjump") or known.get("proxycommand") or "none") != "none":
         raise ConfigError(
@@ -95,7 +95,7 @@ def _settings(name: str) -> Mapping[str, Any]:
     try:
         found: Mapping[str, Any] = ssh.SSHConfig.from_path(str(file)).lookup(name)
     except (OSError, ValueError, ssh.SSHException) as error:
-        raise ConfigError(f"{SETTINGS} cannot be read: {error}; mend it") from None
+        raise ConfigError(f"{SETTINGS} cannot be read: {error}; fix it") from None
     return found
 
 
@@ -170,14 +170,14 @@ class Pool:
         ssh, port = self._ssh, f"-p {host.port} " if host.port != PORT else ""
         if isinstance(error, ssh.BadHostKeyException):
             return (
-                "its host key is not the one in known_hosts: another machine answers, or it was set up anew"
+                "its host key is not the one in known_hosts: this is another machine, or it was reinstalled"
             )
         if isinstance(error, ssh.AuthenticationException):
-            return f"our keys are refused; put one there with: ssh-copy-id {port}{host.user}@{host.name}"
+            return f"authentication failed; install a key with: ssh-copy-id {port}{host.user}@{host.name}"
         if isinstance(error, ssh.SSHException) and "known_hosts" in str(error):
             return (
-                "its host key is not in known_hosts; look at it and add it with: "
-                f"ssh-keyscan {port}{host.name} >> ~/.ssh/known_hosts"
+                f"its host key is not in known_hosts; verify it, and add it with: ssh-keyscan {port}{host.name} "
+                ">> ~/.ssh/known_hosts"
             )
         tried = list(getattr(error, "errors", {}).values())  # paramiko's, one of each address
         said = getattr(tried[0] if tried else error, "strerror", None) or str(error) or type(error).__name__

@@ -154,8 +154,8 @@ class Site:
                 return place
         shown = ", ".join(self.pool.hosts[node].shown for node in self.nodes)
         raise SetupError(
-            f"cluster 'ssh': none of {', '.join(PLACES)} takes programs on all hosts ({shown}); mount one of them "
-            "there without noexec"
+            f"cluster 'ssh': none of {', '.join(PLACES)} allows execution on all hosts ({shown}); mount one of "
+            "them there without noexec"
         )
 
     def _look(self, node: str) -> None:
@@ -408,7 +408,7 @@ def _address(host: Host) -> str:
         return str(socket.getaddrinfo(host.name, None, socket.AF_INET)[0][4][0])
     except OSError as error:
         raise SetupError(
-            f"cluster 'ssh': {host.name} has no address ({error.strerror}); mend --node or /etc/hosts"
+            f"cluster 'ssh': {host.name} has no address ({error.strerror}); fix --node or /etc/hosts"
         ) from None
 
 

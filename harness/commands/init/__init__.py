@@ -22,13 +22,13 @@ _TAKEN = frozenset({"splitbrain", "msgspec", "networkx", "rich", "pytest", "plug
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The options."""
-    parser.add_argument("name", metavar="NAME", help="what the database is called, such as mydb")
+    parser.add_argument("name", metavar="NAME", help="the name of the database, such as mydb")
     parser.add_argument(
         "--directory",
         type=Path,
         default=Path(),
         metavar="DIR",
-        help="where the files are written (default here)",
+        help="where to write the files (default: the current directory)",
     )
 
 
@@ -43,7 +43,7 @@ def main(args: argparse.Namespace) -> int:
     }
     there = [file for file in files if (args.directory / file).exists()]
     if there:
-        raise ConfigError(f"{args.directory / there[0]} is there already; remove it, or take another name")
+        raise ConfigError(f"{args.directory / there[0]} already exists; remove it, or choose another name")
     source = requirement("fast")
     fields = {"name": name, "klass": klass, "file": f"{name}.py", "requirement": shell_command(source)}
     for file, template in files.items():

@@ -47,7 +47,7 @@ def system_at(name: str) -> System:
     found = made("--system", name, "docs/own-system.md")
     if not isinstance(found, System):
         raise ConfigError(
-            f"--system {name}: that is a {type(found).__name__}; give a class that is made of splitbrain.System, see "
+            f"--system {name}: that is a {type(found).__name__}; give a subclass of splitbrain.System, see "
             "docs/own-system.md"
         )
     return found

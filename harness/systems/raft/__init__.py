@@ -126,7 +126,7 @@ class RaftClient:
                 raise
             raise ConfigError(
                 f"the operation {f} of key {key!r} cannot be performed with the value {value!r} "
-                f"({type(error).__name__}: {error}); mend the plan"
+                f"({type(error).__name__}: {error}); fix the plan"
             ) from error
         if outcome.type == "ok" and self._revisions:
             return msgspec.structs.replace(outcome, revision=self._revisions[-1])

@@ -60,13 +60,13 @@ def _about_candidate(core: Core, role: Candidate, before: Role | None) -> str:
     if isinstance(before, Candidate):
         return ""
     if not _is_voter(core):
-        return f"Elections: {core.name} asks for votes, and is no voter"
+        return f"Elections: {core.name} requests votes, but is not a voter"
     silent_us = core.now_us - core.heard_us
     if role.transfer or silent_us >= core.options.election_timeout_us_min:
         return ""
     return (
-        f"Elections: {core.name} asks for votes {silent_us / 1000:.0f} ms after it has heard from a leader, and the "
-        f"shortest election timeout is {core.options.election_timeout_us_min / 1000:.0f} ms"
+        f"Elections: {core.name} requests votes {silent_us / 1000:.0f} ms after a message from a leader, and "
+        f"the shortest election timeout is {core.options.election_timeout_us_min / 1000:.0f} ms"
     )
 
 

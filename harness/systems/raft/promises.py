@@ -165,8 +165,8 @@ class Promises:
         name, index, term = core.name, core.commit_index, core.term
         if (committed := core.log.term(index) or 0) != term:
             return (
-                f"Commitment: {name} committed entry {index} of term {committed} as leader of term {term}, and only "
-                "entries of its own term are committed by counting who has them"
+                f"Commitment: {name} committed entry {index} of term {committed} as leader of term {term}, and "
+                "only entries of its own term may be committed by counting replicas"
             )
         said = ""
         for config in configs:

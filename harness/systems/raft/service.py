@@ -82,7 +82,7 @@ class RaftService:
         try:
             return _decoder.decode(body)
         except msgspec.DecodeError as error:
-            return api.Unknown(f"the node answered nonsense: {error}")
+            return api.Unknown(f"the node sent a malformed response: {error}")
 
     def event(self, line: str) -> tuple[int, str, dict[str, Any]] | None:
         """From the log as JSON.

@@ -150,9 +150,9 @@ class InvariantWatch:
         Completeness), so nothing is missing if all up to its commit index were seen.
         """
         if self.violations:
-            return "the nodes broke an invariant, so there is no one log to speak of"
+            return "the nodes broke an invariant, so there is no single log"
         if leader is None:
-            return "no node led at the end of the run"
+            return "there was no leader at the end of the run"
         core: Core = leader.node.core
         if core.log.term(core.commit_index) != core.term:
             return "the leader had committed nothing of its own term at the end of the run"

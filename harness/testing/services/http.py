@@ -96,7 +96,7 @@ async def _exchange(
         headers = await _headers(reader)
         body = await _body(reader, headers)
     except ValueError:
-        _write(writer, HTTPStatus.BAD_REQUEST, "this is no HTTP", keep=False)
+        _write(writer, HTTPStatus.BAD_REQUEST, "malformed HTTP request", keep=False)
         return False
     url = urlsplit(target)
     asked = f"{method} {unquote(url.path)}"

@@ -50,9 +50,11 @@ LATENCY_MS_MAX = 600_000
 #: What every workload takes, beside its own options.
 COMMON: Mapping[str, Option] = {
     "latency": Option(default=0.0, help="mean delay of a message between nodes, in ms", high=LATENCY_MS_MAX),
-    "latency_dist": Option(default="constant", help="of these delays: constant, uniform or exponential"),
-    "loss": Option(default=0.0, help="share of the messages between nodes that are lost", high=1),
-    "duplicate": Option(default=0.0, help="share of the messages between nodes that arrive twice", high=1),
+    "latency_dist": Option(
+        default="constant", help="the distribution of these delays: constant, uniform or exponential"
+    ),
+    "loss": Option(default=0.0, help="fraction of the messages between nodes that are lost", high=1),
+    "duplicate": Option(default=0.0, help="fraction of the messages between nodes that arrive twice", high=1),
 }
 
 
@@ -157,14 +159,14 @@ def field(answer: Body, name: str, kind: type | tuple[type, ...] = object) -> An
     """
     if name not in answer:
         raise MistakeError(
-            f'answered {told(answer)}; the protocol asks for "{name}" in "{answer.get("type")}"'
+            f'answered {told(answer)}; the protocol requires "{name}" in "{answer.get("type")}"'
         )
     found = answer[name]
     if not isinstance(found, kind) or (isinstance(found, bool) and kind is int):
         wanted = " or ".join(
             _NAMES.get(one, one.__name__) for one in (kind if isinstance(kind, tuple) else (kind,))
         )
-        raise MistakeError(f'answered {told(answer)}; the protocol asks for {wanted} as its "{name}"')
+        raise MistakeError(f'answered {told(answer)}; the protocol requires {wanted} as its "{name}"')
     return found
 
 

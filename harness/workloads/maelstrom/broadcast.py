@@ -17,7 +17,7 @@ class Broadcast(Converging):
     """See the module."""
 
     name = "broadcast"
-    summary = "messages told to any node must reach all nodes and stay there"
+    summary = "messages sent to any node must reach all nodes and stay there"
     adds = "broadcast"
     told = "message"
     shown = "messages"

@@ -88,7 +88,7 @@ async def _committed(client: Client, keys: Sequence[str]) -> dict[str, int]:
     offsets = {key: 0 if found.get(key) is None else found[key] for key in keys}
     wrong = next((offset for offset in offsets.values() if type(offset) is not int), None)
     if wrong is not None:
-        raise MistakeError(f"answered {answer}, where the offset {wrong!r} is no whole number")
+        raise MistakeError(f"answered {answer}, where the offset {wrong!r} is not an integer")
     return offsets
 
 

@@ -28,11 +28,13 @@ class _Transactions(Workload):
     write = ""
     own_options: Mapping[str, Option] = {
         "key_count": Option(default=10, help="keys in use at a time", low=1, high=10_000),
-        "min_txn_length": Option(default=1, help="steps of a transaction, at least", low=1, high=100),
+        "min_txn_length": Option(
+            default=1, help="minimum number of operations in a transaction", low=1, high=100
+        ),
         "max_txn_length": Option(default=4, help="and at most", low=1, high=100),
         "max_writes_per_key": Option(default=16, help="writes before a key is replaced", low=1, high=10_000),
         "consistency_models": Option(
-            default="strict-serializable", help="what must hold; several with commas between them"
+            default="strict-serializable", help="the consistency models to check, separated by commas"
         ),
     }
 
@@ -84,8 +86,8 @@ class _Transactions(Workload):
         done = field(answer, "txn", list)
         if len(done) != len(value) or not all(map(_answers, value, done)):
             raise MistakeError(
-                f"answered the transaction {value} with {done}; the protocol asks for the same steps in the same "
-                'order, where each ["r", key, null] has what was read instead of null'
+                f"answered the transaction {value} with {done}; the protocol requires the same steps in the "
+                'same order, where each ["r", key, null] has what was read instead of null'
             )
         return done
 

@@ -14,7 +14,7 @@ class UniqueIds(Workload):
     """See the module."""
 
     name = "unique-ids"
-    summary = "identifiers asked of all nodes at once; no two may be the same"
+    summary = "identifiers requested from all nodes concurrently; no two may be the same"
     reads = frozenset({"generate"})  # one that nobody was told harms nobody
 
     def operation(self, number: int, die: float, settings: Settings) -> tuple[str, Any, Any]:

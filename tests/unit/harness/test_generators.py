@@ -248,7 +248,7 @@ def test_groups_of_threads_work_on_keys_of_their_own():
     assert sorted({event.key for event in events}) == list(range(6))
     for key in range(6):
         assert len({event.thread // 3 for event in events if event.key == key}) == 1
-    with pytest.raises(ValueError, match="no groups of 4"):
+    with pytest.raises(ValueError, match="cannot be split into groups of 4"):
         quick(concurrent_keys(4, range(3), lambda key: ask("read")), concurrency=6)
 
 
@@ -317,7 +317,7 @@ def test_a_function_gets_the_context_only_where_it_needs_an_argument():
 def test_a_dict_that_is_no_operation_is_named():
     assert quick({"f": "write", "key": "x", "value": 3})[0].value == 3
     for wrong in {"key": "x"}, {"f": "write", "val": 3}:
-        with pytest.raises(TypeError, match="is no operation: give an f"):
+        with pytest.raises(TypeError, match="is not an operation: give an f"):
             quick(wrong)
 
 
@@ -348,9 +348,10 @@ def test_a_function_may_give_what_is_exhausted_but_not_for_ever():
 def test_what_is_wrong_with_a_generator_is_named():
     assert problems(limit(50, clients(mix(repeat(ask("r")), repeat(ask("w")))))) == []
     wrong = problems(limit(5, repeat(ask("read"))), client_fs=frozenset({"read"}))
-    assert wrong == ["'read' is asked of the nemesis, and is an operation of clients; wrap it in `clients`"]
+    assert wrong == ["'read' was assigned to the nemesis, but is a client operation; wrap it in `clients`"]
     assert (
-        "which can do read only" in problems(limit(1, clients(ask("raed"))), client_fs=frozenset({"read"}))[0]
+        "which supports only read"
+        in problems(limit(1, clients(ask("raed"))), client_fs=frozenset({"read"}))[0]
     )
 
     class Busy:
@@ -370,7 +371,7 @@ def test_what_is_wrong_with_a_generator_is_named():
 
 
 def test_a_generator_that_waits_for_ever_is_an_error():
-    with pytest.raises(GeneratorError, match="nothing is going on"):
+    with pytest.raises(GeneratorError, match="no operation in flight"):
         simulate(nemesis(ask("x")), nemesis=False)
 
 

@@ -88,7 +88,9 @@ def test_what_has_no_means_is_refused_before_the_run():
 def test_a_refusal_says_what_to_install():
     """A machine with nftables alone; iptables works beside it."""
     backend = choose(parse(TREE + NO_NETEM + "iptables no sh: 5: iptables: not found\n"))
-    with pytest.raises(FaultError, match=r"not found.*\); apt-get install iproute2 iptables.*; or leave the"):
+    with pytest.raises(
+        FaultError, match=r"not found.*\); apt-get install iproute2 iptables.*; or remove the"
+    ):
         check_faults([SLOW], NODES, backend, [])
 
 

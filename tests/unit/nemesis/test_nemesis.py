@@ -350,7 +350,7 @@ def test_a_cluster_without_clocks_and_disks_is_told_so_once_and_never_bothered_b
         assert "cannot shift clocks" in error.message
         assert not (await nemesis.heal(SKEW_1)).errors
         (error,) = (await nemesis.inject(SLOW_DISK_1)).errors
-        assert "cannot break disks" in error.message
+        assert "does not support disk faults" in error.message
         assert not (await nemesis.heal(SLOW_DISK_1)).errors
         assert await nemesis.heal_all() == ()
 

@@ -106,7 +106,7 @@ def test_who_refuses_to_be_root_is_somebody_else(tmp_path):
     )
     process = start(order, subprocess.PIPE)
     _, said = process.communicate(timeout=20)
-    if "no user namespace" in said:
+    if "cannot create a user namespace" in said:
         pytest.skip(said)
     assert (process.returncode, (tmp_path / "who").read_text().split()) == (0, ["nobody", "nobody"]), said
 

@@ -48,7 +48,7 @@ PROVED = {
     "kill": (Kill(**ONE), "n2 is down"),
     "pause": (Pause(**ONE), "n2 is paused"),
     "slow": (Slow(**LEADER, factor=30), "slow"),
-    "crash": (Crash(**LEADER, point="after-sync"), "is down: it got to its crash point"),
+    "crash": (Crash(**LEADER, point="after-sync"), "is down: it reached its crash point"),
     "clock": (ClockSkew(**ONE, offset_ms=-5000), "ahead by -5000 ms"),
     "drift": (ClockDrift(**ONE, drift_ppm=50_000), "n2 gained 60.0 ms"),
     "strobe": (ClockStrobe(**ONE, delta_ms=700, period_ms=50), "jumped by 700 ms"),
@@ -104,7 +104,7 @@ def test_a_fault_that_is_not_in_force_is_refuted(monkeypatch):
         done = attempt(planned(event(PROVED[name][0])))
         (record,) = done.record.faults
         assert record.evidence.verdict == "refuted", name
-        assert "fault fault-1 was not in force" in done.record.problems[0]
+        assert "fault fault-1 was not active" in done.record.problems[0]
 
 
 @pytest.mark.parametrize(
@@ -245,8 +245,8 @@ def test_kinds_without_effect_are_named_with_the_reason():
     kinds = ["kill", "kill-leader", "pause", "kill-new-leader", "disk"]
     assert without_effect(kinds, [hit, idle, unproved, window], overlaps) == {
         "kill-leader": "no operation overlapped it",
-        "pause": "nothing proved that it was in force",
-        "kill-new-leader": "nothing set it off",
+        "pause": "no probe confirmed that it was active",
+        "kill-new-leader": "it was never triggered",
         "disk": "none was planned: the run is too short for it, or has too few nodes",
     }
     assert hit.kind == "kill"
@@ -260,7 +260,7 @@ def test_a_required_effect_that_is_missing_makes_the_run_unknown(tmp_path):
     assert main([*options, "--require-effect"]) == 2
     assert main([*options, "--no-require-effect"]) == 0
     for file in tmp_path.glob("*/report.txt"):
-        assert "kill-in-snapshot had no effect: nothing set it off" in file.read_text()
+        assert "kill-in-snapshot had no effect: it was never triggered" in file.read_text()
 
 
 def test_a_fault_that_a_file_names_is_asked_for_by_name_too(tmp_path):
@@ -279,7 +279,7 @@ def test_a_fault_that_nothing_in_the_run_can_set_off_is_refused(tmp_path, capsys
 
     options = ["run", "--seed=1", "--time-limit=4", f"--store={tmp_path}", "--fault=partition-in-joint"]
     assert main(options) == 254
-    assert "set off by what the fault 'membership' does" in capsys.readouterr().err
+    assert "triggered by the fault 'membership'" in capsys.readouterr().err
     assert main([*options, "--fault=membership", "--no-require-effect"]) == 0
 
 

@@ -211,7 +211,7 @@ def test_what_operators_see(call):
             "'size' is nothing",
         ),
         ("POST", "/v1/txn", {"then": [{}]}, 400, "is one of put, get"),
-        ("POST", "/v1/txn", {"ops": [["increment", "x", 1]]}, 400, "is no operation"),
+        ("POST", "/v1/txn", {"ops": [["increment", "x", 1]]}, 400, "is not an operation"),
         ("GET", "/v1/keys?prefix=x&limit=many", None, 400, "limit is 'many'"),
         ("GET", "/v1/watch?key=x&after=soon", None, 400, "after is 'soon'"),
         ("GET", "/v1/keys?prefx=x", None, 400, "the query has 'prefx'; there is prefix, start, end, limit"),

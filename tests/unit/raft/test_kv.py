@@ -176,5 +176,5 @@ def test_a_retried_transaction_appends_once():
 
 
 def test_an_unknown_operation_is_refused_before_it_is_in_a_log():
-    with pytest.raises(ValueError, match="'increment' is no operation of a transaction"):
+    with pytest.raises(ValueError, match="'increment' is not an operation of a transaction"):
         Txn((("increment", "x", 1),))

@@ -161,7 +161,7 @@ def test_a_follower_whose_log_does_not_refuses_all_that_comes_after_the_snapshot
     ("bug", "settings", "says"),
     [
         ("leader-not-counted-in-contact", {"nodes": 3, "faults": ("kill",)}, "Elections: n. gives up leading"),
-        ("outsider-campaigns", {"faults": ("membership",)}, "Elections: n. asks for votes, and is no voter"),
+        ("outsider-campaigns", {"faults": ("membership",)}, "Elections: n. requests votes, but is not a voter"),
         ("recovering-follower-elects", {"faults": ("kill", "partition")}, r"Elections: n. asks .* \d+ ms after"),
         ("removed-leader-stays", {"faults": ("membership",)}, "Membership: n. leads term . still"),
         ("stale-read", {"faults": ("partition-leader",)}, "Fresh Reads: n. answers with the state of entry"),

@@ -119,7 +119,7 @@ def test_the_summary_counts_bugs_only():
     assert len(rows) == 2 + 3 + 3
     assert rows[2].endswith("| linearizable | 4 | 1.5 | 1.5 | 2 | 1 |")
     assert len({row.count("|") for row in rows[:5]}) == 1
-    assert rows[-2].startswith("With 60s of processor time for each, 2 of 3 bugs were found, 1 by histories")
+    assert rows[-2].startswith("With 60s of CPU time for each, 2 of 3 bugs were found, 1 by histories")
     assert rows[-1] == (
         "Half of the first failures came down to 2 operations or fewer, and half to 1 fault or fewer."
     )
@@ -207,4 +207,4 @@ def test_a_run_whose_messages_multiply_is_given_up(monkeypatch):
     monkeypatch.setattr(base, "CALLBACKS_MAX_PER_OP", 1)
     result = run_task(Task(Config(time_limit_s=5.0, faults=()), 1, keep=False))
     assert result.valid == "unknown"
-    assert "the run was given up after 1," in result.evidence[0]
+    assert "the run was aborted after 1," in result.evidence[0]

@@ -62,7 +62,7 @@ def test_a_machine_that_can_all(monkeypatch, capsys):
         for name in ("local", "docker")
     }
     assert cannot["local"] == cannot["docker"] == simulated_only
-    assert clusters["docker"]["faults"]["timer-drift"]["reason"] == "this cluster cannot do it"
+    assert clusters["docker"]["faults"]["timer-drift"]["reason"] == "not supported on this cluster"
     assert clusters["local"]["faults"]["partition"]["by"] == "tc"
     assert clusters["local"]["faults"]["latency"]["by"] == "netem"
     assert clusters["local"]["faults"]["kill"]["by"] == "signals"
@@ -174,7 +174,7 @@ def test_the_exit_code_answers_what_was_asked(monkeypatch, capsys):
     ("options", "said"),
     [
         (["--cluster", "cloud"], "unknown cluster 'cloud'"),
-        (["--cluster", "ssh"], "cluster 'ssh' is a matter of its hosts; give each with --node user@host"),
+        (["--cluster", "ssh"], "cluster 'ssh' needs hosts; give each with --node user@host"),
         (["--fault", "fire"], "unknown fault 'fire'"),
     ],
 )

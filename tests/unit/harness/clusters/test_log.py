@@ -70,8 +70,8 @@ def test_entries_that_one_node_has_forgotten_are_known_from_another():
     ("broken", "asked", "says"),
     [
         (lambda nodes: nodes.offsets.update(n1=1), {}, "entry 1 of the log was compacted before it was seen"),
-        (lambda nodes: nodes.logs.clear(), {}, "n1, who led at the end of the run, did not answer"),
-        (lambda nodes: None, {"leader": None}, "no node led"),
+        (lambda nodes: nodes.logs.clear(), {}, "n1, the leader at the end of the run, did not respond"),
+        (lambda nodes: None, {"leader": None}, "there was no leader"),
         (lambda nodes: None, {"term": 2}, "committed nothing of its own term"),
     ],
 )
@@ -85,4 +85,4 @@ def test_nodes_that_tell_different_logs_are_not_believed():
     nodes = Nodes(n1=entries(None, A, A), n2=entries(None, B, A))
     follower = nodes.follower("n2", "n1")
     assert committed(follower, "n2") == {B: (2, 1), A: (3, 2)}
-    assert "two nodes told of different entries 2" in committed(follower, "n1")
+    assert "two nodes reported different entries at index 2" in committed(follower, "n1")

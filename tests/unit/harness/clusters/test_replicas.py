@@ -29,7 +29,7 @@ def test_equal_positions_are_compared_and_no_others():
     valid, said, positions = compared(ahead, behind)
     assert (valid, positions) == ("unknown", 0)
     assert said.endswith(
-        "no two nodes told what they hold at one position; the last were n1 at entry 9, n2 at entry 7"
+        "no two nodes reported their state at the same position; the last were n1 at entry 9, n2 at entry 7"
     )
     assert compared(ahead, behind, ("n2", {"entry 9": "new"})) == ("valid", "", 1)
     valid, said, _ = compared(ahead, behind, ("n2", {"entry 9": "other"}))
@@ -114,14 +114,14 @@ def test_an_old_position_that_all_share_is_not_the_end():
 def test_servers_that_cannot_tell_are_asked_once():
     """As those of earlier versions; the report says that nothing was compared."""
     nodes = Nodes(n1=[None], n2=[None])
-    assert nodes.settled() == ("valid", "replicas were not compared: no node told what it holds", 0)
+    assert nodes.settled() == ("valid", "replicas were not compared: no node reported its state", 0)
     assert nodes.asked == 2
 
 
 def test_a_system_that_fails_to_tell_is_no_pass():
     assert Nodes(n1=[None], n2=["ValueError: no such table"]).settled() == (
         "unknown",
-        "replicas were not compared: no node told what it holds (n2: ValueError: no such table)",
+        "replicas were not compared: no node reported its state (n2: ValueError: no such table)",
         0,
     )
 

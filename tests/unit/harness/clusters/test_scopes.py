@@ -41,7 +41,7 @@ def test_each_node_gets_a_scope_and_no_group_is_made(systemd, tmp_path):
 @pytest.mark.parametrize(
     ("script", "why"),
     [
-        ("echo cpu.max; exit 3", r"does not hand the controller 'cpu' down.*Delegate=cpu memory pids"),
+        ("echo cpu.max; exit 3", r"does not delegate the controller 'cpu'.*Delegate=cpu memory pids"),
         ("echo no bus >&2; exit 1", r"systemd-run refuses \(no bus\); run as root, or leave --node-cpus"),
     ],
 )

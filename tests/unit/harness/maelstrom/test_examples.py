@@ -141,7 +141,7 @@ def test_tables_that_begin_with_zero_have_no_value_there():
     "done", [[], [["r", 2, 1]], [["r", 1]], ["r"], [["w", 1, None]], [["r", 1, 3], ["r", 1, 3]]]
 )
 def test_a_transaction_is_answered_step_by_step(done):
-    with pytest.raises(MistakeError, match="the protocol asks for the same steps in the same order"):
+    with pytest.raises(MistakeError, match="the protocol requires the same steps in the same order"):
         WORKLOADS["txn-list-append"].value("txn", None, [["r", 1, None]], {"type": "txn_ok", "txn": done})
 
 

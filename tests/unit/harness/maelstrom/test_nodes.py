@@ -107,7 +107,7 @@ def test_a_line_of_a_tutorial_works(node):
     [
         (("-w", "ecko"), "did you mean echo?"),
         (("--concurrency", "n4"), "concurrency is 'n4'; give a number of clients, or 4n"),
-        (("--availability", "most"), "availability is 'most'; give total, or a share"),
+        (("--availability", "most"), "availability is 'most'; give total, or a fraction"),
         (("--nemesis", "partion"), "did you mean 'partition'?"),
     ],
 )
@@ -227,25 +227,28 @@ def test_who_asks_a_service_before_it_is_ready_is_answered(node, tmp_path):
             "printed 'hello' to standard output, where each line must be",
         ),
         ((READY, '    else: print("[1]")\n'), "a message is an object"),
-        ((READY, "    else: sys.exit('I am done')\n"), "ended by itself with exit code 1[^$]*I am done"),
-        ((READY, '    else: reply(type="echo")\n'), 'with the type "echo"; the protocol asks for "echo_ok"'),
-        ((READY, '    else: reply(type="echo_ok")\n'), 'the protocol asks for "echo" in "echo_ok"'),
+        ((READY, "    else: sys.exit('I am done')\n"), "exited with exit code 1[^$]*I am done"),
+        ((READY, '    else: reply(type="echo")\n'), 'with the type "echo"; the protocol requires "echo_ok"'),
+        ((READY, '    else: reply(type="echo_ok")\n'), 'the protocol requires "echo" in "echo_ok"'),
         ((READY, '    else: send(m["src"], type="echo_ok", echo=1)\n'), 'has no "in_reply_to"'),
         (
             (
                 READY,
                 '    else: send(m["src"], type="echo_ok", echo=b["echo"], in_reply_to=str(b["msg_id"]))\n',
             ),
-            "never asked that, and had no answer to its request with the msg_id [0-9]+; put",
+            "sent no such request, and has no reply to its request with the msg_id [0-9]+; put",
         ),
         (
             (
                 READY,
                 '    else: send(m["src"], type="echo_ok", echo=b["echo"], in_reply_to=b["msg_id"] + 1)\n',
             ),
-            "never asked that, and had no answer",
+            "sent no such request, and has no reply",
         ),
-        ((READY, '    else: send("n9", type="hi")\n'), "nobody is called 'n9'; there are n0, n1, lin-kv"),
+        (
+            (READY, '    else: send("n9", type="hi")\n'),
+            "no node or service is called 'n9'; there are n0, n1, lin-kv",
+        ),
     ],
 )
 def test_a_broken_protocol_is_one_sentence(node, tmp_path, parts, said):
@@ -260,7 +263,7 @@ def test_a_broken_protocol_is_one_sentence(node, tmp_path, parts, said):
     [
         (HEAD, 0o644, "the file is not executable; run: chmod"),
         (HEAD.replace("\n", "\r\n"), 0o755, r"its first line ends with \\r\\n"),
-        ("#!/usr/bin/pythonista\n", 0o755, "its first line asks for /usr/bin/pythonista, which is not there"),
+        ("#!/usr/bin/pythonista\n", 0o755, "its #! line names /usr/bin/pythonista, which does not exist"),
         ("import sys\n", 0o755, "a script needs a first line such as"),
     ],
 )
@@ -279,12 +282,12 @@ def test_a_real_cluster_is_rejected(node, tmp_path, cluster):
 
 
 def test_a_node_that_ends_before_it_is_ready(node, tmp_path):
-    with pytest.raises(SetupError, match=r"ended by itself with exit code 1[^$]*no home"):
+    with pytest.raises(SetupError, match=r"exited with exit code 1[^$]*no home"):
         run(node(HEAD, "        sys.exit('no home')\n"), tmp_path)
 
 
 def test_the_first_answer_needs_its_number_as_well(node, tmp_path):
-    with pytest.raises(SetupError, match=r'answered "init" with .*; the protocol asks for the msg_id'):
+    with pytest.raises(SetupError, match=r'answered "init" with .*; the protocol requires the msg_id'):
         run(node(HEAD, '        send(m["src"], type="init_ok")\n', ECHO), tmp_path)
 
 

@@ -28,7 +28,7 @@ from splitbrain.nemesis.plan.kinds import FAULTS
         ({"rate_hz": 1e6, "time_limit_s": 80000.0}, "more than 5000000 operations"),
         (
             {"stop_when_broken": True, "cluster": "local"},
-            "stop when broken needs nodes that can be looked into",
+            "--stop-when-broken needs the simulator's invariant monitor",
         ),
         ({"session_ttl_ms": -1}, "session ttl is -1; give milliseconds from 1 to 3600000, or 0 for none"),
     ],

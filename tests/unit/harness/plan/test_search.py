@@ -183,4 +183,4 @@ def test_an_option_that_cannot_be_is_refused(options, says):
 
 def test_a_fault_plan_is_refused_by_a_sweep(tmp_path, capsys):
     assert main(["sweep", "--fault-plan", "mine.json", "--store", str(tmp_path)]) == 254
-    assert "--fault-plan mine.json fixes what a sweep searches for" in capsys.readouterr().err
+    assert "--fault-plan mine.json would give every seed the same faults" in capsys.readouterr().err

@@ -135,5 +135,5 @@ def test_report_and_page_list_the_faults_that_struck(tmp_path):
     run_dir = tmp_path / "latest"
     struck = json.loads((run_dir / "results.json").read_text())["faults"]
     armed = [line for line in (run_dir / "report.txt").read_text().splitlines() if "armed" in line]
-    assert armed == [f"  armed, set off {struck} times  succession on leader"]
+    assert armed == [f"  armed, triggered {struck} times  succession on leader"]
     assert f"<h2>{struck} faults</h2>" in (run_dir / "report.html").read_text()

@@ -90,7 +90,7 @@ def test_what_the_simulator_cannot_keep_is_no_verdict_on_the_program(monkeypatch
 
     found = scenarios.run(scenario, 1)
     assert found.valid == "unknown"
-    assert found.lines[0].startswith("the run was given up: more than 10 callbacks wait for n1")
+    assert found.lines[0].startswith("the run was aborted: more than 10 callbacks wait for n1")
 
 
 def test_a_refusal_that_the_program_swallows_makes_the_run_unknown():
@@ -102,7 +102,7 @@ def test_a_refusal_that_the_program_swallows_makes_the_run_unknown():
 
     found = ran(program, a_second)
     assert found.valid == "unknown"
-    assert "n1 was refused something and went on: a process was made" in found.lines[0]
+    assert "n1 caught the error of an unsupported call and continued: a process was made" in found.lines[0]
     assert "test_scenario.py:" in found.lines[0]
 
 

@@ -200,6 +200,6 @@ def test_a_simulated_test_is_not_called_in_a_running_loop():
         simulated()
 
     with pytest.raises(
-        splitbrain.ConfigError, match=r"simulated has an event loop of its own.*from a plain function"
+        splitbrain.ConfigError, match=r"simulated runs its own event loop.*from a plain function"
     ):
         asyncio.run(calls())

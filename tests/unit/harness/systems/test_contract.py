@@ -224,7 +224,7 @@ def test_equal_states_are_told_alike():
 
 def test_a_node_that_does_not_tell_what_it_holds_is_no_trouble():
     assert told(Held(Broken("it moved on"))) == {"error": "Broken: it moved on"}
-    assert "not what is held by position" in told(Held([1, 2]))["error"]
+    assert "not a mapping from log position" in told(Held([1, 2]))["error"]
     assert told(Held(SystemExit(3))) == {"error": "SystemExit: 3"}
     assert ExternalService(Held({}), "x").tells_digests
     assert not ExternalService(Store(), "x").tells_digests

@@ -68,7 +68,7 @@ def test_each_fault_that_did_nothing_fails_the_test(tmp_path):
     async def over(sim):
         await sim.ask("write", "x", 1)
 
-    with pytest.raises(SimulationFailed, match=r"fault kill had no effect .*: the test was over before"):
+    with pytest.raises(SimulationFailed, match=r"fault kill had no effect .*: the test ended before"):
         over()
 
     @on_raft(tmp_path, faults=["pause", "power-loss", "partition"], seeds=2, fault_interval_s=1.0)
@@ -77,7 +77,7 @@ def test_each_fault_that_did_nothing_fails_the_test(tmp_path):
         await asyncio.sleep(5)
 
     with pytest.raises(
-        SimulationFailed, match="2 seeds: the test asked nothing after it had begun"
+        SimulationFailed, match="2 seeds: the test made no request after it was injected"
     ) as caught:
         quiet()
     assert {line.split()[1] for line in str(caught.value).splitlines()} == {

@@ -91,9 +91,7 @@ def test_it_is_the_same_on_two_machines():
 
 
 def test_a_crash_comes_before_what_it_caused():
-    crash = crash_anomaly(
-        "n1 ended with exit code 3, its last words: ready / assertion failed: log is corrupt"
-    )
+    crash = crash_anomaly("n1 ended with exit code 3, last output: ready / assertion failed: log is corrupt")
     checks = [
         Check("stats", "unknown", ("no cas",)),
         Check("harness", "unknown", ("...",), {"anomaly": crash}),

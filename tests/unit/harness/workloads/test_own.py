@@ -44,12 +44,12 @@ def operations(body):
     ("line", "says"),
     [
         (operations('return [("read", "x")]'), 'yield operations such as ask("read", "x")'),
-        (operations('yield ("read", "x")'), "'read' is no generator"),
+        (operations('yield ("read", "x")'), "'read' is not a generator"),
         (operations("pass"), "operations of the workload Mine returned None"),
         (operations("return 1 / 0"), "line 14 of mine.py raises ZeroDivisionError"),
         (operations("yield 1 / 0"), "line 14 of mine.py raises ZeroDivisionError"),
         (operations("return repeat(ask(5))"), "an operation is called 5"),
-        (operations('return repeat(ask("write", "x", object()))'), "keys and values that JSON has"),
+        (operations('return repeat(ask("write", "x", object()))'), "JSON keys and values"),
         ("def operations(self): return []", "let operations(self, settings, random) yield"),
         ("operations = splitbrain.Workload.operations", "the workload Mine has no method operations"),
         ("def plan(self, config, settings, streams): pass", "plan returned None"),
@@ -80,7 +80,7 @@ def test_a_mistake_is_one_sentence_before_the_run(place, tmp_path, capsys, line,
 
 def test_a_mistake_is_one_sentence_from_python_too(place, tmp_path):
     config = splitbrain.Config(workload=place(operations("return 3")), time_limit_s=1.0, seed=1)
-    with pytest.raises(ConfigError, match="3 is no generator"):
+    with pytest.raises(ConfigError, match="3 is not a generator"):
         splitbrain.run(config, store_in=tmp_path)
 
 

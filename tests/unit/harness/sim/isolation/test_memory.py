@@ -572,7 +572,7 @@ def test_thread_locals_are_isolated_when_a_thread_is_the_first_to_use_the_packag
 def test_another_scenario_does_not_repeat_a_run_for_a_known_change(imported, capsys):
     package = imported(kept_counter=COUNTER)
     assert_isolated(lambda name: package.add(name))
-    assert "runs again" in capsys.readouterr().err
+    assert "rerunning the seed" in capsys.readouterr().err
     assert_isolated(lambda name: package.add(name))
     assert capsys.readouterr().err == ""
 
