@@ -146,7 +146,7 @@ def test_a_good_adapter_has_none(verified):
         (
             "TimeoutsAreRefusals",
             "a timeout is prompt, and is reported as an unknown outcome",
-            "out of `refusals`",
+            "from `refusals`",
         ),
         (
             "ForgetsTheTimeout",
@@ -168,7 +168,7 @@ def test_a_good_adapter_has_none(verified):
         (
             "RedisTimeoutsAreRefusals",
             "a timeout is prompt, and is reported as an unknown outcome",
-            "out of `refusals`",
+            "from `refusals`",
         ),
         ("RedisAsItsManualBegins", "the driver does not retry writes", "it was sent twice"),
         (
