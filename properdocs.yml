@@ -18,52 +18,53 @@ validation:
   nav: {omitted_files: warn, not_found: warn}
   links: {not_found: warn, anchors: warn, absolute_links: warn, unrecognized_links: warn}
 nav:
-  - Start: index.md
-  - Guides:
+  - Home: index.md
+  - Start:
       - install.md
       - tutorial.md
       - first-system.md
       - coming-from.md
+  - How to:
       - own-system.md
       - simulator.md
       - maelstrom.md
+      - history-format.md
       - nightly.md
       - sweeps.md
       - shrinking.md
-      - verdicts.md
-  - Runs:
-      - commands.md
-      - python.md
-      - simulated.md
-      - platforms.md
-      - workloads.md
-      - transactions.md
       - own-workload.md
-      - store.md
-      - report.md
-      - results.md
-      - limits.md
-  - Checks:
-      - models.md
       - own-model.md
-      - history-format.md
-      - algorithms.md
-      - committed-log.md
-  - Clusters and faults:
-      - clusters.md
       - docker.md
       - ssh.md
-      - systems.md
+  - Concepts:
+      - verdicts.md
+      - algorithms.md
+      - transactions.md
+      - committed-log.md
+      - simulated.md
+      - fault-means.md
+  - Reference:
+      - commands.md
+      - python.md
+      - workloads.md
+      - models.md
       - nemesis.md
       - fault-plans.md
-      - fault-means.md
-  - The Raft store:
+      - clusters.md
+      - systems.md
+      - store.md
+      - results.md
+      - report.md
+      - limits.md
+      - platforms.md
+  - Raft store:
       - raft.md
       - raft-http.md
       - raft-bugs.md
       - raft-protocol.md
-  - Background:
+  - Project:
       - measurements.md
       - adr/0001-one-runner-for-simulated-and-real-clusters.md
       - adr/0002-argparse-for-the-command-line.md
       - adr/0003-http-on-a-protocol-of-our-own.md
+      - adr/0004-no-guided-search.md

@@ -26,7 +26,7 @@ class PrintScript(argparse.Action):
 
 
 def typed_words() -> list[str] | None:
-    """Return the words of the line that the shell wants completed, the last one perhaps empty; None in a normal call."""
+    """Return the words of the line to complete, with a placeholder for the cursor; None in a normal call."""
     return f"{os.environ.get('COMP_LINE', '')}_".split() if "_ARGCOMPLETE" in os.environ else None
 
 

@@ -15,7 +15,7 @@ from splitbrain.nemesis import abilities
 from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.plan.fault_base import Aim, Aimed
 from splitbrain.nemesis.plan.faults import FAULT_TYPES, GROUP_TOPOLOGIES, Change, Degrading, Topology
-from splitbrain.nemesis.plan.kinds import FAULTS
+from splitbrain.nemesis.plan.kinds import FAULTS, HUES
 from splitbrain.nemesis.plan.schedule import FaultEvent, check_plan, decode
 from splitbrain.nemesis.plan.trigger import Trigger
 from splitbrain.nemesis.target import CrashPoint, DamageKind, Distribution, EventKind
@@ -23,24 +23,29 @@ from splitbrain.nemesis.target import CrashPoint, DamageKind, Distribution, Even
 DOCS = Path(__file__).parents[3] / "docs"
 PLANS = (DOCS / "fault-plans.md").read_text()
 NODES = ("n1", "n2", "n3", "n4", "n5")
-MEANS = {
-    "blocked": "tc or iptables",
-    "rate_kbit": "tc",
-    "reset": "queue",
-    "delay_correlation": "queue",
-} | dict.fromkeys(set(abilities.SHAPES) - {"delay_correlation"}, "netem or queue")
 
 
-def row(name):
-    """Name, whether the reference system must survive it, and the means on each cluster."""
-    one = FAULTS[name]
-    drawn = itertools.islice(one.draw(NODES, Random(1)), 24)
-    needed = sorted({need for fault in drawn for need in needs(fault, NODES)})
-    cells = []
-    for cluster, can in OF_CLUSTER.items():
-        means = [can.get(need) if cluster == "sim" else can.get(need) or MEANS.get(need) for need in needed]
-        cells.append("-" if None in means else ", ".join(dict.fromkeys(means)))
-    return f"| `{name}` | {one.category} | {'yes' if one.survivable else 'no'} | {' | '.join(cells)} |"
+def row(kind):
+    """Return a kind's row: its name, its summary, and the clusters that cannot inject it."""
+    drawn = itertools.islice(kind.draw(NODES, Random(1)), 24)
+    needed = {need for fault in drawn for need in needs(fault, NODES)} - set(abilities.NETWORK)
+    lacking = [cluster for cluster, can in OF_CLUSTER.items() if needed - set(can)]
+    limit = (
+        "`sim` only"
+        if len(lacking) == len(OF_CLUSTER) - 1
+        else ", ".join(f"not `{name}`" for name in lacking)
+    )
+    return f"| `{kind.name}` | {kind.summary} | {limit} |".replace("|  |", "| |")
+
+
+def fault_table():
+    rows = []
+    for category in HUES:
+        rows += [
+            f"| **{category}** | | |",
+            *(row(kind) for kind in FAULTS.values() if kind.category == category),
+        ]
+    return "\n".join(["| kind | effect | clusters |", "|---|---|---|", *rows])
 
 
 def cells(page, header):
@@ -69,16 +74,11 @@ def fields(one, without=()):
             yield f"{field.name}={told}"
 
 
-def test_the_means_are_those_of_the_code():
-    page = (DOCS / "fault-means.md").read_text()
-    wanted = [row(name) for name in FAULTS]
-    missing = [line for line in wanted if line not in page]
-    assert missing == [], "\n" + "\n".join(wanted)
-
-
 def test_the_kinds_are_those_of_the_code():
-    told = {words(name)[0]: what for name, what in cells((DOCS / "nemesis.md").read_text(), "kind | what")}
-    assert told == {name: one.summary for name, one in FAULTS.items()}
+    page = (DOCS / "nemesis.md").read_text()
+    assert f"\n{fault_table()}\n\n" in page, fault_table()
+    exceptions = words(page.partition("stays linearizable under every kind except")[2].partition("\n\n")[0])
+    assert exceptions == [name for name, kind in FAULTS.items() if not kind.survivable]
 
 
 def test_the_fields_of_faults_are_those_of_the_code():

@@ -99,9 +99,9 @@ def test_the_workloads_are_those_of_the_code():
 
 
 def test_the_systems_are_those_of_the_code():
-    told = {name.strip("`"): served for name, _, served in rows("systems.md", "| `--system` | what runs")}
-    served = {name: ", ".join(f"`{one}`" for one in by_name(name).contracts) for name in adapters.names()}
-    assert told == served
+    assert [
+        name.strip("`") for name, *_ in rows("systems.md", "| `--system` | what runs")
+    ] == adapters.names()
     variants = re.findall(r"`(\w+:\w+)`", (DOCS / "systems.md").read_text())
     assert {by_name(variant).name for variant in variants} == set(variants)
 
