@@ -11,6 +11,7 @@ This module is what programs import; docs/python.md shows all of it. Beside it t
 
     splitbrain.faults       what can go wrong, for plans that are written in Python
     splitbrain.generators   which operation comes next, for workloads
+    splitbrain.adapters     mixins for the adapter of a database
     splitbrain.services     a Redis, a NATS and an HTTP service, for programs in the simulator
     splitbrain.strategies   Hypothesis strategies (needs the extra `hypothesis`)
 
@@ -140,7 +141,17 @@ _PLACES = {
 #: Packages and modules of this one, as what they are.
 _MODULES = {
     name: f"{name}:"
-    for name in ("checkers", "faults", "generators", "harness", "nemesis", "raft", "services", "strategies")
+    for name in (
+        "adapters",
+        "checkers",
+        "faults",
+        "generators",
+        "harness",
+        "nemesis",
+        "raft",
+        "services",
+        "strategies",
+    )
 }
 
 
