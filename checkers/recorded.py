@@ -49,7 +49,7 @@ def said_of_the_run(source: str) -> Iterator[Verdict]:
         results = json.loads((run / _RESULTS).read_bytes())
         checks = {name: results["checks"][name] for name in _OWN if name in results["checks"]}
     except FileNotFoundError:
-        cause = "the run has not come to its end: it was killed, or it goes on"
+        cause = "the run has not finished: it was killed, or it goes on"
         yield Verdict(valid="unknown", checker="harness", cause=cause)
         return
     except (OSError, ValueError, KeyError, TypeError, RecursionError):

@@ -4,7 +4,7 @@
 50.0
 >>> load(None, {"rate_hz": -1.0})
 Traceback (most recent call last):
-splitbrain.harness.errors.ConfigError: rate is -1.0; give a number above 0, in operations a second
+splitbrain.harness.errors.ConfigError: rate is -1.0; give a number above 0, in operations per second
 """
 
 from __future__ import annotations

@@ -127,7 +127,7 @@ class Txn(msgspec.Struct, frozen=True, array_like=True, tag="txn"):
         for kind, _, _ in self.ops:
             if kind not in ("r", "w", "append"):
                 raise ValueError(
-                    f'{kind!r} is no operation of a transaction; there are "r", "w" and "append"'
+                    f'{kind!r} is not an operation of a transaction; there are "r", "w" and "append"'
                 )
 
 

@@ -402,7 +402,7 @@ def lift(thing: Liftable) -> Generator:
     ask('read', 'x', None)
     >>> lift(3)
     Traceback (most recent call last):
-    TypeError: 3 is no generator: give an operation, a list, a function, a Python generator, or None
+    TypeError: 3 is not a generator: give an operation, a list, a function, a Python generator, or None
     """
     if thing is None:
         return NOTHING

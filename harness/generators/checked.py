@@ -81,7 +81,7 @@ def validate(generator: Liftable) -> Generator:
     >>> quick(validate(Wrong()))
     Traceback (most recent call last):
     splitbrain.harness.generators.simulate.GeneratorError: at 0.000 s the generator asks for 'read' by \
-thread 7, which is none of the threads that there are
+thread 7, which is not an existing thread
     """
     return _Validate(lift(generator))
 
@@ -107,7 +107,7 @@ def problems(
     >>> problems(limit(9, clients(repeat(ask("read")))), client_fs=frozenset({"read"}))
     []
     >>> problems(limit(1, nemesis(ask("read"))), client_fs=frozenset({"read"}))
-    ["'read' is asked of the nemesis, and is an operation of clients; wrap it in `clients`"]
+    ["'read' was assigned to the nemesis, but is a client operation; wrap it in `clients`"]
     >>> problems(limit(1, clients(ask("kill"))), nemesis_fs=frozenset({"kill"}))
     ["'kill' is asked of a client, and is an operation of the nemesis; wrap it in `nemesis`"]
     >>> problems(on_threads([99], ask("read")))[0][:28]

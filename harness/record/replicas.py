@@ -11,7 +11,7 @@ Rules of this module
 >>> replicas = Replicas()
 >>> replicas.take("n1", {"entry 7": {"key x": "a1", "clock": "0"}}, 0)
 >>> replicas.lines
-('replicas were not compared: no two nodes told what they hold at one position; the last were n1 at entry 7',)
+('replicas were not compared: no two nodes reported their state at the same position; the last were n1 at entry 7',)
 >>> replicas.take("n2", {"entry 7": {"key x": "a1", "clock": "0"}}, 0)
 >>> replicas.take("n3", {"entry 7": {"key x": "b2", "clock": "0"}}, 4_200_000_000)
 >>> replicas.lines

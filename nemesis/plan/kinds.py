@@ -189,7 +189,7 @@ def kind(name: str) -> FaultKind:
 
     >>> kind("partion")
     Traceback (most recent call last):
-    splitbrain.nemesis.plan.fault_base.FaultError: there is no fault 'partion'; did you mean 'partition'? ...
+    splitbrain.nemesis.plan.fault_base.FaultError: unknown fault 'partion'; did you mean 'partition'? ...
     """
     if name in FAULTS:
         return FAULTS[name]

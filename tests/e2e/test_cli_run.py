@@ -157,7 +157,7 @@ def test_faults_are_written_by_hand(capsys, tmp_path):
     options = ("--seed", "5", *SHORT, "--fault-plan", str(plan), "--require-effect")
     code, result, err = run_json(capsys, tmp_path, *options)
     assert (code, result["faults"]) == (0, 1), err
-    assert "1 fault planned (by hand)" in err
+    assert "1 fault planned (from a fault plan)" in err
     stored = json.loads((Path(result["run_dir"]) / "results.json").read_text())["fault_events"]
     assert [(event["id"], event["proof"]) for event in stored] == [("cut", "proved")]
     assert splitbrain(capsys, "replay", result["run_dir"])[0] == 0
@@ -244,11 +244,11 @@ def test_a_value_that_an_operation_cannot_have_is_the_plans_mistake(capsys, tmp_
         (["run", "--rate", "-5"], 254, "rate is -5.0; give a number above 0"),
         (["run", "--rate", "fast"], 254, "invalid float value: 'fast'"),
         (["run", "--nodes", "0"], 254, "nodes is 0"),
-        (["run", "--workload", "poetry"], 254, "unknown workload 'poetry'; known: register"),
-        (["run", "--system", "zab"], 254, "unknown system 'zab'; known: raft"),
+        (["run", "--workload", "poetry"], 254, "unknown workload 'poetry'; see `splitbrain workloads`"),
+        (["run", "--system", "zab"], 254, "unknown system 'zab'; see `splitbrain systems`"),
         (["run", "--cluster", "moon"], 254, "unknown cluster 'moon'"),
         (["run", "--bug", "mosquito"], 254, "unknown bug 'mosquito'"),
-        (["run", "--fault", "meteor"], 254, "no fault 'meteor'"),
+        (["run", "--fault", "meteor"], 254, "unknown fault 'meteor'"),
         (["run", "--frobnicate"], 254, "--frobnicate"),
         (["run", "--config", "/nonexistent.toml"], 254, "/nonexistent.toml: No such file"),
         (["run", "--via", "lb"], 254, "cluster 'sim' has no load balancer"),

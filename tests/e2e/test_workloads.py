@@ -191,7 +191,7 @@ def test_nodes_that_were_not_ready_are_measured_once_more(monkeypatch):
         (["--bug", "nonsense"], "unknown bug 'nonsense'"),
         (["--workload", "nonsense"], "unknown workload 'nonsense'"),
         (["--seeds", "0"], "must be 1 or more"),
-        (["--fault", "nonsense"], "no fault 'nonsense'"),
+        (["--fault", "nonsense"], "unknown fault 'nonsense'"),
         (["--cluster", "ssh"], "cluster 'ssh' needs hosts"),
         (["--rate", "-1"], "rate is -1"),
     ],

@@ -284,8 +284,8 @@ def test_the_default_mix_fits_the_cluster():
     assert default_kinds(("only",)) == ("kill", "pause")
 
 
-def test_an_unknown_kind_is_told_with_the_known_ones():
-    with pytest.raises(FaultError, match=r"no fault 'kil'; did you mean 'kill'\? known faults: partition"):
+def test_an_unknown_kind_gets_a_suggestion():
+    with pytest.raises(FaultError, match=r"unknown fault 'kil'; did you mean 'kill'\? See"):
         kind("kil")
     with pytest.raises(FaultError, match="no fault 'earthquake'; known faults"):
         plan(1, kinds=["earthquake"])

@@ -36,7 +36,7 @@ def test_what_a_node_does_not_say_stands_in_the_configuration_of_ssh(settings):
 
 def test_settings_that_cannot_be_read_are_told(settings):
     settings.write_text("Host db1\n  nonsense\n")
-    with pytest.raises(ConfigError, match=r"~/.ssh/config cannot be read: .*mend it"):
+    with pytest.raises(ConfigError, match=r"~/.ssh/config cannot be read: .*fix it"):
         parse_host("db1")
 
 
