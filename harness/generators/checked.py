@@ -109,7 +109,7 @@ def problems(
     >>> problems(limit(1, nemesis(ask("read"))), client_fs=frozenset({"read"}))
     ["'read' was assigned to the nemesis, but is a client operation; wrap it in `clients`"]
     >>> problems(limit(1, clients(ask("kill"))), nemesis_fs=frozenset({"kill"}))
-    ["'kill' is asked of a client, and is an operation of the nemesis; wrap it in `nemesis`"]
+    ["'kill' was assigned to a client, but is a nemesis operation; wrap it in `nemesis`"]
     >>> problems(on_threads([99], ask("read")))[0][:28]
     'the generator waits at 0.000'
     """

@@ -42,7 +42,7 @@ def test_a_history_and_its_name_write_no_control_character_and_no_line_of_their_
         assert not FORGED.search(out)
     assert cli.main(["check", f"{file}.missing"]) == 254
     with pytest.raises(SystemExit):
-        cli.main(["check", "x", HOSTILE])
+        cli.main(["bugs", HOSTILE])
     err = capsys.readouterr().err
     assert is_printable(err)
     assert not FORGED.search(err)
