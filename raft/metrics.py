@@ -50,8 +50,8 @@ def _gauges(server: Server, connections: int) -> list[str]:
     core, machine = node.core, node.machine
     values = {
         "raft_term": (core.term, "Current term."),
-        "raft_is_leader": (int(isinstance(core.role, Leader)), "1 where this server leads."),
-        "raft_has_leader": (int(core.leader is not None), "1 where this server knows a leader."),
+        "raft_is_leader": (int(isinstance(core.role, Leader)), "1 if this server leads."),
+        "raft_has_leader": (int(core.leader is not None), "1 if this server knows a leader."),
         "raft_commit_index": (core.commit_index, "Last entry known to be committed."),
         "raft_applied_index": (node.applied_index, "Last entry applied to the store."),
         "raft_last_index": (core.log.last_index, "Last entry of the log."),

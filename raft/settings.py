@@ -241,7 +241,7 @@ def _tls_files(side: str, values: Mapping[str, Any]) -> TlsFiles:
         raise SettingsError(f"{given} without {', '.join(missing)}: TLS needs {', '.join(needed)}")
     for kind, path in paths.items():
         if not path.is_file():
-            raise SettingsError(f"{side}_{kind} is {path}, where there is no file")
+            raise SettingsError(f"{side}_{kind} is {path}, but that file does not exist")
     return TlsFiles(**paths)
 
 
@@ -254,7 +254,9 @@ def _token(values: Mapping[str, Any]) -> str:
     except (OSError, UnicodeDecodeError) as error:
         raise SettingsError(f"cannot read the token in {path}: {error}") from error
     if not token:
-        raise SettingsError(f"token_file is {path}, which is empty; it must hold what clients have to show")
+        raise SettingsError(
+            f"token_file is {path}, which is empty; it must contain the token that clients send"
+        )
     return token
 
 
@@ -358,7 +360,7 @@ _TEXTS = {
 
 _OPTION_TEXTS = {
     "election_timeout_ms_min": "shortest time without a leader after which a follower starts an election",
-    "election_timeout_ms_max": "longest such time; each one is drawn between the two",
+    "election_timeout_ms_max": "longest such time; each timeout is random between the two",
     "heartbeat_ms": "time between two heartbeats of the leader",
     "pre_vote": "ask for pre-votes before starting an election in a new term",
     "check_quorum": "a leader without contact to a majority steps down; voters keep a leader that they hear",
@@ -370,22 +372,22 @@ _OPTION_TEXTS = {
     "snapshot_entries": "applied entries between two snapshots",
     "snapshot_log_bytes": "bytes of entries between two snapshots, if they are at least as large as the last snapshot",
     "snapshot_trailing": "entries kept in memory after a snapshot, for followers that lag a little",
-    "snapshot_trailing_bytes": "most bytes of these entries",
+    "snapshot_trailing_bytes": "maximum size of these entries in bytes",
     "snapshot_chunk_bytes": "bytes of a snapshot in one message",
-    "entries_per_append_max": "most entries in one message",
-    "bytes_per_append_max": "most bytes of entries in one message",
-    "inflight_appends_max": "most unanswered messages to one peer",
-    "inflight_bytes_max": "most unanswered bytes to one peer",
-    "uncommitted_entries_max": "most uncommitted entries; beyond that writes are refused",
-    "uncommitted_bytes_max": "most uncommitted bytes; beyond that writes are refused",
+    "entries_per_append_max": "maximum number of entries in one message",
+    "bytes_per_append_max": "maximum bytes of entries in one message",
+    "inflight_appends_max": "maximum number of in-flight messages to one peer",
+    "inflight_bytes_max": "maximum in-flight bytes to one peer",
+    "uncommitted_entries_max": "maximum number of uncommitted entries; further writes are rejected",
+    "uncommitted_bytes_max": "maximum uncommitted bytes; further writes are rejected",
     "pending_reads_max": "most waiting reads",
-    "committed_per_turn_max": "most entries applied at a time",
-    "state_bytes_max": "most bytes of keys and values; the default is lowered to a twelfth of the memory",
-    "sessions_max": "most client sessions that are remembered",
-    "leases_max": "most leases at a time",
-    "watches_max": "most clients that watch at a time",
-    "watch_events_max": "most changes kept for watches",
-    "watch_events_bytes_max": "most bytes of these changes",
+    "committed_per_turn_max": "maximum number of entries applied at a time",
+    "state_bytes_max": "quota on keys and values in bytes; the default is lowered to a twelfth of the memory",
+    "sessions_max": "maximum number of client sessions",
+    "leases_max": "maximum number of leases",
+    "watches_max": "maximum number of watchers",
+    "watch_events_max": "maximum number of changes kept for watches",
+    "watch_events_bytes_max": "maximum size of these changes in bytes",
 }
 
 

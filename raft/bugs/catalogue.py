@@ -47,7 +47,7 @@ def assemble(names: Iterable[str]) -> type[Node]:
 
 def _find(name: str) -> Bug:
     if name not in BUGS:
-        raise ValueError(f"no seeded bug is called {name!r}; there are: {', '.join(BUGS)}")
+        raise ValueError(f"unknown seeded bug {name!r}; known: {', '.join(BUGS)}")
     return BUGS[name]
 
 
@@ -70,7 +70,7 @@ _ALL = (
     ),
     Bug(
         name="read-round-reused",
-        summary="all reads of a term share one round: an answer to an earlier message confirms a later read",
+        summary="all reads of a term share one round: a response to an earlier message confirms a later read",
         breaks=("SR",),
         needs=("P", "Z"),
         reference="etcd-io/raft#397; etcd-io/etcd#20418",
@@ -78,7 +78,7 @@ _ALL = (
     ),
     Bug(
         name="read-quorum-short",
-        summary="one answer less than a majority confirms a read",
+        summary="one response less than a majority confirms a read",
         breaks=("SR",),
         needs=("P",),
         reference="openraft d60f1e85",
@@ -86,7 +86,7 @@ _ALL = (
     ),
     Bug(
         name="vote-not-persisted",
-        summary="a vote is granted without writing it down",
+        summary="a vote is granted without being persisted",
         breaks=("SB", "LW"),
         needs=("C",),
         reference="bakwc/PySyncObj#84; vesoft-inc/nebula#3415; Figure 2",
@@ -94,7 +94,7 @@ _ALL = (
     ),
     Bug(
         name="term-not-persisted",
-        summary="the term is not written down: a restarted node begins again at 0",
+        summary="the term is not persisted: a restarted node starts at term 0",
         breaks=("SB", "LW"),
         needs=("R", "P"),
         reference="bakwc/PySyncObj#201; wenweihu86/raft-java#57",
@@ -266,7 +266,7 @@ _ALL = (
     ),
     Bug(
         name="config-not-rolled-back",
-        summary="a membership whose entry was removed from the log stays in force",
+        summary="a configuration whose entry was truncated stays active",
         breaks=("SB", "LV"),
         needs=("M", "P"),
         reference="camunda/camunda#57393; canonical/raft#250; section 6",
@@ -290,7 +290,7 @@ _ALL = (
     ),
     Bug(
         name="keep-alive-not-replicated",
-        summary="the leader renews a lease in its memory only: the next leader takes it for one nobody renewed",
+        summary="the leader renews a lease in its memory only: the next leader treats it as expired",
         breaks=("LE",),
         needs=("P", "C"),
         reference="etcd-io/etcd#2660; etcd-io/etcd#15247",
@@ -306,7 +306,7 @@ _ALL = (
     ),
     Bug(
         name="watch-gap",
-        summary="a node restored from a snapshot forgets the changes before it, and does not tell those who watch",
+        summary="a node restored from a snapshot forgets the changes before it, and does not notify watchers",
         breaks=("WG",),
         needs=("C", "P"),
         reference="etcd-io/etcd#18089; etcd-io/etcd#19179",

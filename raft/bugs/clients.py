@@ -148,7 +148,7 @@ CLIENTS = (
     ),
     Bug(
         name="refused-and-done",
-        summary="a leader with too much to do refuses writes that it has appended already",
+        summary="an overloaded leader rejects writes that it has already appended",
         breaks=("DU",),
         needs=("P",),
         reference="RedisLabs/redisraft#23",
@@ -165,7 +165,7 @@ CLIENTS = (
     ),
     Bug(
         name="watch-told-of-last-change",
-        summary="a watch is told of the last of several changes only",
+        summary="a watcher receives the last of several changes only",
         breaks=("WG",),
         needs=(),
         reference="etcd-io/etcd#18089",
@@ -181,7 +181,7 @@ CLIENTS = (
     ),
     Bug(
         name="apply-uses-clock",
-        summary="applying an entry looks at the clock of the node",
+        summary="applying an entry reads the node's clock",
         breaks=("DV", "LE"),
         needs=("D",),
         reference="hashicorp/nomad#13725",

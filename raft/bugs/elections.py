@@ -204,7 +204,7 @@ ELECTIONS = (
     ),
     Bug(
         name="refusal-counted-as-vote",
-        summary="a candidate counts every answer as a vote, also a refusal",
+        summary="a candidate counts every response as a vote, even a rejection",
         breaks=("SB", "LW"),
         needs=("P",),
         reference="openraft b06cbb37; section 5.2",
@@ -220,7 +220,7 @@ ELECTIONS = (
     ),
     Bug(
         name="quorum-of-answers",
-        summary="a candidate wins with a majority of the answers, not of the voters",
+        summary="a candidate wins with a majority of the responses, not of the voters",
         breaks=("SB", "LW"),
         needs=("P",),
         reference="section 5.2",
@@ -244,7 +244,7 @@ ELECTIONS = (
     ),
     Bug(
         name="uptodate-by-commit-index",
-        summary="a vote asks for a log as long as what the voter knows to be committed, which may be less than is",
+        summary="a voter compares the candidate's log only with its own commit index, which may lag",
         breaks=("LW",),
         needs=("P", "C"),
         reference="section 5.4.1",
@@ -252,7 +252,7 @@ ELECTIONS = (
     ),
     Bug(
         name="reply-term-ignored",
-        summary="a leader ignores newer terms in answers, and a node that is in one never follows again",
+        summary="a leader ignores newer terms in responses, so a node in a newer term never rejoins",
         breaks=("LV",),
         needs=("P",),
         reference="redpanda-data/redpanda#31547",
@@ -260,7 +260,7 @@ ELECTIONS = (
     ),
     Bug(
         name="stickiness-never-ends",
-        summary="a node that has heard a leader refuses all other candidates, also when the leader is gone",
+        summary="a node that has had a leader rejects all other candidates, even after that leader is gone",
         breaks=("LV",),
         needs=("C",),
         reference="etcd-io/etcd#8334; thesis 4.2.3",
@@ -268,7 +268,7 @@ ELECTIONS = (
     ),
     Bug(
         name="leader-not-counted-in-contact",
-        summary="a leader steps down unless a majority answers beside itself",
+        summary="a leader does not count itself in CheckQuorum",
         breaks=("LV",),
         needs=("C",),
         reference="thesis 6.2",

@@ -244,7 +244,7 @@ MEMBERSHIP = (
     ),
     Bug(
         name="joint-skipped",
-        summary="several members change in one step, so that two majorities may have nobody in common",
+        summary="several members change in one step, so two majorities may be disjoint",
         breaks=("SB", "LW"),
         needs=("M", "P"),
         reference="section 6",
@@ -316,7 +316,7 @@ MEMBERSHIP = (
     ),
     Bug(
         name="removed-leader-stays",
-        summary="a leader that was removed from the cluster goes on",
+        summary="a leader that was removed from the cluster keeps leading",
         breaks=("LV",),
         needs=("M",),
         reference="etcd-io/raft#77; qdrant/qdrant#10691",

@@ -146,7 +146,10 @@ class RoundOfEarlierTerm(Core):
 READS = (
     Bug(
         name="read-round-of-earlier-term",
-        summary="a node that leads again takes the refusal of one of its old messages for a confirmation of reads",
+        summary=(
+            "a node that leads again mistakes the rejection of one of its old messages for a confirmation of "
+            "reads"
+        ),
         breaks=("SR",),
         needs=("D", "P"),
         reference="this store, version 0.1.0; thesis 6.4",
@@ -170,7 +173,7 @@ READS = (
     ),
     Bug(
         name="follower-read-not-waited",
-        summary="a follower asks the leader how far it must be, and answers before it is",
+        summary="a follower serves a read before it has applied the read index",
         breaks=("SR",),
         needs=("D",),
         reference="thesis 6.4",
@@ -179,7 +182,7 @@ READS = (
     ),
     Bug(
         name="follower-read-unconfirmed",
-        summary="a leader tells followers from where on they may read without confirming that it still leads",
+        summary="a leader gives followers a read index without confirming that it still leads",
         breaks=("SR",),
         needs=("P",),
         reference="thesis 6.4",
@@ -188,7 +191,7 @@ READS = (
     ),
     Bug(
         name="follower-reads-at-own-commit",
-        summary="a follower asks whether the leader still leads, and then reads as far as it knows itself",
+        summary="a follower confirms the leader, but reads at its own commit index",
         breaks=("SR",),
         needs=("D",),
         reference="thesis 6.4",
@@ -224,7 +227,7 @@ READS = (
     ),
     Bug(
         name="lease-checked-on-timer",
-        summary="a leader looks at its lease only now and then",
+        summary="a leader checks its lease only periodically",
         breaks=("SR",),
         needs=("P",),
         reference="sofastack/sofa-jraft#34",
@@ -233,7 +236,7 @@ READS = (
     ),
     Bug(
         name="lease-survives-pause",
-        summary="a leader that was paused judges its lease by the time before",
+        summary="a leader that was paused checks its lease against the time before the pause",
         breaks=("SR",),
         needs=("Z",),
         reference="tikv/tikv#964",

@@ -355,7 +355,7 @@ REPLICATION = (
     ),
     Bug(
         name="durable-index-kept",
-        summary="entries count as durable because others at their place were",
+        summary="entries count as durable because earlier entries at the same indexes were",
         breaks=("LW",),
         needs=("P", "C"),
         reference="rabbitmq/ra 39490978; ClickHouse/ClickHouse#102629",

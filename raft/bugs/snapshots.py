@@ -255,7 +255,7 @@ SNAPSHOTS = (
     ),
     Bug(
         name="names-not-in-snapshot",
-        summary="a restored node gives out names of sessions that are taken",
+        summary="a restored node reuses session identifiers",
         breaks=("DU", "DV"),
         needs=("C", "P"),
         reference="logcabin 445f383; thesis 6.3",
@@ -271,7 +271,7 @@ SNAPSHOTS = (
     ),
     Bug(
         name="old-order-kept",
-        summary="a restored node looks for a range of keys in the order of those that it had before",
+        summary="a restored node serves ranges from its old key index",
         breaks=("DV",),
         needs=("P",),
         reference="section 7",
@@ -328,7 +328,7 @@ SNAPSHOTS = (
     ),
     Bug(
         name="snapshot-counted-when-sent",
-        summary="a leader counts on a follower for a snapshot that is still on its way",
+        summary="a leader counts a snapshot as replicated while it is still in flight",
         breaks=("LW",),
         needs=("P",),
         reference="d-engine#308",

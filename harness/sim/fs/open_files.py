@@ -317,7 +317,7 @@ class Files:
     def _only_read(self, name: str, flags: int) -> int:
         path = self.tree.real(name)
         if flags & (os.O_WRONLY | os.O_RDWR) and not path.startswith(REAL):
-            raise PermissionError(errno.EACCES, "Sources and installed packages are only read", path)
+            raise PermissionError(errno.EACCES, "Sources and installed packages are read-only", path)
         return flags
 
     def close(self, fd: int) -> None:

@@ -323,8 +323,8 @@ def _library(name: str, result: Any, *arguments: Any) -> Any:
     found = _function(name, result, *arguments)
     if found is None:
         raise NotSimulated(
-            "SQLite is built into this Python in a way that hides it, and would write to the real disk; use a Python "
-            "whose sqlite3 has the shared library, as that of Debian"
+            "SQLite is statically linked into this Python, and would write to the real disk; use a Python "
+            "whose sqlite3 uses the shared library, such as Debian's"
         )
     return found
 

@@ -220,7 +220,7 @@ class Tree:
             raise os_error(errno.ENOENT, self.real(name))
         if self.is_real(name):
             raise PermissionError(
-                errno.EACCES, "Sources and installed packages are only read", self.real(name)
+                errno.EACCES, "Sources and installed packages are read-only", self.real(name)
             )
         self._copy(name, real)
         found = self.find(name)

@@ -337,7 +337,7 @@ class Memory:
                 self.mixed[f"hosts share {_describe_generator(change.location)}"] = None
             else:  # it is held out of reach, as by a compiled module
                 name = _describe(change.location)
-                self.shared[f"hosts share what {name} keeps, which cannot be separated"] = None
+                self.shared[f"hosts share global state of {name} that cannot be isolated"] = None
 
     def _ignorable(self, change: Change) -> Iterator[tuple[Any, Any]]:
         """Yield the changed items of a dictionary that are not state, by rule 4."""

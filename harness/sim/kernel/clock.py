@@ -73,7 +73,7 @@ class SimClock:
         if not RATE_MIN <= rate <= RATE_MAX:
             raise ValueError(
                 f"timer_drift_ppm is {rule.timer_drift_ppm:g}, which makes time run {rate:g} times as fast; "
-                f"take a number that keeps it between {RATE_MIN:g} and {RATE_MAX:g}"
+                f"choose a number that keeps it between {RATE_MIN:g} and {RATE_MAX:g}"
             )
         self._base_mono_us = self.mono_us()
         self._base_true_us = self._set_us = self._true.now_us

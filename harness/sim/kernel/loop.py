@@ -224,8 +224,8 @@ class SimLoop(asyncio.AbstractEventLoop):
         """Report a livelock: callbacks schedule each other, and time does not pass."""
         at_s = self.now_us / US_PER_S
         raise SimDeadlock(
-            f"{SPINS_MAX} callbacks ran at {at_s:.3f} s and no time passed, as where a program goes round "
-            f"`await asyncio.sleep(0)`; {self._waiting()}"
+            f"{SPINS_MAX} callbacks ran at {at_s:.3f} s and no time passed, as in a loop on `await "
+            f"asyncio.sleep(0)`; {self._waiting()}"
         )
 
     def _deadlock_report(self) -> str:

@@ -23,7 +23,7 @@ class NotSimulated(ConfigError):
 
     def __init__(self, message: str) -> None:
         location = _user_location()
-        super().__init__(f"{message} (asked for at {location})" if location else message)
+        super().__init__(f"{message} (called at {location})" if location else message)
         if NotSimulated.listener is not None:
             NotSimulated.listener(self)
 

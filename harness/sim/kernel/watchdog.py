@@ -39,7 +39,7 @@ def watchdog(loop_code: CodeType, counter: str, patience_s: float) -> AbstractCo
             last = None
             location = f"{inner.f_code.co_name}, line {inner.f_lineno} of {inner.f_code.co_filename.rpartition('/')[2]}"
             raise Stuck(
-                f"an endless loop: {patience_s:g} s of CPU time without an `await` or a return, in {location}"
+                f"an infinite loop: {patience_s:g} s of CPU time without an `await` or a return, in {location}"
             )
 
     return called_after("SIGVTALRM", tick, patience_s, patience_s)

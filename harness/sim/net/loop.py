@@ -278,7 +278,7 @@ class NetLoop(SimLoop):
             if network.control.waits(src.name, dst.name, released.set):
                 await released.wait()
         if blocked(self._world, src.name, dst.name):
-            self._world.emit("network", f"holds up a new connection between {src.name} and {dst.name}")
+            self._world.emit("network", f"delays a new connection between {src.name} and {dst.name}")
         while blocked(self._world, src.name, dst.name):
             await self._back_off(src, dst, started_us, transports.RETRY_US_MIN)
 

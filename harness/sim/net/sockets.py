@@ -421,7 +421,7 @@ class SimSocket:
                 raise os_error(errno.EAGAIN)
             if not threads.in_thread():
                 raise NotSimulated(
-                    "a blocking socket would stop the event loop until the network answers; use "
+                    "a blocking socket would block the event loop until the network answers; use "
                     "asyncio.open_connection, or a thread"
                 )
             try:
@@ -560,8 +560,8 @@ def _wait_for_any(requested: list[tuple[Any, Condition]], timeout_s: float | Non
     for number in numbers:
         if number not in world.sockets:
             raise NotSimulated(
-                f"select waits for the file {number}, which is of the real world; use asyncio's streams, or a socket "
-                "made while the program runs"
+                f"select waits for the file {number}, which is not simulated; use asyncio's streams, or a "
+                "socket made while the program runs"
             )
     end_us = None if timeout_s is None else world.loop.now_us + round(timeout_s * 1e6)
     watched = [world.sockets[number] for number in dict.fromkeys(numbers)]
@@ -572,8 +572,8 @@ def _wait_for_any(requested: list[tuple[Any, Condition]], timeout_s: float | Non
             return ready
         if not threads.in_thread():
             raise NotSimulated(
-                "select would stop the event loop until something happens; use asyncio's streams, add_reader, or a "
-                "thread"
+                "select would block the event loop until something happens; use asyncio's streams, add_reader, "
+                "or a thread"
             )
         with _woken_by(watched) as woken, contextlib.suppress(concurrent.futures.TimeoutError):
             woken.result(min(left_s, POLL_S))

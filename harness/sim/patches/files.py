@@ -221,7 +221,7 @@ def _lock(
             raise os_error(errno.EAGAIN)
         if not world.threads.sleep(wait_s):
             raise NotSimulated(
-                f"fcntl.{kind} in the event loop would stop the whole program until another gives the lock back; add "
+                f"fcntl.{kind} in the event loop would block the whole program until the lock is released; add "
                 "fcntl.LOCK_NB, or wait in a thread"
             )
         wait_s = min(2 * wait_s, LONGEST_WAIT_S)

@@ -140,7 +140,7 @@ def _reject(name: str, *_args: Any, **_kwargs: Any) -> NoReturn:
 
 
 def _reject_loop(*_args: Any) -> NoReturn:
-    raise NotSimulated("a second event loop cannot be made in the simulator; use the one that runs")
+    raise NotSimulated("a second event loop cannot be created in the simulator; use the running one")
 
 
 def _reject_end(name: str, *_args: Any, **_kwargs: Any) -> NoReturn:

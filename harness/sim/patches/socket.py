@@ -94,7 +94,7 @@ def _reject_fromfd(*_args: Any, **_kwargs: Any) -> NoReturn:
 
 def _reject_selector(name: str, *_args: Any, **_kwargs: Any) -> NoReturn:
     raise NotSimulated(
-        f"{name} waits for files of the real world, and would stop the simulated one; use asyncio.open_connection, "
+        f"{name} waits for real files, and would block the simulation; use asyncio.open_connection, "
         "asyncio.start_server or asyncio.sleep in the simulator"
     )
 

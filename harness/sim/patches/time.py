@@ -91,6 +91,6 @@ def _sleep(world: PatchedWorld, seconds: float) -> None:
         raise ValueError("sleep length must be non-negative")
     if not world.threads.sleep(seconds):
         raise NotSimulated(
-            f"time.sleep({seconds:g}) in the event loop would stop the whole program; use await "
+            f"time.sleep({seconds:g}) in the event loop would block the whole program; use await "
             f"asyncio.sleep({seconds:g}), or sleep in a thread"
         )

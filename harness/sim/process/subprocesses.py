@@ -71,8 +71,8 @@ class Command:
         first = os.fsdecode(executable) if executable else texts[0]
         if first != sys.executable and not PYTHON.fullmatch(posixpath.basename(first)):
             raise NotSimulated(
-                f"{first!r} is a foreign program, and the simulator runs Python only; put the call behind a function "
-                "that the test replaces, or test on a real cluster"
+                f"{first!r} is not a Python program, and the simulator runs Python only; put the call behind a "
+                "function that the test replaces, or test on a real cluster"
             )
         self.module: str | None = None
         self.code: str | None = None
@@ -129,8 +129,8 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         self._child_created = False
         if shell:
             raise NotSimulated(
-                f"a shell was asked for ({args!r}), and the simulator runs Python only; start sys.executable with a "
-                "list"
+                f"a shell was requested ({args!r}), and the simulator runs Python only; start sys.executable "
+                "with a list"
             )
         if preexec_fn is not None or pass_fds:
             raise NotSimulated(

@@ -265,8 +265,8 @@ class SimLock:
                     if timeout == 0:
                         return False
                     raise NotSimulated(
-                        "the event loop waits for a thread (a lock, an event, a queue, a future's result) that cannot "
-                        "go on before the loop does; use await and what asyncio has for it"
+                        "the event loop waits for a thread (a lock, an event, a queue, a future's result) that "
+                        "cannot continue before the loop does; use the asyncio equivalent with await"
                     )
             return True
         world = threads.world

@@ -230,8 +230,8 @@ class World(HostWorld):
         host = self.current().host
         if self._clock_reads > CLOCK_READS_MAX:
             raise NotSimulated(
-                f"{host.name} looked at its clock {CLOCK_READS_MAX} times in one instant, and no time "
-                "passes in the simulator while a program computes; use await asyncio.sleep to wait"
+                f"{host.name} read its clock {CLOCK_READS_MAX} times in one instant, and no time passes in the "
+                "simulator while a program computes; use await asyncio.sleep to wait"
             )
         return host.clock
 

@@ -327,8 +327,8 @@ class WorldLoop(NetLoop):
         sock = self._world.sockets.get(number)
         if sock is None:
             raise NotSimulated(
-                f"the file {number} is none of the simulator's sockets, and cannot be waited for; use asyncio's "
-                "streams, or a socket made while the program runs"
+                f"the file {number} is not a simulated socket, and cannot be waited for; use asyncio's streams, "
+                "or a socket made while the program runs"
             )
         return sock  # type: ignore[no-any-return]
 

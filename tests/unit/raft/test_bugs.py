@@ -39,7 +39,7 @@ def test_no_bug_is_the_node_itself():
 
 
 def test_an_unknown_bug_is_named_with_the_known_ones():
-    with pytest.raises(ValueError, match="no seeded bug is called 'stale-reads'; there are: stale-read, "):
+    with pytest.raises(ValueError, match="unknown seeded bug 'stale-reads'; known: stale-read, "):
         assemble(["stale-reads"])
 
 

@@ -59,7 +59,7 @@ def test_members_in_the_environment_are_separated_by_spaces():
         ([*FLAGS, "--client-key", __file__], "client_key without client_cert"),
         (
             [*FLAGS, "--client-cert", "no/such", "--client-key", __file__],
-            "client_cert is no/such, where there is no",
+            "client_cert is no/such, but that file does not exist",
         ),
         ([*FLAGS, "--token-file", "no/such"], "cannot read the token in no/such"),
         ([*FLAGS, "--log-format", "xml"], "log_format is 'xml'; it must be one of text, json"),

@@ -267,7 +267,7 @@ def test_what_cannot_be_separated_is_told(install):
         ),
     )
     found = scenarios.run(scenario, 1)
-    assert "hosts share what kept_hidden.made keeps, which cannot be separated" in found.notes
+    assert "hosts share global state of kept_hidden.made that cannot be isolated" in found.notes
 
 
 def test_a_program_registers_with_a_package_once_in_each_life(install, tmp_path):

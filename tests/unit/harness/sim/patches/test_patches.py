@@ -121,7 +121,7 @@ def test_everything_is_as_it_was():
 @pytest.mark.parametrize(
     ("what", "says"),
     [
-        (lambda: subprocess.run(["true"], check=True), "a foreign program"),
+        (lambda: subprocess.run(["true"], check=True), "not a Python program"),
         (lambda: os.system("true"), "a process was made"),
         (lambda: os.fork(), "a process was made"),  # noqa: PLW0108 - looked up in the run
         (lambda: os.kill(1, 0), r"os\.kill would act on the simulator"),
@@ -129,7 +129,7 @@ def test_everything_is_as_it_was():
         (lambda: signal.setitimer(signal.ITIMER_REAL, 0), r"signal\.setitimer would act on the simulator"),
         (lambda: threading.Event().wait(1), "the event loop waits for a thread"),
         (lambda: Future().result(0.1), "the event loop waits for a thread"),
-        (lambda: select.select([0], [], [], 0), "select waits for the file 0, which is of the real world"),
+        (lambda: select.select([0], [], [], 0), "select waits for the file 0, which is not simulated"),
         (lambda: select.epoll(), r"select\.epoll waits"),  # noqa: PLW0108 - likewise
         (lambda: selectors.DefaultSelector().select(0), "selectors waits"),
         (lambda: selectors.PollSelector().select(0), "selectors waits"),
@@ -216,7 +216,7 @@ def test_a_program_that_waits_for_its_clock_without_letting_time_pass_is_refused
         while time.time_ns() <= last_ns:
             pass
 
-    with pytest.raises(NotSimulated, match="n1 looked at its clock 100 times in one instant"):
+    with pytest.raises(NotSimulated, match="n1 read its clock 100 times in one instant"):
         run(program)
 
 

@@ -195,7 +195,7 @@ def test_variables_of_the_environment_belong_to_one_life():
 @pytest.mark.parametrize(
     ("command", "says"),
     [
-        (["ls"], "'ls' is a foreign program.*test replaces"),
+        (["ls"], "'ls' is not a Python program.*test replaces"),
         ([sys.executable], "without a program"),
     ],
 )

@@ -92,7 +92,7 @@ def test_a_program_in_an_endless_loop_dies_of_it_and_the_run_goes_on(monkeypatch
     host = world.host("n1", rounds)
     assert world.run(test) == "done"
     assert len(host.exits) == 1
-    assert "an endless loop: 0.1 s of CPU time" in host.exits[0]
+    assert "an infinite loop: 0.1 s of CPU time" in host.exits[0]
     assert "in rounds, line " in host.exits[0]
 
 

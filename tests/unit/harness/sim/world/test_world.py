@@ -433,7 +433,7 @@ def test_dates_are_virtual_too_and_the_real_ones_come_back():
     ("what", "says"),
     [
         (lambda: time.sleep(1), "asyncio.sleep"),
-        (lambda: socket.socket().connect(("n1", 80)), "a blocking socket would stop the event loop"),
+        (lambda: socket.socket().connect(("n1", 80)), "a blocking socket would block the event loop"),
     ],
 )
 def test_what_is_real_is_refused_and_says_what_to_do(what, says):
@@ -451,7 +451,7 @@ def test_a_subprocess_is_refused():
     async def test():
         await asyncio.create_subprocess_exec("ls")
 
-    with pytest.raises(NotSimulated, match="foreign program"):
+    with pytest.raises(NotSimulated, match="not a Python program"):
         world_with().run(test)
 
 
