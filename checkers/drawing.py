@@ -4,21 +4,23 @@ Rules of this module
     1. What comes out is text, the same for the same figure: an SVG element that stands alone or inside a page (no
        script, no style sheet, no identifiers), or a graph in the DOT language.
     2. It draws what `checkers.linear.explain` found and decides nothing.
-    3. A box is as wide as its text: what was asked and answered is what the reader came for.
+    3. A box is at least as wide as its text, and all of its text is inside it.
+    4. No arrow crosses a box or a label: arrows run in channels between rows, and pass a row where it is empty.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import NamedTuple
 
 from splitbrain.checkers.text import one_line, xml_text
 
 #: The node of the value that was there before.
 START = -1
 
-_ABOVE, _LINE, _LEFT, _TOP, _STEP, _CHAR = 40, 15, 118, 46, 34, 7.3
+_LINE, _STEP, _CHAR, _MARGIN = 15, 28, 7.3, 12
+#: The distance between parallel arrows, and between an arrow and a box.
+_TRACK, _CLEARANCE = 8, 13
 #: A text is broken into lines of so many characters, and so many lines; the rest is in its title.
 _LINE_CHARS, _LINES_MAX = 34, 6
 #: A picture shows at most so many operations.
@@ -36,18 +38,19 @@ _COLOURS = {
 _BOX_COLOURS = {"ok": "#e3eef8", "info": "#f6e7c8", "mismatch": "#eee3f3"}
 _CAPTIONS = {
     "real time": "returned before the other was called",
-    "saw": "wrote what the other saw",
-    "wrote over": "wrote what the other wrote over",
+    "saw": "wrote what the other read",
+    "wrote over": "wrote what the other overwrote",
     "missed": "did not see what the other wrote",
-    "forced": "follows from the others",
+    "forced": "must come first, given the other arrows",
     "revision": "comes first in revision order",
     "event": "made the change that the watch must deliver",
 }
+_DASHED = frozenset({"real time", "start"})
 
 
 @dataclass(frozen=True, slots=True)
 class Box:
-    """An operation: its `Operation.invoke_index`, and what is shown of it."""
+    """An operation: its `Operation.invoke_index`, what is shown of it, and its name in the text, if it has one."""
 
     index: int
     process: str
@@ -55,6 +58,7 @@ class Box:
     status: str
     call: int
     ret: int | None
+    name: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,138 +138,235 @@ def svg(figure: Figure) -> str:
     return "".join(_Picture(abridged(figure)).parts())
 
 
-class _Place(NamedTuple):
-    """Of a box: its sides, the height of its middle, and half of how tall it is."""
+@dataclass(slots=True)
+class _Shape:
+    """A box with its lines of text, its row and its sides."""
 
-    left: float
-    right: float
-    y: float
-    half: float
+    box: Box
+    lines: list[str]
+    row: int
+    left: float = 0.0
+    right: float = 0.0
+
+    @property
+    def least_width(self) -> float:
+        return 12 + _CHAR * max(map(len, self.lines))
+
+    @property
+    def centre(self) -> float:
+        return (self.left + self.right) / 2
+
+
+@dataclass(slots=True)
+class _End:
+    """Where an arrow meets a box. Channel n is above row n; `track` is the arrow's own line in that channel."""
+
+    shape: _Shape
+    channel: int
+    x: float = 0.0
+    track: int = 0
+
+
+@dataclass(slots=True)
+class _Route:
+    """An arrow's ends, and where it passes the rows between them if they are in different channels."""
+
+    arrow: Arrow
+    tail: _End
+    head: _End
+    passage_x: float | None = None
 
 
 class _Picture:
     def __init__(self, figure: Figure) -> None:
         self.figure = figure
-        lanes = dict.fromkeys(box.process for box in figure.boxes)
-        self.lanes = {process: number for number, process in enumerate(lanes)}
-        moments = sorted({n for box in figure.boxes for n in (box.call, box.ret) if n is not None})
-        self.rank = {moment: number for number, moment in enumerate(moments)}
-        self.end = len(moments)
-        self.texts = {box.index: _broken(box.text) for box in figure.boxes}
-        self.x = self._moments()
-        self.tall = dict.fromkeys(self.lanes, _LINE + 7)
-        for box in figure.boxes:
-            self.tall[box.process] = max(self.tall[box.process], _LINE * len(self.texts[box.index]) + 7)
-        self.middle: dict[str, float] = {}
-        self.floor: float = _TOP
-        for process in self.lanes:
-            self.middle[process] = self.floor + _ABOVE - 9 + self.tall[process] / 2
-            self.floor += _ABOVE + self.tall[process]
-        self.places = {box.index: self._place(box) for box in figure.boxes}
+        self.labels: list[str] = []
+        self.shapes: dict[int, _Shape] = {}
+        self._assign_rows()
+        self.left = 2 * _MARGIN + _CHAR * max(map(len, self.labels), default=0)
+        self._assign_columns()
+        self.routes = [self._route(arrow) for arrow in figure.arrows]
+        self._assign_ports()
+        self.tracks = [0] * (len(self.labels) + 1)
+        for route in self.routes:
+            self._assign_tracks(route)
+        self.heights = [
+            _LINE * max(len(shape.lines) for shape in self.shapes.values() if shape.row == row) + 7
+            for row in range(len(self.labels))
+        ]
+        self.channel_tops: list[float] = []
+        self.row_tops: list[float] = []
+        self.floor: float = 30 if figure.title else 0
+        for tracks, height in zip(self.tracks, [*self.heights, 0], strict=True):
+            self.channel_tops.append(self.floor)
+            self.floor += 2 * _CLEARANCE + _TRACK * (tracks - 1) if tracks else _MARGIN
+            self.row_tops.append(self.floor)
+            self.floor += height
 
-    def _moments(self) -> list[float]:
-        """Where each moment is: each box has room for its text, and what comes later stands further right."""
-        x = [float(_LEFT)]
-        for moment in range(1, self.end + 1):
-            wide = [
-                x[self.rank[box.call]] + 12 + _CHAR * max(map(len, self.texts[box.index]))
-                for box in self.figure.boxes
-                if self._ret(box) == moment
-            ]
-            x.append(max([x[-1] + _STEP, *wide]))
-        return x
+    def _assign_rows(self) -> None:
+        """Give each process a row, and a further one where its operations overlap."""
+        figure = self.figure
+        has_start_arrow = any(START in {arrow.before, arrow.after} for arrow in figure.arrows)
+        if has_start_arrow or (figure.start and not figure.arrows):
+            text = f"the object {figure.start}" if figure.start else "initial state"
+            self.shapes[START] = _Shape(Box(START, "", text, "start", 0, 0), _broken(text), 0)
+            self.labels.append("before")
+        last: dict[int, Box] = {}
+        for box in sorted(figure.boxes, key=lambda box: box.call):
+            free = (
+                row
+                for row, other in last.items()
+                if other.process == box.process and other.ret is not None and other.ret < box.call
+            )
+            row = next(free, len(self.labels))
+            if row == len(self.labels):
+                self.labels.append(f"process {box.process}")
+            last[row] = box
+            self.shapes[box.index] = _Shape(
+                box, [f"{box.name} [{box.index}]".lstrip(), *_broken(box.text)], row
+            )
 
-    def _ret(self, box: Box) -> int:
-        return self.end if box.ret is None else self.rank[box.ret]
+    def _assign_columns(self) -> None:
+        """Place calls and returns from left to right in their order, with room for the text of each box."""
+        timed = [shape for index, shape in self.shapes.items() if index != START]
+        moments = sorted({n for one in timed for n in (one.box.call, one.box.ret) if n is not None})
+        x: dict[int | None, float] = {}
+        at = self.left - _STEP
+        for moment in (*moments, None):  # None is the end of an operation that never returned
+            ending = [one for one in timed if one.box.ret == moment]
+            at = x[moment] = max([at + _STEP, *(x.get(one.box.call, at) + one.least_width for one in ending)])
+        for shape in timed:
+            shape.left = x[shape.box.call]
+            shape.right = max(x[shape.box.ret], shape.left + shape.least_width)
+        if start := self.shapes.get(START):
+            start.left, start.right = self.left, self.left + start.least_width
 
-    def _place(self, box: Box) -> _Place:
-        return _Place(
-            self.x[self.rank[box.call]],
-            self.x[self._ret(box)],
-            self.middle[box.process],
-            self.tall[box.process] / 2,
+    def _route(self, arrow: Arrow) -> _Route:
+        tail, head = self.shapes[arrow.before], self.shapes[arrow.after]
+        if tail.row == head.row:  # forwards above the row, backwards below it
+            channel = tail.row + (head.left < tail.left)
+            return _Route(arrow, _End(tail, channel), _End(head, channel))
+        is_down = head.row > tail.row
+        return _Route(arrow, _End(tail, tail.row + is_down), _End(head, head.row + (not is_down)))
+
+    def _assign_ports(self) -> None:
+        """Spread the ends of arrows over each edge of a box, in the order of where they lead."""
+        edges: dict[tuple[int, int], list[tuple[float, _End]]] = {}
+        for route in self.routes:
+            for end, other in ((route.tail, route.head), (route.head, route.tail)):
+                edges.setdefault((end.shape.box.index, end.channel), []).append((other.shape.centre, end))
+        taken: dict[int, list[float]] = {}
+        for ends in edges.values():
+            for number, (_, end) in enumerate(sorted(ends, key=lambda one: one[0]), 1):
+                shape, others = end.shape, taken.setdefault(end.channel, [])
+                end.x = shape.left + (shape.right - shape.left) * number / (len(ends) + 1)
+                if any(abs(end.x - other) < _TRACK for other in others):
+                    end.x = min(end.x + _TRACK, shape.right - 2)
+                others.append(end.x)
+
+    def _assign_tracks(self, route: _Route) -> None:
+        tail, head = route.tail, route.head
+        tail.track = head.track = self.tracks[tail.channel]
+        self.tracks[tail.channel] += 1
+        if tail.channel == head.channel:
+            return
+        head.track = self.tracks[head.channel]
+        self.tracks[head.channel] += 1
+        rows = range(min(tail.channel, head.channel), max(tail.channel, head.channel))
+        blocked = [
+            (shape.left - _CLEARANCE, shape.right + _CLEARANCE)
+            for shape in self.shapes.values()
+            if shape.row in rows
+        ]
+        blocked += [(one.passage_x - _TRACK, one.passage_x + _TRACK) for one in self.routes if one.passage_x]
+        candidates = (tail.x, head.x, *(side for span in blocked for side in span))
+        route.passage_x = min(
+            (x for x in candidates if x >= self.left - _CLEARANCE and not any(a < x < b for a, b in blocked)),
+            key=lambda x: abs(x - tail.x) + abs(x - head.x),
         )
+
+    def _points(self, route: _Route) -> list[tuple[float, float]]:
+        def edge_y(end: _End) -> float:
+            row = end.shape.row
+            return self.row_tops[row] + self.heights[row] * (end.channel > row)
+
+        def track_y(end: _End) -> float:
+            return self.channel_tops[end.channel] + _CLEARANCE + _TRACK * end.track
+
+        tail, head = route.tail, route.head
+        passage = [] if route.passage_x is None else [(route.passage_x, track_y(end)) for end in (tail, head)]
+        return [
+            (tail.x, edge_y(tail)),
+            (tail.x, track_y(tail)),
+            *passage,
+            (head.x, track_y(head)),
+            (head.x, edge_y(head)),
+        ]
 
     def parts(self) -> Iterator[str]:
         """The elements, from back to front."""
-        kinds = [kind for kind in _CAPTIONS if any(arrow.kind == kind for arrow in self.figure.arrows)]
-        below = [*self.figure.endings]
-        legend = [f"{kind}: {_CAPTIONS[kind]}" for kind in kinds]
-        start = f"the object {self.figure.start} before these operations" if self._shows_start() else ""
-        said = [*below, start, self.figure.title, *(f"{line:>{len(line) + 6}}" for line in legend)]
-        width = max(self.x[-1] + 40, 24 + _CHAR * max(map(len, said)))
-        height = self.floor + 24 + 18 * (len(below) + len(kinds))
+        figure = self.figure
+        kinds = [kind for kind in _CAPTIONS if any(arrow.kind == kind for arrow in figure.arrows)]
+        said = [*figure.endings, figure.title, *(f"{'':6}{_CAPTIONS[kind]}" for kind in kinds)]
+        rights = [
+            *(shape.right for shape in self.shapes.values()),
+            *(one.passage_x or 0 for one in self.routes),
+        ]
+        width = 2 * _MARGIN + max([*rights, _CHAR * max(map(len, said))])
+        height = self.floor + _MARGIN + 18 * (len(figure.endings) + len(kinds))
         yield (
             f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width:.0f} {height:.0f}" width="{width:.0f}" '
             f'height="{height:.0f}" font-family="monospace" font-size="12" role="img">'
         )
         yield f'<rect width="{width:.0f}" height="{height:.0f}" fill="#ffffff"/>'
-        yield _text(12, 22, self.figure.title, weight="bold")
-        if start:
-            yield _text(12, 40, start, colour="#666666")
-        for process, y in self.middle.items():
-            yield _text(12, y + 4, f"process {process}")
-            yield f'<line x1="{_LEFT - 8}" y1="{y:.0f}" x2="{width - 12:.0f}" y2="{y:.0f}" stroke="#dddddd"/>'
-        for box in self.figure.boxes:
-            yield from self._box(box)
-        for number, arrow in enumerate(self.figure.arrows):
-            yield from self._arrow(arrow, number)
-        y = self.floor + 18
-        for kind, line in zip(kinds, legend, strict=True):
-            yield f'<line x1="14" y1="{y - 4}" x2="44" y2="{y - 4}" stroke="{_COLOURS[kind]}" stroke-width="2"/>'
-            yield _text(52, y, line)
+        if figure.title:
+            yield _text(_MARGIN, 22, figure.title, weight="bold")
+        for label, top, tall in zip(self.labels, self.row_tops, self.heights, strict=False):
+            y = top + tall / 2
+            yield _text(_MARGIN, y + 4, label)
+            yield f'<path d="M{self.left - 8:.0f},{y:.0f}H{width - _MARGIN:.0f}" stroke="#e6e6e6"/>'
+        for shape in self.shapes.values():
+            yield from self._box(shape)
+        for route in self.routes:
+            yield from _arrow(
+                self._points(route), route.arrow.kind, route.arrow.text, is_bold=route.arrow.in_circle
+            )
+        y = self.floor + 14
+        for kind in kinds:
+            yield from _arrow([(14, y - 4), (46, y - 4)], kind, kind, is_bold=True)
+            yield _text(54, y, _CAPTIONS[kind])
             y += 18
-        for line in below:
-            yield _text(12, y, line)
+        for line in figure.endings:
+            yield _text(_MARGIN, y, line)
             y += 18
         yield "</svg>"
 
-    def _shows_start(self) -> bool:
-        """Whether what was there before matters."""
-        arrows = self.figure.arrows
-        return bool(self.figure.start) and (not arrows or START in {one.before for one in arrows})
-
-    def _box(self, box: Box) -> Iterator[str]:
-        left, right, y, half = self.places[box.index]
+    def _box(self, shape: _Shape) -> Iterator[str]:
+        box, top = shape.box, self.row_tops[shape.row]
         fill = _BOX_COLOURS.get(box.status, "#ffffff")
         dashed = ' stroke-dasharray="4 3"' if box.ret is None else ""
-        said = xml_text(f"[{box.index}] {box.text}")
         yield (
-            f'<rect x="{left:.0f}" y="{y - half:.0f}" width="{right - left:.0f}" height="{2 * half:.0f}" rx="4" '
-            f'fill="{fill}" stroke="#446688"{dashed}><title>{said}</title></rect>'
+            f'<rect x="{shape.left:.0f}" y="{top:.0f}" width="{shape.right - shape.left:.0f}" '
+            f'height="{self.heights[shape.row]}" rx="4" fill="{fill}" stroke="#446688"{dashed}>'
+            f"<title>{xml_text(box.text)}</title></rect>"
         )
-        lines = self.texts[box.index]
-        for number, line in enumerate(lines):
-            yield _text(left + 5, y + 4 + _LINE * (number - (len(lines) - 1) / 2), line)
-        yield _text(left, y - half - 4, f"[{box.index}]", colour="#666666")
+        for number, line in enumerate(shape.lines):
+            is_name = number == 0 and box.index != START
+            yield _text(
+                shape.left + 6, top + _LINE * (number + 1), line, colour="#59636e" if is_name else "#222222"
+            )
 
-    def _arrow(self, arrow: Arrow, number: int) -> Iterator[str]:
-        x1, y1, x2, y2 = self._ends(arrow)
-        colour, width = _COLOURS[arrow.kind], 2.2 if arrow.in_circle else 1.2
-        dashed = ' stroke-dasharray="5 4"' if arrow.kind in {"real time", "start"} else ""
-        # Arrows between the same lanes bend by different amounts, so that they do not hide each other.
-        bend = (18 + 9 * (number % 3)) * (1 if x2 >= x1 else -1)
-        middle_x, middle_y = (x1 + x2) / 2, (y1 + y2) / 2 + (bend if abs(y1 - y2) < 1 else 0)
-        if abs(y1 - y2) >= 1:
-            middle_x += bend
-        yield (
-            f'<path d="M {x1:.0f} {y1:.0f} Q {middle_x:.0f} {middle_y:.0f} {x2:.0f} {y2:.0f}" fill="none" '
-            f'stroke="{colour}" stroke-width="{width}"{dashed}><title>{xml_text(arrow.text)}</title></path>'
-        )
-        yield _head(x2, y2, x2 - middle_x, y2 - middle_y, colour)
 
-    def _ends(self, arrow: Arrow) -> tuple[float, float, float, float]:
-        after = self.places[arrow.after]
-        if arrow.before == START:
-            return _LEFT - 14, _TOP, after.left, after.y - after.half / 2
-        first = self.places[arrow.before]
-        if arrow.kind == "real time":
-            return first.right, first.y, after.left, after.y
-        down = 1 if after.y > first.y else -1 if after.y < first.y else 0
-        x1, x2 = (first.left + first.right) / 2, (after.left + after.right) / 2
-        if down == 0:
-            return x1, first.y + first.half, x2, after.y + after.half
-        return x1, first.y + down * first.half, x2, after.y - down * after.half
+def _arrow(points: Sequence[tuple[float, float]], kind: str, title: str, *, is_bold: bool) -> Iterator[str]:
+    colour = _COLOURS[kind]
+    dashed = ' stroke-dasharray="5 4"' if kind in _DASHED else ""
+    path = " ".join(f"{x:.0f},{y:.0f}" for x, y in points)
+    yield (
+        f'<polyline points="{path}" fill="none" stroke="{colour}" stroke-width="{2 if is_bold else 1.1}" '
+        f'stroke-linejoin="round"{dashed}><title>{xml_text(title)}</title></polyline>'
+    )
+    (from_x, from_y), (x, y) = points[-2:]
+    yield _head(round(x), round(y), x - from_x, y - from_y, colour)
 
 
 def _broken(text: str) -> list[str]:

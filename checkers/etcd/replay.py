@@ -212,26 +212,25 @@ class Replay:
         """Reject a candidate for a gap early, by what later operations saw."""
         effects = {(change.key, change.after.content if change.after else None) for change in changes}
         puts = {(change.key, None) for change in changes if change.after}
-        puts_seen = self._seen.written.get(revision, {}).keys()
-        delivered = self._deliveries.effects(revision).keys() if self._checks_watches else set()
-        if (
-            not changes
-            or (delivered and effects.isdisjoint(delivered))
-            or not all(one in (puts if one[1] is None else effects) for one in puts_seen)
-        ):
+        sightings = self._seen.written.get(revision, {})
+        delivered = self._deliveries.effects(revision)
+        fits_sightings = all(one in (puts if one[1] is None else effects) for one in sightings)
+        fits_watches = not (self._checks_watches and delivered and effects.isdisjoint(delivered))
+        if not (changes and fits_sightings and fits_watches):
             return _NOT_A_CANDIDATE
-        for change in changes:
-            if denial := self._seen.denial(change.key, revision):
-                if not puts_seen and not delivered:
-                    return _NOT_A_CANDIDATE
-                sentence = (
-                    f"{denial.reader.call.span} {_sighting_text(denial)} when the store was at revision "
-                    f"{denial.revision}, but {writer.call.span} changed that key at revision {revision}"
-                )
-                return Violation(
-                    "stale read", sentence, (writer, denial.reader), _missed(writer, denial.reader)
-                )
-        return None
+        denial = next(filter(None, (self._seen.denial(change.key, revision) for change in changes)), None)
+        if denial is None:
+            return None
+        witnesses: list[Operation | Watch] = [one.reader for one in sightings.values()]
+        witnesses += [watch for effect, watch in delivered.items() if effect in effects]
+        if not witnesses:
+            return _NOT_A_CANDIDATE
+        sentence = (
+            f"{denial.reader.call.span} {_sighting_text(denial)} when the store was at revision {denial.revision}, "
+            f"but {writer.call.span} changed that key at revision {revision}, as {witnesses[0].call.span} shows"
+        )
+        involved = (writer, denial.reader, witnesses[0])
+        return Violation("stale read", sentence, involved, _missed(writer, denial.reader))
 
     def _observe(self) -> Violation | None:
         """Check the operations that see the current revision without changing it, and apply their leases."""

@@ -22,6 +22,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.calls import Call, calls_of, hashable
+from splitbrain.checkers.drawing import Figure
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.values import show
 
@@ -63,11 +64,13 @@ class Anomaly:
         name: as `checkers.transactions.isolation` has it.
         at: `Op.index` of the completion by which it shows.
         lines: for people; the first is a sentence, the others go below it.
+        figure: the same as a picture, if it is a cycle.
     """
 
     name: str
     at: int
     lines: tuple[str, ...]
+    figure: Figure | None = field(default=None, compare=False)
 
 
 @dataclass(slots=True)

@@ -16,6 +16,7 @@ from dataclasses import replace
 from typing import Any, Protocol
 
 from splitbrain.checkers.compiled import jit
+from splitbrain.checkers.drawing import Figure
 from splitbrain.checkers.history import CheckerCallError, History, collector_paused
 from splitbrain.checkers.transactions import (
     EVIDENCE_LINES,
@@ -27,7 +28,7 @@ from splitbrain.checkers.transactions import (
     without_retried,
 )
 from splitbrain.checkers.transactions.columns import columns_of
-from splitbrain.checkers.transactions.cycle_report import drawn, told
+from splitbrain.checkers.transactions.cycle_report import told
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.decide import (
     PART_MAX,
@@ -253,7 +254,6 @@ class _Check:
         self.findings = Anomalies()
         self.data = data(everyone, versions, self.findings)
         self.meter = Meter(STEPS_MAX)
-        self.figures: dict[str, Any] = {}
 
     def verdict(
         self,
@@ -339,8 +339,6 @@ class _Check:
             for broken in weakest:
                 name = self._name(broken)
                 self.findings.note(told(name, broken.proof, self.everyone, self.data.reason))
-                if name not in self.figures:
-                    self.figures[name] = drawn(name, broken.proof, self.everyone, self.data.reason)
 
     def _weakest(self, violation: Violation) -> Iterable[Violation]:
         """The same transactions at the weakest levels that they break."""
@@ -399,8 +397,7 @@ class _Check:
         if bad:
             weakest, others = violated(self.findings.examples)
             at = sorted({one.at for found in bad.values() for one in found})
-            lines = _evidence(bad, self.findings.counts, weakest)
-            figure = next((self.figures[name] for name in bad if name in self.figures), None)
+            lines, figure = _evidence(bad, self.findings.counts, weakest)
             return Verdict(
                 valid="invalid",
                 at=tuple(at),
@@ -463,8 +460,9 @@ def _implies(weaker: Level, level: Level) -> bool:
 
 def _evidence(
     bad: dict[str, list[Anomaly]], counts: dict[str, int], weakest: Iterable[str]
-) -> tuple[str, ...]:
-    """At most twenty lines: what models are out, and the plainest example of each anomaly for which there is room."""
+) -> tuple[tuple[str, ...], Figure | None]:
+    """Return the violated models and the simplest example of each anomaly that fits, and the first cycle's figure."""
+    figure = None
     lines = [
         f"not {', '.join(weakest)}: " + ", ".join(f"{name} ({counts[name]})" for name in sorted(bad)),
     ]
@@ -477,4 +475,5 @@ def _evidence(
         before.setdefault(example.lines, name)
         if len(lines) + len(new) <= EVIDENCE_LINES or len(lines) == 1:
             lines += new[: EVIDENCE_LINES - len(lines)]
-    return tuple(lines)
+            figure = figure or example.figure
+    return tuple(lines), figure

@@ -47,7 +47,7 @@ def told(name: str, proof: Sequence[Step], everyone: Sequence[Transaction], reas
             f"{len(settled) - _OTHERS_MAX} more pairs of writes are in the only order that is possible"
         )
     at = max(everyone[place].call.complete.index for place in members)
-    return Anomaly(name, at, tuple(lines))
+    return Anomaly(name, at, tuple(lines), _figure(name, main, names, everyone, reason))
 
 
 def _turned(circle: Sequence[Edge]) -> Sequence[Edge]:
@@ -97,16 +97,19 @@ def _in_time(first: Call, second: Call) -> str:
     return f"it ended with [{ended.index}], and that began with [{began.index}] after it"
 
 
-def drawn(name: str, proof: Sequence[Step], everyone: Sequence[Transaction], reason: Reason) -> Figure:
-    """The same as a picture: the transactions of the last circle over time, and an arrow for each of its steps."""
-    circle = _turned(proof[-1].circle)
+def _figure(
+    name: str, circle: Sequence[Edge], names: dict[int, str], everyone: Sequence[Transaction], reason: Reason
+) -> Figure:
+    """Draw the transactions of a cycle over time, under their names in the text, with an arrow for each step."""
     members = sorted({place for edge in circle for place in (edge.first, edge.second)})
     boxes = []
     for place in members:
         one = everyone[place]
         text = shown(one).partition(": ")[2]
         call = one.call
-        boxes.append(Box(call.invoke.index, str(call.process), text, call.status, call.call, call.ret))
+        boxes.append(
+            Box(call.invoke.index, str(call.process), text, call.status, call.call, call.ret, names[place])
+        )
     arrows = [
         Arrow(
             everyone[edge.first].call.invoke.index,
@@ -122,5 +125,5 @@ def drawn(name: str, proof: Sequence[Step], everyone: Sequence[Transaction], rea
         "",
         tuple(boxes),
         tuple(arrows),
-        summary="each of these transactions must come before the next one, in a circle: there is no order of them all",
+        summary=f"{name}: each of these transactions must precede the next, in a cycle, so no order explains them",
     )

@@ -1,4 +1,4 @@
-"""`splitbrain report RUN_DIR`: the page of a stored run, made again."""
+"""`splitbrain report PATH`: write the page of a stored run, or check a history and write its page."""
 
 from __future__ import annotations
 
@@ -6,10 +6,13 @@ import argparse
 import sys
 from pathlib import Path
 
+from splitbrain.checkers.formats.unpack import stored
 from splitbrain.checkers.text import one_line
 from splitbrain.harness import page
 from splitbrain.harness import plan as plans
-from splitbrain.harness.errors import EXIT_VALID, ConfigError
+from splitbrain.harness.commands import check
+from splitbrain.harness.commands.check import one
+from splitbrain.harness.errors import EXIT_INTERNAL, EXIT_VALID, ConfigError
 from splitbrain.harness.page import judged
 from splitbrain.harness.page.source import results_of
 from splitbrain.harness.record import store
@@ -18,22 +21,49 @@ from splitbrain.harness.run import trace
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The options."""
-    parser.add_argument("run_dir", type=Path, metavar="RUN_DIR", help="directory of a stored run")
+    parser.add_argument(
+        "run_dir",
+        type=Path,
+        metavar="PATH",
+        help="the directory of a stored run, or a history in any format that `splitbrain check` reads",
+    )
     parser.add_argument(
         "--output",
         type=Path,
         metavar="FILE",
-        help=f"where to write it (default {store.PAGE} in the run's directory)",
+        help=f"where to write it (default: {store.PAGE} in a directory, NAME.report.html next to a file)",
     )
+    check.add_reading_options(parser)
+    parser.set_defaults(with_log=False, show_order=False)
 
 
 def main(args: argparse.Namespace) -> int:
-    """Look at what went wrong again, make the page, and say where it is.
+    """Write the page, and print its path.
 
     Raises:
-        ConfigError: the history is not the one that was judged; the page says so too.
+        ConfigError: the path is neither a run nor one history, or the run's history was modified.
     """
-    run_dir: Path = args.run_dir
+    path: Path = args.run_dir
+    if stored(path / store.PLAN).is_file():
+        return _report_run(args, path)
+    task = check.task_of(path, searches=True)
+    if task is None:
+        raise ConfigError(f"{path} is not one run or history; give the directory of a run, or a history file")
+    checked = one.check(args, task)
+    one.tell(checked, to_stderr=True)
+    sys.stdout.write(f"{one_line(str(one.write_page(checked, args.output)))}\n")
+    return EXIT_INTERNAL if checked.verdict.has_disagreement else EXIT_VALID
+
+
+def _report_run(args: argparse.Namespace, run_dir: Path) -> int:
+    options = argparse.ArgumentParser()
+    check.add_reading_options(options)
+    for name, default in vars(options.parse_args([])).items():
+        if getattr(args, name) != default:
+            raise ConfigError(
+                f"--{name} is for a history, and the page of the run {run_dir} shows its stored verdict; leave the "
+                f"option out, or give {run_dir / store.HISTORY}"
+            )
     results = results_of(run_dir)
     try:
         is_changed = judged.is_another(run_dir, results)

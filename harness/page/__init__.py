@@ -1,4 +1,4 @@
-"""A run as one page that works offline: `page_of` makes it of what lies in the run's directory.
+"""A run or a history as one page that works offline: `page_of` makes that of a run, `imported` that of a history.
 
 Rules of this module
     1. The page needs no other file and asks nobody for one: its Content-Security-Policy (`POLICY`) allows only the
@@ -13,9 +13,10 @@ from pathlib import Path
 
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.page.document import POLICY, document
+from splitbrain.harness.page.source import Source, read
 from splitbrain.harness.record import files
 
-__all__ = ["POLICY", "page_of", "save"]
+__all__ = ["POLICY", "page_of", "save", "write"]
 
 
 def page_of(run_dir: Path) -> str:
@@ -27,7 +28,7 @@ def page_of(run_dir: Path) -> str:
     Raises:
         ConfigError: the directory holds no run.
     """
-    return document(run_dir)
+    return document(read(run_dir))
 
 
 def save(run_dir: Path, file: Path | None = None) -> Path:
@@ -37,8 +38,16 @@ def save(run_dir: Path, file: Path | None = None) -> Path:
         ConfigError: the directory holds no run.
         SetupError: it cannot be written.
     """
-    file = file or run_dir / files.PAGE
-    text = page_of(run_dir)
+    return write(read(run_dir), file or run_dir / files.PAGE)
+
+
+def write(source: Source, file: Path) -> Path:
+    """Write the page of a run or a history to that file, and return the file.
+
+    Raises:
+        SetupError: it cannot be written.
+    """
+    text = document(source)
     try:
         file.write_text(text, encoding="utf-8")
     except OSError as error:

@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterator, Sequence
 from splitbrain.harness.page.operations import FAILED, OK, REFUSED, UNKNOWN, Slots, ms_of
 from splitbrain.harness.verdict.plot import Band
 
-WIDTH, LEFT, RIGHT, TOP, HEIGHT, GAP = 1000.0, 62.0, 8.0, 16.0, 84.0, 30.0
+WIDTH, LEFT, RIGHT, TOP, HEIGHT, GAP = 1000.0, 62.0, 8.0, 16.0, 96.0, 42.0
 COLOURS = {OK: "#2c6fbb", REFUSED: "#7a9cc0", FAILED: "#c2185b", UNKNOWN: "#e08a00"}
-QUANTILES = ((0.5, "#2c6fbb", "half of the operations"), (0.99, "#7b3fa0", "99 of 100"))
+QUANTILES = ((0.5, "#2c6fbb", "median"), (0.99, "#7b3fa0", "99th percentile"))
 
 
 def draw(slots: Slots, bands: Sequence[Band], end_s: float) -> str:
@@ -30,14 +30,15 @@ class _Charts:
         height = TOP + 3 * (HEIGHT + GAP)
         yield (
             f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH:.0f} {height:.0f}" font-family="sans-serif" '
-            'font-size="11" role="img" aria-label="Latency, rate and availability over time">'
+            'font-size="11" role="img" aria-label="Latency, throughput and availability over time">'
         )
         yield from self._latency(TOP)
         yield from self._rate(TOP + HEIGHT + GAP)
         yield from self._availability(TOP + 2 * (HEIGHT + GAP))
         yield "</svg>"
 
-    def _frame(self, top: float, title: str, low: str, high: str) -> Iterator[str]:
+    def _frame(self, top: float, title: str, ticks: Sequence[str]) -> Iterator[str]:
+        """Draw the faults, the title and the axes; `ticks` are evenly spaced labels from the bottom up."""
         for band in self.bands:
             left = self.x(band.start_s)
             width = max(0.7, self.x(band.stop_s) - left)
@@ -45,10 +46,12 @@ class _Charts:
                 f'<rect x="{left:.1f}" y="{top:.0f}" width="{width:.1f}" height="{HEIGHT:.0f}" fill="{band.shade}" '
                 'fill-opacity="0.3"/>'
             )
-        yield _text(LEFT, top - 4, title, bold=True)
-        yield _text(LEFT - 6, top + 10, high, anchor="end")
-        yield _text(LEFT - 6, top + HEIGHT, low, anchor="end")
+        yield _text(LEFT, top - 6, title, bold=True)
         floor = top + HEIGHT
+        for number, tick in enumerate(ticks):
+            y = floor - HEIGHT * number / (len(ticks) - 1)
+            yield f'<path d="M{LEFT - 3:.0f},{y:.1f}H{WIDTH - RIGHT:.0f}" stroke="#888888" stroke-opacity="0.3"/>'
+            yield _text(LEFT - 6, y + 4, tick, anchor="end")
         yield f'<path d="M{LEFT:.0f},{top:.0f}V{floor:.0f}H{WIDTH - RIGHT:.0f}" stroke="#888888" fill="none"/>'
         step_s = _round(self.end_s / 8)
         for number in range(int(self.end_s / step_s) + 1):
@@ -76,11 +79,9 @@ class _Charts:
         found = {q: [_quantile(one, q) for one in self.slots.took] for q, _, _ in QUANTILES}
         known = [ms for line in found.values() for ms in line if ms is not None]
         low = math.floor(math.log10(min(known, default=1)))
-        high = max(low + 1, math.ceil(math.log10(max(known, default=1))))
-        yield from self._frame(
-            top, "latency: half of the operations took less than the blue line, 99 of 100 less than the violet one",
-            f"{10.0**low:g} ms", f"{10.0**high:g} ms",
-        )  # fmt: skip
+        high = max(low + 2, math.ceil(math.log10(max(known, default=1))))
+        ticks = [_duration(10.0**power) for power in range(low, high + 1)]
+        yield from self._frame(top, "Latency (log scale): median in blue, 99th percentile in violet", ticks)
         for q, colour, title in QUANTILES:
             line = found[q]
 
@@ -92,14 +93,18 @@ class _Charts:
 
     def _rate(self, top: float) -> Iterator[str]:
         most = max((sum(counts) for counts in self.slots.ended), default=0) or 1
-        yield from self._frame(top, "operations that ended, per second", "0", f"{most / self.width_s:.0f}")
+        half_hz = _round(most / self.width_s / 2)
+        most_shown = 2 * half_hz * self.width_s
+        yield from self._frame(
+            top, "Completed operations per second", ("0", f"{half_hz:g}", f"{2 * half_hz:g}")
+        )
         floor = top + HEIGHT
         width = max(0.6, self.x(self.width_s) - LEFT - 0.3)
         for slot, counts in enumerate(self.slots.ended):
             y = floor
             for outcome in (OK, REFUSED, UNKNOWN, FAILED):
                 if counts[outcome]:
-                    tall = HEIGHT * counts[outcome] / most
+                    tall = HEIGHT * counts[outcome] / most_shown
                     y -= tall
                     yield (
                         f'<rect x="{self.x(slot * self.width_s):.1f}" y="{y:.1f}" width="{width:.1f}" '
@@ -107,7 +112,9 @@ class _Charts:
                     )
 
     def _availability(self, top: float) -> Iterator[str]:
-        yield from self._frame(top, "availability: the share that got an answer", "0 %", "100 %")
+        yield from self._frame(
+            top, "Availability: the share of operations that got a response", ("0%", "50%", "100%")
+        )
 
         def share(slot: int) -> float | None:
             counts = self.slots.ended[slot]
@@ -124,6 +131,10 @@ def _quantile(counts: Sequence[int], q: float) -> float | None:
         if count and left <= 0:
             return ms_of(bucket)
     return None
+
+
+def _duration(ms: float) -> str:
+    return f"{ms / 1000:g} s" if ms >= 1000 else f"{ms:g} ms"
 
 
 def _round(step: float) -> float:

@@ -1,4 +1,4 @@
-"""The HTML document of a run; see `harness.page`."""
+"""The HTML document of a run or a history; see `harness.page`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from html import escape
 from importlib import resources
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -18,10 +17,12 @@ import msgspec
 from splitbrain.checkers import drawing
 from splitbrain.checkers.catalogue import CHECKERS
 from splitbrain.checkers.text import printable, shell_command
+from splitbrain.checkers.words import counted
 from splitbrain.harness.page import charts, lamport, words
-from splitbrain.harness.page.source import Source, read
+from splitbrain.harness.page.source import EVENT_US, Source
 from splitbrain.harness.page.timeline import payload
 from splitbrain.harness.record import files
+from splitbrain.harness.timeline.faults import describe_injection
 
 
 def _static(name: str) -> str:
@@ -43,44 +44,43 @@ POLICY = "; ".join(
     )
 )
 VERDICTS = {
-    "valid": "Everything that clients were told could have come from a correct system.",
-    "invalid": "No correct system could have done this.",
-    "unknown": "This run proves nothing, neither way.",
-    "running": "The run is not over, or was cut short: it has a history and no verdict.",
+    "valid": "No check found a violation.",
+    "invalid": "No correct system could have produced this.",
+    "unknown": "The result is inconclusive, and is not a pass.",
+    "running": "The run is still going or was interrupted, so it has a history but no verdict.",
 }
 CHANGED = (
-    "This is not the history that was judged: it was changed after the run. {} judges it as it is now. What checks say "
-    "below is of the history as it was."
+    "The history was modified after it was checked. The results below are for the original; "
+    "{} checks the current one."
 )
-CLIENTS = "What clients were told"
-#: What a check is called for people.
+#: The title of each check that is not a checker of the catalogue.
 CHECKS = {
-    "linearizable": CLIENTS,
-    "test": "The test",
-    "property": "The properties",
-    "invariants": "What the nodes did",
-    "replicas": "Whether the replicas held the same data",
-    "stats": "Whether each kind of operation succeeded",
-    "harness": "Whether the run went as planned",
-    "faults": "Whether the faults had an effect",
-    "availability": "Whether the system was there for its clients",
-    "liveness": "Whether a healed majority made progress",
+    "linearizable": "Linearizability",
+    "linearizable-with-log": "Linearizability, given the log",
+    "online": "Online check",
+    "test": "Test",
+    "property": "Properties",
+    "invariants": "Protocol invariants",
+    "replicas": "Replica consistency",
+    "stats": "Successful operations of each kind",
+    "harness": "Run completion",
+    "faults": "Effect of the faults",
+    "availability": "Availability",
+    "liveness": "Liveness after healing",
 }
-
-
 HINT = (
-    "Drag to move. Zoom with the buttons, with two fingers, or with Ctrl and the wheel; by keyboard with + and "
-    "\N{MINUS SIGN}, the arrows, and N and P for the next operation and the one before. A client without an answer "
-    "goes on as another process, whose number is larger by the number of clients."
+    "Drag to pan. Zoom with the buttons, by pinching, or with Ctrl and the wheel. Keys: + and "
+    "\N{MINUS SIGN} zoom, the arrows pan, and N and P select the next and the previous operation."
 )
+CLIENTS_HINT = " After an indeterminate operation, a client continues in its lane as a new process."
+UNTIMED_HINT = " The history has no usable times, so the axis counts events."
 MESSAGES_SHOWN = 60
 LINKS_SHOWN = 6
 LEADERS_SHOWN = 12
 
 
-def document(run_dir: Path) -> str:
+def document(run: Source) -> str:
     """The whole page."""
-    run = read(run_dir)
     return printable("".join(_parts(run, run.mentioned())))
 
 
@@ -95,11 +95,12 @@ def _parts(run: Source, known: Mapping[int, words.Known]) -> Iterator[str]:
     yield from _head(run)
     for name, check in run.checks(valid=False):
         yield from _finding(name, check, run.figures.get(name), known, _leaders(run) * (name == "invariants"))
+    yield from _active_faults(run)
     yield from _time(run)
     yield from _messages(run)
     yield from _story(run)
     yield from _charts(run)
-    yield from _faults([fault for fault in run.faults if "set_off" not in fault])
+    yield from _faults(run.faults)
     yield from _good_checks(run, known)
     yield from _commands(run)
     yield f"</main><script>{SCRIPT}</script></body></html>\n"
@@ -108,25 +109,48 @@ def _parts(run: Source, known: Mapping[int, words.Known]) -> Iterator[str]:
 def _head(run: Source) -> Iterator[str]:
     lead = VERDICTS[run.verdict]
     if run.is_changed:
-        lead = CHANGED.format(f"<code>{escape(files.command('check', run.run_dir))}</code>")
+        lead = CHANGED.format(f"<code>{escape(files.command('check', run.path))}</code>")
     yield (
         f'<header class="{run.verdict}"><h1>{escape(run.verdict)}</h1><p class="lead">{lead}</p>'
         f"<p>{escape(run.title)}</p><dl>"
     )
     for name, value in run.figures_told():
         yield f"<div><dt>{escape(name)}</dt><dd>{escape(value)}</dd></div>"
-    yield "</dl></header>"
+    yield "</dl>"
+    for note in run.notes:
+        yield f'<p class="hint">Note: {escape(note)}</p>'
+    yield "</header>"
 
 
 def _leaders(run: Source) -> str:
-    """Who led before it went wrong: what a node did wrong then, it mostly did in an election before."""
+    """List the leaders up to the failure, since a broken invariant often goes back to an election."""
     found = [one for one in run.reigns if run.wrong_us is None or one.start_us <= run.wrong_us]
     rows = "".join(
         f"<tr><td>{escape(one.node)}</td><td>{'' if one.term is None else f'term {one.term}'}</td>"
         f"<td>{one.start_us / 1e6:.3f} s .. {one.stop_us / 1e6:.3f} s</td></tr>"
         for one in found[-LEADERS_SHOWN:]
     )
-    return f"<h3>Who led until then</h3><table>{rows}</table>" * bool(rows)
+    return f"<h3>Leaders before the failure</h3><table>{rows}</table>" * bool(rows)
+
+
+def _title_of(name: str) -> str:
+    return CHECKS.get(name) or (f"The {name} check" if name in CHECKERS else name)
+
+
+def _moment(run: Source, at_s: float) -> str:
+    return f"{at_s:.3f} s" if run.is_timed else f"event {at_s * 1e6 / EVENT_US:.0f}"
+
+
+def _active_faults(run: Source) -> Iterator[str]:
+    if run.wrong_us is None:
+        return
+    at_s = run.wrong_us / 1e6
+    active = [band for band in run.bands if band.start_s <= at_s <= band.stop_s]
+    if active:
+        yield f"<section><h2>Faults active at the failure ({_moment(run, at_s)})</h2><ul>"
+        for band in active:
+            yield f"<li>{escape(band.kind)}, since {_moment(run, band.start_s)}: {escape(band.text)}</li>"
+        yield "</ul></section>"
 
 
 def _finding(
@@ -136,13 +160,12 @@ def _finding(
     known: Mapping[int, words.Known],
     beside: str,
 ) -> Iterator[str]:
-    verdict = "impossible" if check["valid"] is False else "undecided"
-    title = CHECKS.get(name) or (f"{CLIENTS} ({name})" if name in CHECKERS else name)
-    yield f'<section class="finding {verdict}"><h2>{escape(title)}: {verdict}</h2>'
+    verdict = "violated" if check["valid"] is False else "inconclusive"
+    yield f'<section class="finding {verdict}"><h2>{escape(_title_of(name))}: {verdict}</h2>'
     if figure is not None and figure.summary:
         yield f'<p class="lead">{escape(figure.summary)}</p>'
     elif name in CHECKERS:
-        yield f'<p class="lead">{escape(CHECKERS[name].summary)}: not so here.</p>'
+        yield f'<p class="rule">What is checked: {escape(CHECKERS[name].summary)}.</p>'
     yield f'<div class="pair"><div class="words">{words.told(check["lines"], known)}</div>'
     if figure is not None:
         yield f'<figure class="drawn">{drawing.svg(replace(figure, title="", endings=()))}</figure>'
@@ -157,13 +180,14 @@ def _time(run: Source) -> Iterator[str]:
     part = (
         ""
         if shown == total
-        else f"Of {total:,} operations {shown:,} are drawn, around the moment that matters. "
+        else f"{shown:,} of {total:,} operations are drawn, around the failure if there is one. "
     )
+    hint = part + HINT + CLIENTS_HINT * bool(run.clients) + UNTIMED_HINT * (not run.is_timed)
     yield (
-        '<section id="time" hidden><h2>What happened when</h2><div id="tools"></div><div id="stage"></div>'
-        f'<output id="chosen"></output><p class="hint">{part}{HINT}</p>'
+        '<section id="time" hidden><h2>Operations over time</h2><div id="tools"></div><div id="stage"></div>'
+        f'<output id="chosen"></output><p class="hint">{hint}</p>'
         f'<script type="application/json" id="data">"{data}"</script></section>'
-        "<noscript><p>The time axis of all operations needs JavaScript; the rest of this page does not.</p></noscript>"
+        "<noscript><p>The view of operations over time needs JavaScript; the rest of this page does not.</p></noscript>"
     )
 
 
@@ -177,7 +201,7 @@ def _messages(run: Source) -> Iterator[str]:
     if run.has_clients_messages:
         yield from _diagram(run)
     told = ", ".join(f"{count} from {link}" for link, count in lost.most_common(LINKS_SHOWN)) or "none"
-    title = "Messages" if run.wrong_us is None else "Messages before it went wrong"
+    title = "Messages" if run.wrong_us is None else "Messages before the failure"
     yield (
         f"<section><h2>{title}</h2><p>Lost since {since:.3f} s: {told}.</p>"
         f"<details><summary>The last {len(last)} messages</summary>"
@@ -194,11 +218,11 @@ def _diagram(run: Source) -> Iterator[str]:
     """The messages around the failure as a picture, or the first ones."""
     went_wrong = run.wrong_us is not None
     shown = run.messages[-lamport.SHOWN_MAX :] if went_wrong else run.messages[: lamport.SHOWN_MAX]
-    part = "last messages before it went wrong" if went_wrong else "first messages"
+    part = "last messages before the failure" if went_wrong else "first messages"
     yield (
-        f"<section><details open><summary><h2>Who said what to whom</h2></summary><p>The {len(shown)} {part}, from top "
-        'to bottom; rest on one to read it.</p><div class="wide tall">'
-        f"{lamport.draw(shown, run.plan.nodes)}</div></details></section>"
+        f"<section><details open><summary><h2>Message sequence diagram</h2></summary><p>The {len(shown)} {part}, "
+        'from top to bottom; hover over one to read it.</p><div class="wide tall">'
+        f"{lamport.draw(shown, run.nodes)}</div></details></section>"
     )
 
 
@@ -208,30 +232,35 @@ def _story(run: Source) -> Iterator[str]:
 
 
 def _charts(run: Source) -> Iterator[str]:
-    if run.operations.slots.ended:
+    if run.operations.slots.ended and run.is_timed:
         yield (
-            '<section><h2>Latency, rate and availability</h2><figure class="drawn wide">'
+            '<section><h2>Latency, throughput and availability</h2><figure class="drawn wide">'
             f"{charts.draw(run.operations.slots, run.bands, run.end_us / 1e6)}</figure>"
-            '<p class="key"><i class="ok"></i> ok <i class="refused"></i> refused, as a condition was not met '
-            '<i class="unknown"></i> no answer: it may have happened <i class="failed"></i> failed</p></section>'
+            '<p class="key"><i class="ok"></i> ok <i class="refused"></i> rejected: a condition was not met '
+            '<i class="unknown"></i> indeterminate: it may have taken effect '
+            '<i class="failed"></i> failed</p></section>'
         )
 
 
 def _faults(faults: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     if not faults:
         return
+    injected = sum(fault["start_s"] is not None for fault in faults)
+    skipped = f", {len(faults) - injected} more planned but not injected" if injected < len(faults) else ""
     yield (
-        f"<section><details><summary><h2>{len(faults)} faults</h2></summary>"
-        '<div class="wide"><table><tr><th>from</th><th>to</th><th>fault</th><th>operations meanwhile</th>'
-        "<th>proof</th></tr>"
+        f"<section><details><summary><h2>{counted(injected, 'fault')} injected{skipped}</h2></summary>"
+        '<div class="wide"><table><tr><th>from</th><th>to</th><th>kind</th><th>effect</th>'
+        "<th>overlapping operations</th><th>evidence</th></tr>"
     )
     for fault in faults:
         start, stop = (
             f"{fault[at]:.3f} s" if fault.get(at) is not None else "" for at in ("start_s", "stop_s")
         )
-        what = fault.get("description") or f"{fault['kind']}, not injected"
+        what = "not injected" if fault["start_s"] is None else describe_injection(fault["description"])
+        if "set_off" in fault:
+            what = f"armed, and triggered {counted(fault['set_off'], 'time')}: {fault['description']}"
         proof = "; ".join([str(fault.get("proof", "")), *fault.get("evidence", ())[:1]])
-        cells = (start, stop, str(what), str(fault.get("overlapped_ops", "")), proof)
+        cells = (start, stop, str(fault["kind"]), what, str(fault.get("overlapped_ops", "")), proof)
         yield "<tr>" + "".join(f"<td>{escape(cell)}</td>" for cell in cells) + "</tr>"
     yield "</table></div></details></section>"
 
@@ -239,16 +268,18 @@ def _faults(faults: Sequence[Mapping[str, Any]]) -> Iterator[str]:
 def _good_checks(run: Source, known: Mapping[int, words.Known]) -> Iterator[str]:
     good = list(run.checks(valid=True))
     if good:
-        before = " before the history was changed" * run.is_changed
-        yield f"<section><h2>What was found in order{before}</h2><ul>"
+        before = " before the history was modified" * run.is_changed
+        yield f"<section><h2>Checks that passed{before}</h2><ul>"
         for name, check in good:
             said = f'<div class="words">{words.told(check["lines"], known)}</div>' if check["lines"] else ""
-            yield f"<li>{escape(CHECKS.get(name, name))}{said}</li>"
+            yield f"<li>{escape(_title_of(name))}{said}</li>"
         yield "</ul></section>"
 
 
 def _commands(run: Source) -> Iterator[str]:
-    yield '<section><h2>Go on from here</h2><dl class="commands">'
-    for what, command in run.commands():
+    if not run.commands:
+        return
+    yield '<section><h2>Next steps</h2><dl class="commands">'
+    for what, command in run.commands:
         yield f"<dt>{escape(what)}</dt><dd><code>{escape(shell_command(*command))}</code></dd>"
     yield "</dl></section>"

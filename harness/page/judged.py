@@ -33,6 +33,6 @@ def is_another(run_dir: Path, results: Mapping[str, Any]) -> bool:
 def warning(run_dir: Path) -> str:
     """What to say of such a run."""
     return (
-        f"history {run_dir / files.HISTORY}: it was changed after the run, so this is not the history that was judged; "
-        f"`{files.command('check', run_dir)}` judges it as it is now"
+        f"history {run_dir / files.HISTORY}: it was modified after the run, so the stored verdict does not apply; "
+        f"`{files.command('check', run_dir)}` checks the current history"
     )

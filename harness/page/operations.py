@@ -134,16 +134,17 @@ def read(history: Path, about: int, *, middle_us: int | None, length_us: int) ->
         middle_us: of a long history operations around this time are kept; None for those at its begin.
         length_us: of the run.
     """
+    with open_lines(history) as file:
+        return read_lines(file, about, middle_us=middle_us, length_us=length_us)
+
+
+def read_lines(file: IO[bytes], about: int, *, middle_us: int | None, length_us: int) -> Operations:
+    """Read a history in JSON lines from an open file; see `read`."""
     from_us, to_us = 0, 1 << 62
     if about > OPERATIONS_MAX:
         span_us = length_us * OPERATIONS_MAX // about
         from_us = max(0, (middle_us or 0) - span_us // 2)
         to_us = from_us + span_us
-    with open_lines(history) as file:
-        return _read(file, from_us, to_us)
-
-
-def _read(file: IO[bytes], from_us: int, to_us: int) -> Operations:
     found = Operations()
     begun: dict[int | str, _Short] = {}
     for lines, is_far in _lines(file, found, from_us, to_us):

@@ -1,4 +1,4 @@
-"""What a page is made of, read from the directory of a run of any version."""
+"""What a page is made of, and how it is read from the directory of a run of any version."""
 
 from __future__ import annotations
 
@@ -21,10 +21,13 @@ from splitbrain.harness.paths import map_name
 from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.record import files
 from splitbrain.harness.timeline.events import Message, Trace
+from splitbrain.harness.timeline.faults import describe_injection
 from splitbrain.harness.verdict.plot import Band, bands_of
 
 LINE_BYTES = 100  # of a history, about
 MESSAGES_LOOKED_AT = 100
+#: The time between two events of a history that has no times.
+EVENT_US = 1000
 
 
 class _Config(msgspec.Struct):
@@ -49,32 +52,43 @@ class _Plan(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A run.
+    """A run, or a history that was checked by itself (`harness.page.imported`).
 
     Attributes:
-        run_dir: where it is.
-        plan: what was planned.
-        results: `results.json`; empty where the run is not over.
+        path: where it is.
+        title: what was run or checked.
+        results: as in `results.json`; empty where the run is not over.
         operations: its history.
-        reigns: who led when.
+        bands: the faults that were injected, each described in a sentence.
+        commands: what to do next: a purpose and a command line each.
+        nodes: the names of the nodes, if they are known.
+        clients: how many clients there were; 0 if that is not known.
+        reigns: the terms of the leaders.
         figures: pictures of counterexamples, by check.
-        story: what `shrink` told of it.
-        wrong_us: when the run went wrong, as far as that is known.
+        story: the timeline that `shrink` wrote.
+        notes: how the history was read, and how its checker was chosen.
+        wrong_us: the time of the failure, if that is known.
         messages: the last ones before that: sent, arrived, from, to, kind, text, whether it was lost.
-        is_changed: whether the history is another one than was judged; the results say nothing about it.
+        is_changed: whether the history was modified after it was checked; the results say nothing about it.
+        is_timed: whether times are real. If not, each event takes `EVENT_US`.
     """
 
-    run_dir: Path
-    plan: _Plan
+    path: Path
+    title: str
     results: Mapping[str, Any]
     operations: Operations
-    reigns: list[Reign]
     bands: list[Band]
+    commands: Sequence[tuple[str, Sequence[str]]]
+    nodes: Sequence[str] = ()
+    clients: int = 0
+    reigns: Sequence[Reign] = ()
     figures: Mapping[str, Figure] = field(default_factory=dict)
     story: str = ""
+    notes: Sequence[str] = ()
     wrong_us: int | None = None
     messages: Sequence[Message] = ()
     is_changed: bool = False
+    is_timed: bool = True
 
     @property
     def verdict(self) -> str:
@@ -89,19 +103,6 @@ class Source:
         )
 
     @property
-    def title(self) -> str:
-        """What was run."""
-        config = self.plan.config
-        if config.scenario is not None and not config.scenario.get("on_cluster"):
-            return f"scenario {short(config.system)}, seed {self.plan.seed}"
-        bug = f" with the seeded bug {config.bug}" if config.bug else ""
-        system, workload = (
-            short(one) if one.startswith(MAELSTROM) else map_name(one, lambda path: Path(path.name))
-            for one in (config.system, config.workload)
-        )
-        return f"{system}{bug} on {config.cluster}, workload {workload}, seed {self.plan.seed}"
-
-    @property
     def faults(self) -> list[Mapping[str, Any]]:
         """What became of them."""
         return list(self.results.get("fault_events", ()))
@@ -113,7 +114,12 @@ class Source:
 
     def mentioned(self) -> dict[int, Known]:
         """The operations that speak against the run, and those that its other checks name."""
-        lines = [line for check in self.results.get("checks", {}).values() for line in check["lines"]]
+        lines = [
+            line
+            for valid in (False, True)
+            for _, check in self.checks(valid=valid)
+            for line in check["lines"]
+        ]
         wanted = mentioned(lines) | self.marked()
         words = list(self.operations.words)
         found = {}
@@ -132,15 +138,18 @@ class Source:
     @property
     def has_clients_messages(self) -> bool:
         """Whether those of clients are among the messages."""
-        known = {*self.plan.nodes}
+        known = {*self.nodes}
         return any(
             src not in known and dst in known for _, _, src, dst, *_ in self.messages[:MESSAGES_LOOKED_AT]
         )
 
     def checks(self, *, valid: bool) -> Iterator[tuple[str, Mapping[str, Any]]]:
-        """Those that are valid, or the others, the worst first."""
+        """Yield the checks that passed, or the others, the worst first.
+
+        A run stores no lines for a check that only confirms another, so its evidence takes their place.
+        """
         found = [
-            (name, check)
+            (name, {**check, "lines": check["lines"] or check.get("evidence") or _cause(check)})
             for name, check in self.results.get("checks", {}).items()
             if (check["valid"] is True) == valid
         ]
@@ -155,20 +164,37 @@ class Source:
         yield "operations", f"{found['ops']:,}"
         yield "ok", f"{found['ok']:,}"
         yield "failed", f"{found['fail']:,}"
-        yield "unknown", f"{found['info']:,}"
-        yield "faults", f"{found['faults']:,}"
-        yield "time", f"{found['sim_seconds']:g} s"
+        yield "indeterminate", f"{found['info']:,}"
+        if "faults" in found:
+            yield "faults injected", f"{found['faults']:,}"
+        if self.is_timed:
+            yield "duration", f"{found['sim_seconds']:g} s"
         if there := found.get("availability"):
-            yield "answered", f"{there['share_ok']:.1%}"
+            yield "availability", f"{there['share_ok']:.1%}"
             yield "longest outage", f"{there['longest_outage_s']:.2f} s"
 
-    def commands(self) -> Iterator[tuple[str, list[str]]]:
-        """What to do next."""
-        where = str(self.run_dir)
-        if self.verdict == "invalid":
-            yield "make it as small as possible, with its story", ["splitbrain", "shrink", where]
-        yield "run it again", ["splitbrain", "replay", where]
-        yield "check the history again", ["splitbrain", "check", where]
+
+def _cause(check: Mapping[str, Any]) -> list[str]:
+    return [check["cause"]] if check.get("cause") else []
+
+
+def _title(plan: _Plan) -> str:
+    config = plan.config
+    if config.scenario is not None and not config.scenario.get("on_cluster"):
+        return f"scenario {short(config.system)}, seed {plan.seed}"
+    bug = f" with the seeded bug {config.bug}" if config.bug else ""
+    system, workload = (
+        short(one) if one.startswith(MAELSTROM) else map_name(one, lambda path: Path(path.name))
+        for one in (config.system, config.workload)
+    )
+    return f"{system}{bug} on {config.cluster}, workload {workload}, seed {plan.seed}"
+
+
+def _commands(run_dir: Path, *, is_invalid: bool) -> Iterator[tuple[str, list[str]]]:
+    if is_invalid:
+        yield "Shrink the failure and print its timeline", ["splitbrain", "shrink", str(run_dir)]
+    yield "Replay the run", ["splitbrain", "replay", str(run_dir)]
+    yield "Check the history again", ["splitbrain", "check", str(run_dir)]
 
 
 def read(run_dir: Path) -> Source:
@@ -196,12 +222,15 @@ def read(run_dir: Path) -> Source:
     end_us = max(length_us if results else 0, found.end_us)
     faults = results.get("fault_events", ())
     return Source(
-        run_dir=run_dir,
-        plan=plan,
+        path=run_dir,
+        title=_title(plan),
+        commands=list(_commands(run_dir, is_invalid=results.get("valid") is False and not is_changed)),
+        nodes=plan.nodes,
+        clients=plan.config.concurrency,
         results=results,
         operations=found,
         reigns=nodes.reigns_of(run_dir / files.EVENTS, end_us, nodes.deaths_of(faults, plan.nodes)),
-        bands=bands_of(faults, end_us / 1e6),
+        bands=bands_of(faults, end_us / 1e6, describe_injection),
         figures=figures,
         story=_text(run_dir / files.STORY),
         wrong_us=wrong_us,
@@ -224,7 +253,11 @@ def _figures(results: Mapping[str, Any]) -> dict[str, Figure]:
     found = {}
     for name, check in results.get("checks", {}).items():
         if check.get("figure"):
-            found[name] = msgspec.convert(check["figure"], Figure)
+            figure = msgspec.convert(check["figure"], Figure)
+            named = mentioned(check["lines"])
+            # Earlier releases could store the figure of another cycle than the one in the text.
+            if not named or any(box.index in named for box in figure.boxes):
+                found[name] = figure
     return found
 
 

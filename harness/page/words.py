@@ -24,15 +24,15 @@ _SPAN = re.compile(r"\[(\d+)\.\.\d*\]")
 _MENTION = re.compile(r"\[(\d+)(\.\.\d*)?\]")
 #: What the invariants of Raft say (figure 3 of its paper, and what follows from figures 2 and section 6).
 RULES = {
-    "Election Safety": "a term has one leader at most.",
-    "Leader Append-Only": "a leader never changes or removes entries of its own log.",
-    "Log Matching": "logs that have the same entry at one index are the same up to there.",
+    "Election Safety": "a term has at most one leader.",
+    "Leader Append-Only": "a leader never overwrites or deletes entries in its own log.",
+    "Log Matching": "logs with the same entry at an index are identical up to that index.",
     "Leader Completeness": "a committed entry is in the log of every later leader.",
     "State Machine Safety": "all nodes commit the same entry at the same index.",
-    "Monotonic Term": "the term of a node never falls.",
-    "Monotonic Vote": "a node votes once in a term, and keeps to it.",
-    "Monotonic Commit": "what a node has committed stays committed.",
-    "Membership": "a node goes by the latest configuration in its log.",
+    "Monotonic Term": "a node's term never decreases.",
+    "Monotonic Vote": "a node votes at most once in a term.",
+    "Monotonic Commit": "a committed entry stays committed.",
+    "Membership": "a node uses the latest configuration in its log.",
 }
 NAME_CHARS = 40
 CAUSE = ", which only ["  # of a note that says what may be behind it (`checkers.hints`)
@@ -79,7 +79,7 @@ def _table(rows: Sequence[str], known: Mapping[int, Known]) -> str:
         assert row is not None, "only rows come here"
         index, process, what, status, when = row.groups()
         node = known[int(index)].node if int(index) in known else ""
-        shown = (f"process {process}", what, f"by {node}" if node else "", _status(status), when or "")
+        shown = (f"process {process}", what, f"on {node}" if node else "", _status(status), when or "")
         cells.append(
             f"<tr><th>[{index}]</th>" + "".join(f"<td>{escape(cell)}</td>" for cell in shown) + "</tr>"
         )
@@ -87,7 +87,7 @@ def _table(rows: Sequence[str], known: Mapping[int, Known]) -> str:
 
 
 def _status(status: str) -> str:
-    return {"ok": "", "info": "nobody knows whether it happened", "mismatch": "refused"}[status]
+    return {"ok": "", "info": "indeterminate", "mismatch": "rejected"}[status]
 
 
 def _paragraph(line: str, names: _Names) -> str:
@@ -116,6 +116,4 @@ def _invariant(line: str) -> str:
     rule = f'<p class="rule">{escape(name)}: {RULES[name]}</p>' if name in RULES else ""
     lead = f"<p><strong>{escape(what if colon and rule else sentence)}</strong></p>"
     steps = "".join(f"<li>{escape(step)}</li>" for step in before.split("; "))
-    return (
-        f'{rule}{lead}<details open><summary>Just before it</summary><ol class="steps">{steps}</ol></details>'
-    )
+    return f'{rule}{lead}<details open><summary>Preceding events</summary><ol class="steps">{steps}</ol></details>'

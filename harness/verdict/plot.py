@@ -11,7 +11,7 @@ Rules of this module
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -65,14 +65,16 @@ def kind_of(event: Mapping[str, Any]) -> str:
     return (kind in FAULT_NAMES and kind_in(str(event["id"]))) or kind
 
 
-def bands_of(events: Sequence[Mapping[str, Any]], end_s: float) -> list[Band]:
+def bands_of(
+    events: Sequence[Mapping[str, Any]], end_s: float, describe: Callable[[str], str] = str
+) -> list[Band]:
     """Those faults of a result that were in force; one that was never healed lasts to the end."""
     return [
         Band(
             kind_of(event),
             event["start_s"],
             end_s if event["stop_s"] is None else event["stop_s"],
-            f"{event['description']} ({event['proof']})",
+            f"{describe(event['description'])} ({event['proof']})",
         )
         for event in events
         if event["start_s"] is not None and "set_off" not in event
@@ -157,7 +159,7 @@ class _Picture:
             yield _line(x, self.rate_top, x, self.rate_floor)
             yield _text(x, self.rate_floor + 14, f"{number * step_s:g} s", anchor="middle")
         yield _text(12, self.latency_top + 12, "latency")
-        yield _text(12, self.rate_top + 12, "ended per second")
+        yield _text(12, self.rate_top + 12, "completions per second")
 
     def _points(self) -> Iterator[str]:
         every = -(-len(self.spans) // POINTS_MAX) or 1

@@ -93,9 +93,11 @@ def test_a_page_is_whole_by_itself_and_can_be_explored(run_dir, tmp_path):
         )
         told = hovered(tab, box)
         assert "called" in told, told
-        assert "ok" in told or "happened" in told or "refused" in told, told
+        assert "ok" in told or "effect" in told or "rejected" in told, told
         tab.tell("document.querySelector('a.op').click()")
-        assert "before it: write 8 (process 12)" in tab.tell("document.getElementById('chosen').textContent")
+        assert "previous on this key: write 8 (process 12)" in tab.tell(
+            "document.getElementById('chosen').textContent"
+        )
 
         # The same by keyboard: nearer, the next operation, and back to the whole run.
         tab.tell("document.getElementById('canvas').focus()")

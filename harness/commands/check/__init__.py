@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import itertools
 import json
 import sys
 from pathlib import Path
@@ -10,6 +11,7 @@ from pathlib import Path
 from splitbrain.checkers import ALGORITHMS, MODELS, Budget
 from splitbrain.checkers.compiled import jit
 from splitbrain.checkers.formats import FORMATS, ORDERS, stores, unpack
+from splitbrain.checkers.text import one_line
 from splitbrain.harness.commands.check import one
 from splitbrain.harness.commands.check.folder import check_folder, check_several
 from splitbrain.harness.errors import ConfigError
@@ -35,6 +37,48 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="PATH",
         help="further histories or directories, each checked by itself",
     )
+    add_reading_options(parser)
+    add(
+        "--expect",
+        type=Path,
+        metavar="FILE",
+        help="for a directory: compare with this table of expected verdicts (tab-separated: path, model, verdict)",
+    )
+    add(
+        "--show-order",
+        action="store_true",
+        help="print an order of the operations that explains a valid history",
+    )
+    add(
+        "--drawing",
+        type=Path,
+        metavar="FILE",
+        help="draw the counterexample of an invalid history: a picture (.svg) or a graph (.dot, .graphml)",
+    )
+    add(
+        "--report",
+        type=Path,
+        nargs="?",
+        const=True,
+        metavar="FILE",
+        help="write the history's page (default: NAME.report.html next to a file, report.html in a directory)",
+    )
+    add(
+        "--online",
+        action="store_true",
+        help="check line by line in bounded memory, for registers with unique values; PATH - is standard input",
+    )
+    add(
+        "--with-log",
+        action="store_true",
+        help="add a stricter verdict that trusts the committed log of a run (log.jsonl)",
+    )
+    add("--json", action="store_true", help="one JSON object as the last line of standard output")
+
+
+def add_reading_options(parser: argparse.ArgumentParser) -> None:
+    """The options that say how a history is read and checked; `splitbrain report` has them too."""
+    add = parser.add_argument
     add(
         "--model",
         metavar="NAME",
@@ -98,34 +142,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         default=budget.bytes_max >> 20,
         help=f"memory of the search, in MiB, before the verdict is unknown (default {budget.bytes_max >> 20})",
     )
-    add(
-        "--expect",
-        type=Path,
-        metavar="FILE",
-        help="for a directory: compare with this table of expected verdicts (tab-separated: path, model, verdict)",
-    )
-    add(
-        "--show-order",
-        action="store_true",
-        help="print an order of the operations that explains a valid history",
-    )
-    add(
-        "--drawing",
-        type=Path,
-        metavar="FILE",
-        help="draw the counterexample of an invalid history: a picture (.svg) or a graph (.dot, .graphml)",
-    )
-    add(
-        "--online",
-        action="store_true",
-        help="check line by line in bounded memory, for registers with unique values; PATH - is standard input",
-    )
-    add(
-        "--with-log",
-        action="store_true",
-        help="add a stricter verdict that trusts the committed log of a run (log.jsonl)",
-    )
-    add("--json", action="store_true", help="one JSON object as the last line of standard output")
 
 
 def main(args: argparse.Namespace) -> int:
@@ -135,38 +151,65 @@ def main(args: argparse.Namespace) -> int:
     return check_several(args, [path, *args.more]) if args.more else _check_path(args, path)
 
 
+def task_of(path: Path, *, searches: bool) -> one.Task | None:
+    """Return the history at that path; None for a directory or an archive that is not one run.
+
+    With `searches`, a directory or archive that holds exactly one history at any depth counts as that history.
+    """
+    if path.is_dir() and unpack.stored(path / _RUN_HISTORY).is_file():
+        return one.Task(path / _RUN_HISTORY)
+    if not path.is_dir() and not stores.is_archive(path):
+        return one.Task(path)
+    files = stores.history_of_run(stores.folder_of(path))
+    if not files and searches:
+        found = list(itertools.islice(stores.find(stores.folder_of(path)), 2))
+        files = found[0] if len(found) == 1 else ()
+    return one.Task(path, files) if files else None
+
+
 def _check_path(args: argparse.Namespace, path: Path) -> int:
     if args.online:
         from splitbrain.harness.commands.check.online import check_online  # noqa: PLC0415 - few ask
 
         return check_online(args, path)
-    if path.is_dir() and unpack.stored(path / _RUN_HISTORY).is_file():
-        path /= _RUN_HISTORY
-    task = one.Task(path)
-    if path.is_dir() or stores.is_archive(path):
-        files = stores.history_of_run(stores.folder_of(path))
-        if not files:
-            if args.drawing is not None:
-                raise ConfigError(
-                    f"--drawing is for one history, and {path} is a directory; leave it out, or give a file"
-                )
-            return check_folder(args, path)
-        task = one.Task(path, files)
-    if args.drawing is not None and args.drawing.suffix not in one.DRAWINGS:
-        raise ConfigError(
-            f"--drawing {args.drawing} has an unknown format; give a file that ends in {', '.join(one.DRAWINGS)}"
-        )
+    task = task_of(path, searches=args.report is not None)
+    if task is None:
+        _refuse_outputs(args, path)
+        return check_folder(args, path)
+    _validate_outputs(args)
     if args.expect is not None:
         raise ConfigError(
-            f"--expect is for a directory, and {path} is none; leave it out, or give the directory"
+            f"--expect is for a directory, and {task.path} is none; leave it out, or give the directory"
         )
     checked = one.check(args, task)
     one.tell(checked, to_stderr=args.json)
     if args.drawing is not None:
         one.draw(args.drawing, checked)
+    if args.report is not None:
+        page_file = args.report if isinstance(args.report, Path) else None
+        sys.stderr.write(f"page: {one_line(str(one.write_page(checked, page_file)))}\n")
     if args.json:
         sys.stdout.write(json.dumps(checked.to_json()) + "\n")
     return checked.exit_code
+
+
+def _refuse_outputs(args: argparse.Namespace, folder: Path) -> None:
+    for option in ("drawing", "report"):
+        if getattr(args, option) is not None:
+            raise ConfigError(
+                f"--{option} is for one history, and {folder} is a directory; leave it out, or give a file"
+            )
+
+
+def _validate_outputs(args: argparse.Namespace) -> None:
+    if args.drawing is not None and args.drawing.suffix not in one.DRAWINGS:
+        raise ConfigError(
+            f"--drawing {args.drawing} has an unknown format; give a file that ends in {', '.join(one.DRAWINGS)}"
+        )
+    if isinstance(args.report, Path) and args.report.suffix not in {".html", ".htm"}:
+        raise ConfigError(
+            f"--report {args.report} is not an HTML file; give a name that ends in .html, or none"
+        )
 
 
 def _announce(sentence: str) -> None:

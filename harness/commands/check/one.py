@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import itertools
 import json
+import os
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -238,3 +239,21 @@ def draw(path: Path, checked: Checked) -> None:
         raise ConfigError(
             f"--drawing {path} cannot be written ({error.strerror}); give another place"
         ) from None
+
+
+def write_page(checked: Checked, file: Path | None) -> Path:
+    """Write the page of the history, by default next to it or else in the current directory; returns the file.
+
+    Raises:
+        SetupError: the file cannot be written.
+    """
+    from splitbrain.harness import page  # noqa: PLC0415 - slow to load
+    from splitbrain.harness.page.imported import source_of  # noqa: PLC0415
+
+    path = checked.path
+    if file is None:
+        stem = "history" if str(path) == "-" else path.stem
+        file = path / "report.html" if path.is_dir() else path.with_name(f"{stem}.report.html")
+        file = file if os.access(file.parent, os.W_OK) else Path(file.name)
+    notes = (*checked.history.notes, checked.why)
+    return page.write(source_of(path, checked.history, checked.verdict, notes), file)

@@ -23,6 +23,7 @@ def check_online(args: argparse.Namespace, path: Path) -> int:
         "--with-log": args.with_log,
         "--expect": args.expect is not None,
         "--drawing": args.drawing is not None,
+        "--report": args.report is not None,
         "--algorithm": args.algorithm != "auto",
         "--show-order": args.show_order,
         "--order": args.order != "auto",

@@ -16,10 +16,12 @@
   const count = ops.call.length;
   const end = Math.max(run.end, 1);
   const OUTCOMES = ["ok", "refused", "failed", "unknown"];
-  const SAID = ["ok", "refused: a condition was not met", "failed: it did not happen", "no answer: it may have happened"];
+  const SAID = ["ok", "rejected: a condition was not met", "failed: it had no effect", "indeterminate: it may have taken effect"];
 
   // -- lanes: a client keeps its lane when it goes on as another process --------------------------------------------
-  const clientOf = run.clients ? (p) => p % run.clients : (p) => p;
+  const shared = run.packed && new Map(run.packed);
+  const clientOf = run.clients ? (p) => p % run.clients : shared ? (p) => shared.get(p) : (p) => p;
+  const LANE_NAME = run.clients ? "client" : shared ? "lane" : "process";
   const clients = [...new Set(ops.process.map(clientOf))].sort((a, b) => a - b);
   const laneOf = new Map(clients.map((c, n) => [c, n]));
   const lanes = clients.map(() => []);
@@ -44,23 +46,23 @@
   const make = (tag, into, fields) => into.appendChild(Object.assign(document.createElement(tag), fields));
   const button = (text, title, act) => make("button", tools, { type: "button", textContent: text, title, onclick: act });
   const plain = (text) => text.replace(/^"(.*)"$/, "$1");
-  const keyBox = make("input", tools, { id: "key", type: "search", placeholder: "all keys", title: "only this key" });
-  keyBox.setAttribute("aria-label", "only this key");
+  const keyBox = make("input", tools, { id: "key", type: "search", placeholder: "all keys", title: "Filter by key" });
+  keyBox.setAttribute("aria-label", "Filter by key");
   keyBox.setAttribute("list", "keys");
   const list = make("datalist", tools, { id: "keys" });
   keys.slice(0, 1000).forEach((key) => make("option", list, { value: plain(key) }));
-  const clientBox = make("select", tools, { id: "client", title: "only this client" });
-  clientBox.setAttribute("aria-label", "only this client");
-  make("option", clientBox, { value: "", textContent: "all clients" });
-  clients.forEach((c) => make("option", clientBox, { value: c, textContent: `client ${c}` }));
+  const clientBox = make("select", tools, { id: "client", title: `Filter by ${LANE_NAME}` });
+  clientBox.setAttribute("aria-label", `Filter by ${LANE_NAME}`);
+  make("option", clientBox, { value: "", textContent: `all ${LANE_NAME === "process" ? "processes" : `${LANE_NAME}s`}` });
+  clients.forEach((c) => make("option", clientBox, { value: c, textContent: `${LANE_NAME} ${c}` }));
   button("+", "zoom in", () => zoom(0.5));
   button("\u2212", "zoom out", () => zoom(2));
-  button("whole run", "show all of it", () => show(0, end));
-  if (special.length || run.wrong) button("where it went wrong", "show the counterexample", () => showWrong());
+  button("show all", "Show the whole history", () => show(0, end));
+  if (special.length || run.wrong) button("go to failure", "Show the counterexample", () => showWrong());
   const shown = make("span", tools, { id: "shown", className: "hint" });
   const canvas = make("canvas", stage, { id: "canvas", tabIndex: 0 });
   canvas.setAttribute("role", "application");
-  canvas.setAttribute("aria-label", "Operations over time. Plus and minus zoom, arrows move, N and P choose an operation.");
+  canvas.setAttribute("aria-label", "Operations over time. Plus and minus zoom, arrows pan, N and P select an operation.");
   const tip = make("div", stage, { id: "tip", hidden: true });
   const pen = canvas.getContext("2d");
 
@@ -79,7 +81,7 @@
 
   // -- where things are ---------------------------------------------------------------------------------------------
   const kinds = [...new Set(run.faults.map((f) => f[0]))];
-  const OVER = 26, AXIS = 18, FAULT = 13, NODE = messages.length ? 30 : 18, LANE = 22, GAP = 8;
+  const OVER = 26, AXIS = 18, FAULT = 16, NODE = messages.length ? 30 : 18, LANE = 22, GAP = 8;
   const faultsTop = OVER + AXIS, nodesTop = faultsTop + FAULT * kinds.length + GAP;
   const clientsTop = nodesTop + NODE * nodes.length + GAP, height = clientsTop + LANE * lanes.length + 4;
   const nodeY = (name) => nodesTop + NODE * (nodes.indexOf(name) + 0.5);
@@ -88,7 +90,7 @@
   const timeAt = (px) => from + ((px - left) / (width - left)) * (to - from);
 
   function show(a, b) {
-    const span = Math.min(end, Math.max(20, b - a));
+    const span = Math.min(end, Math.max(run.event ? 4 * run.event : 20, b - a));
     from = Math.min(Math.max(0, a), end - span);
     to = from + span;
     paint();
@@ -116,12 +118,13 @@
   const step = ([f, key, what]) => `${f} ${key}${what === null ? "" : ` ${JSON.stringify(what)}`}`;
   const text = (i) => {
     const f = words[ops.f[i]], asks = words[ops.asked[i]], answer = words[ops.answer[i]];
-    const pair = f === "cas" && value(asks), steps = f === "txn" && value(answer || asks);
+    const pair = f === "cas" && value(asks), steps = f === "txn" && (value(answer) || value(asks));
     if (Array.isArray(pair) && pair.length === 2 && !answer) return `cas ${pair.map((one) => JSON.stringify(one)).join(" to ")}`;
-    if (Array.isArray(steps) && steps.every((one) => Array.isArray(one) && one.length === 3)) return steps.map(step).join(", ");
+    if (Array.isArray(steps) && steps.every((one) => Array.isArray(one) && one.length === 3))
+      return steps.map(step).join(", ") + (answer && !value(answer) ? ` \u2192 ${answer}` : "");
     return f + (asks ? ` ${asks}` : "") + (answer ? ` \u2192 ${answer}` : "");
   };
-  const seconds = (t, digits) => `${(t / 1e6).toFixed(digits)} s`;
+  const seconds = (t, digits) => (run.event ? `event ${Math.round(t / run.event)}` : `${(t / 1e6).toFixed(digits)} s`);
 
   function draw() {
     const ratio = window.devicePixelRatio || 1;
@@ -177,7 +180,7 @@
     pen.lineWidth = 1;
   }
   function axis() {
-    const wanted = ((to - from) / (width - left)) * 90, unit = 10 ** Math.floor(Math.log10(wanted));
+    const wanted = Math.max(run.event, ((to - from) / (width - left)) * 90), unit = 10 ** Math.floor(Math.log10(wanted));
     const step = [1, 2, 5, 10].map((n) => n * unit).find((n) => n >= wanted);
     const digits = Math.max(0, 6 - Math.floor(Math.log10(step) + 1e-9));
     for (let t = Math.ceil(from / step) * step; t <= to; t += step) {
@@ -187,14 +190,15 @@
     }
   }
   function faults() {
-    for (const [kind, start, stop, , shade] of run.faults) {
+    for (const [kind, start, stop, effect, shade] of run.faults) {
       if (stop < from || start > to) continue;
       const a = Math.max(left, x(start)), wide = Math.max(1, Math.min(width, x(stop)) - a);
       pen.fillStyle = shade;
       pen.globalAlpha = 0.16;
       pen.fillRect(a, nodesTop, wide, height);
       pen.globalAlpha = 1;
-      pen.fillRect(a, faultsTop + FAULT * kinds.indexOf(kind) + 1, wide, FAULT - 3);
+      pen.fillRect(a, faultsTop + FAULT * kinds.indexOf(kind) + 1, wide, FAULT - 2);
+      if (wide > 60) label(effect, a + 4, faultsTop + FAULT * (kinds.indexOf(kind) + 0.5), wide - 8, "#111111");
     }
   }
   function leaders() {
@@ -212,7 +216,7 @@
     for (const [node, start, stop, term] of run.reigns) {
       const a = Math.max(left, x(start)), wide = Math.min(width, x(stop)) - a;
       if (wide < 12) continue;
-      const forms = term === null ? ["leads"] : [`leads, term ${term}`, `term ${term}`, `${term}`];
+      const forms = term === null ? ["leader"] : [`leader, term ${term}`, `term ${term}`, `${term}`];
       const said = forms.find((one) => one.length * 5.8 + 6 <= wide) || "";
       pen.fillStyle = colours.lead;
       pen.fillRect(a, nodeY(node) - 6, Math.min(wide, said.length * 5.8 + 8), 12);
@@ -302,21 +306,22 @@
     pen.fillStyle = colours.ink;
     kinds.forEach((kind, n) => label(kind, 2, faultsTop + FAULT * (n + 0.5), left - 6, colours.soft));
     nodes.forEach((name) => label(name, 2, nodeY(name), left - 6, colours.ink));
-    clients.forEach((c, n) => label(`client ${c}`, 2, clientsTop + LANE * (n + 0.5), left - 6, colours.ink));
+    clients.forEach((c, n) => label(`${LANE_NAME} ${c}`, 2, clientsTop + LANE * (n + 0.5), left - 6, colours.ink));
   }
 
   // -- telling about one thing --------------------------------------------------------------------------------------
   function describe(i) {
     const key = keys[ops.key[i]], node = words[ops.node[i]], error = words[ops.error[i]];
-    const back = ops.took[i] < 0 ? "never returned" : `returned ${seconds(until[i], 6)} (${(ops.took[i] / 1000).toFixed(3)} ms)`;
+    const latency = run.event ? "" : ` (${(ops.took[i] / 1000).toFixed(3)} ms)`;
+    const back = ops.took[i] < 0 ? "never returned" : `returned at ${seconds(until[i], 6)}${latency}`;
     const lines = [
-      `${text(i)}${key ? ` of key ${plain(key)}` : ""}`,
-      `called ${seconds(ops.call[i], 6)}, ${back}`,
+      `${text(i)}${key ? ` on key ${plain(key)}` : ""}`,
+      `called at ${seconds(ops.call[i], 6)}, ${back}`,
       SAID[ops.outcome[i]] + (error && error !== "mismatch" ? ` (${error})` : ""),
-      `process ${ops.process[i]}${node ? `, answered by ${node}` : ""}, [${ops.from[i]}]`,
+      `process ${ops.process[i]}${node ? `, node ${node}` : ""}, [${ops.from[i]}]`,
     ];
-    const last = seenBefore(i);
-    if (last >= 0) lines.push(`before it: ${brief(last).slice(0, 60)} (process ${ops.process[last]})`);
+    const last = key || keys.length === 1 ? seenBefore(i) : -1;
+    if (last >= 0) lines.push(`previous on this key: ${brief(last).slice(0, 60)} (process ${ops.process[last]})`);
     return lines.join("\n");
   }
   /** What was known of the object: of the answers that were there before the call, the one that was asked for last. */
@@ -353,7 +358,7 @@
       }
       const node = nodes[Math.floor((py - nodesTop) / NODE)];
       const reign = run.reigns.find((r) => r[0] === node && r[1] - near <= t && t <= r[2] + near);
-      return reign ? `${node} leads${reign[3] === null ? "" : ` term ${reign[3]}`}\n${seconds(reign[1], 3)} to ${seconds(reign[2], 3)}` : "";
+      return reign ? `${node} is leader${reign[3] === null ? "" : ` in term ${reign[3]}`}\n${seconds(reign[1], 3)} to ${seconds(reign[2], 3)}` : "";
     }
     const kind = kinds[Math.floor((py - faultsTop) / FAULT)];
     const fault = run.faults.find((f) => f[0] === kind && f[1] - near <= t && t <= f[2] + near);

@@ -1,6 +1,7 @@
 """Counterexamples as pictures: sound text, everything in it, and the same each time."""
 
 import random
+from itertools import pairwise
 from xml.etree import ElementTree as ET
 
 import pytest
@@ -101,6 +102,8 @@ def test_any_figure_is_sound(seed):
     said = "".join(text.text for text in root.iter() if text.tag.endswith("text"))
     assert all(box.text in said for box in boxes), "what was asked and answered is there, whole"
     assert drawing.dot(figure).count("->") >= len(arrows)
+    assert len(root.findall("{*}polyline")) >= len(arrows)
+    assert crossed_boxes(root) == []
 
 
 def test_the_command_draws(tmp_path, capsys):
@@ -114,3 +117,23 @@ def test_the_command_draws(tmp_path, capsys):
         assert (tmp_path / name).stat().st_size > 200
     assert main(["check", str(history), "--model", "register", "--drawing", str(tmp_path / "why.png")]) == 254
     assert "ends in .svg, .dot, .graphml" in capsys.readouterr().err
+
+
+def crossed_boxes(root):
+    """Return the boxes whose interior an arrow enters."""
+    boxes = [
+        [float(rect.get(name)) for name in ("x", "y", "width", "height")]
+        for rect in root.findall("{*}rect")
+        if rect.get("rx")
+    ]
+    lines = [
+        [tuple(map(float, point.split(","))) for point in line.get("points").split()]
+        for line in root.findall("{*}polyline")
+    ]
+    return [
+        (x, y)
+        for x, y, width, height in boxes
+        for points in lines
+        for (x1, y1), (x2, y2) in pairwise(points)
+        if max(x1, x2) > x and min(x1, x2) < x + width and max(y1, y2) > y and min(y1, y2) < y + height
+    ]

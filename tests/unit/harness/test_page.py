@@ -17,6 +17,7 @@ from splitbrain.harness.archive.packing import pack
 from splitbrain.harness.config import Config
 from splitbrain.harness.page import charts, nodes, operations, words
 from splitbrain.harness.subjects.single_run import run
+from tests.support import etcd_reports
 from tests.tiers import failing_plan
 
 MS = 1_000_000
@@ -83,7 +84,7 @@ def test_a_history_that_was_changed_has_no_verdict(tmp_path, capsys, is_packed):
         Config(seed=1, time_limit_s=2.0, rate_hz=50.0, faults=()), store_in=tmp_path / "my runs"
     ).directory
     assert cli.main(["report", str(run_dir)]) == 0
-    assert "could have come from a correct system" in (run_dir / "report.html").read_text()
+    assert "No check found a violation" in (run_dir / "report.html").read_text()
 
     file = run_dir / "history.jsonl"
     lines = file.read_text().splitlines(keepends=True)
@@ -96,15 +97,15 @@ def test_a_history_that_was_changed_has_no_verdict(tmp_path, capsys, is_packed):
     assert cli.main(["report", str(run_dir)]) == 254
     out, err = capsys.readouterr()
     assert out == f"{run_dir / 'report.html'}\n"
-    assert "this is not the history that was judged" in err
+    assert "it was modified after the run" in err
     assert f"`splitbrain check '{run_dir}'`" in err
     text = (run_dir / "report.html").read_text()
     assert "<h1>unknown</h1>" in text
-    assert "This is not the history that was judged" in text
+    assert "The history was modified after it was checked" in text
     assert f"splitbrain check '{run_dir}'" in Seen(text).said
-    assert "could have come from a correct system" not in text
+    assert "No check found a violation" not in text
     assert cli.main(["store", "show", str(run_dir)]) == 0
-    assert "this is not the history that was judged" in capsys.readouterr().out
+    assert "it was modified after the run" in capsys.readouterr().out
     assert cli.main(["check", str(run_dir)]) == 1
 
 
@@ -126,7 +127,7 @@ def test_what_nodes_did_wrong_is_told_on_the_clock_of_the_run_with_who_led(tmp_p
     results = json.loads((found.directory / "results.json").read_text())
     seen = Seen((found.directory / "report.html").read_text())
     assert re.search(rf"Equal States: .* seen at {results['wrong_s']:.3f} s", seen.said)
-    _, _, led = seen.said.partition("Who led until then")
+    _, _, led = seen.said.partition("Leaders before the failure")
     assert re.search(r"n\dterm 1", led)
 
 
@@ -183,7 +184,7 @@ def test_a_run_that_was_killed_is_shown_as_far_as_it_got(failed, tmp_path):
     history(tmp_path / "history.jsonl", 10, end=b'{"index":20,"time')
     seen = Seen(page.page_of(tmp_path))
     assert "operations so far10" in seen.said
-    assert "the run is not over, or was cut short" in seen.said.lower()
+    assert "the run is still going or was interrupted" in seen.said.lower()
 
 
 def test_what_is_no_run_is_refused(tmp_path, capsys):
@@ -220,7 +221,7 @@ def test_operations_are_named_where_they_are_mentioned():
         "  [1] cannot be, after [7..9], for r k [1]",
     ]
     text = words.told(lines, {7: words.Known("read -> 5", "n2"), 1: words.Known("", "n4")})
-    assert "by n4" in text
+    assert "on n4" in text
     assert "<b>read -&gt; 5</b> [7..9]" in text
     assert "<b>write &lt;b&gt;</b> [1]" in text
     # A list is no operation where no table names its number.
@@ -257,3 +258,128 @@ def test_a_value_that_only_a_refused_operation_wrote_is_not_called_the_initial_o
     assert "initial value is 6" not in said
     assert "6 is the initial value" not in said
     assert verdict.figure.summary
+
+
+def test_every_violated_check_has_evidence(failed):
+    text = page.page_of(failed.directory)
+    assert '<div class="words"></div>' not in text
+    assert "saw revision" in Seen(text).said.partition("The revisions check: violated")[2]
+
+
+def test_a_partition_says_who_is_cut_off_and_fault_counts_agree(failed, tmp_path):
+    shutil.copytree(failed.directory, tmp_path / "run")
+    file = tmp_path / "run" / "results.json"
+    results = json.loads(file.read_text())
+    partition = results["fault_events"][0] | {
+        "kind": "partition",
+        "description": "partition leader: n2 | n4 n5",
+        "start_s": 0.0,
+        "stop_s": None,
+    }
+    events = [partition, partition | {"set_off": 3}, partition | {"start_s": None}]
+    file.write_text(json.dumps(results | {"fault_events": events, "faults": 2}))
+    text = page.page_of(tmp_path / "run")
+    said = Seen(text).said
+    assert "faults injected2" in said
+    assert "2 faults injected, 1 more planned but not injected" in said
+    assert "n2 is cut off from n4, n5" in said.partition("Faults active at the failure")[2][:80]
+    assert "n2 is cut off from n4, n5" in data_of(text)["faults"][0][3]
+
+
+def test_the_latency_axis_has_a_label_for_each_power_of_ten():
+    slots = operations.Slots()
+    slots.add(0, operations.OK, 2_000)
+    slots.add(100_000, operations.OK, 2_000_000)
+    labels = [text.text for text in ET.fromstring(charts.draw(slots, [], 0.2)).findall("{*}text")]
+    assert labels[1:6] == ["1 ms", "10 ms", "100 ms", "1 s", "10 s"]
+
+
+def test_check_draws_the_failure_of_a_run_with_several_violated_checks(failed, tmp_path):
+    assert cli.main(["check", str(failed.directory), "--drawing", str(tmp_path / "why.svg")]) == 1
+    assert "read -&gt; 6" in (tmp_path / "why.svg").read_text()
+
+
+def test_options_of_a_history_are_refused_for_a_run(failed, capsys):
+    assert cli.main(["report", str(failed.directory), "--model", "register"]) == 254
+    assert "--model is for a history" in capsys.readouterr().err
+
+
+JEPSEN = """
+{:process 0, :type :invoke, :f :write, :value "<img>", :time 1000000000}
+{:process 0, :type :ok, :f :write, :value "<img>", :time 1100000000}
+{:process :nemesis, :type :info, :f :start, :value nil, :time 1200000000}
+{:process :nemesis, :type :info, :f :start, :value [:isolated {"a" #{"b" "c"}, "b" #{"a"}, "c" #{"a"}}], :time 1250000000}
+{:process 1, :type :invoke, :f :write, :value 2, :time 1300000000}
+{:process 1, :type :ok, :f :write, :value 2, :time 1400000000}
+{:process 0, :type :invoke, :f :read, :value nil, :time 1500000000}
+{:process 0, :type :ok, :f :read, :value "<img>", :time 1600000000}
+{:process :nemesis, :type :info, :f :stop, :value nil, :time 1700000000}
+{:process :nemesis, :type :info, :f :stop, :value :network-healed, :time 1750000000}
+"""  # noqa: E501 - an operation is one line
+
+
+def test_a_jepsen_history_gets_a_page_with_its_counterexample_and_faults(tmp_path, capsys):
+    file = tmp_path / "history.edn"
+    file.write_text(JEPSEN)
+    assert cli.main(["report", str(file)]) == 0
+    assert capsys.readouterr().out == f"{tmp_path / 'history.report.html'}\n"
+    text = (tmp_path / "history.report.html").read_text()
+    seen, drawn = Seen(text), data_of(text)
+    assert "<h1>invalid</h1>" in text
+    assert "img" not in {tag for tag, _ in seen.tags}
+    assert "a is cut off from b, c" in seen.said
+    assert [fault[:3] for fault in drawn["faults"]] == [["nemesis", 200_000, 700_000]]
+    assert drawn["ops"]["call"] == [0, 300_000, 500_000]
+    assert (drawn["marked"], drawn["wrong"]) == ([0, 4, 6], 600_000)
+
+    assert cli.main(["check", str(file), "--report", str(tmp_path / "other.html")]) == 1
+    assert (tmp_path / "other.html").read_text() == text
+    assert cli.main(["check", str(file), "--report", str(file)]) == 254
+    assert file.read_text() == JEPSEN
+    assert cli.main(["report", str(tmp_path)]) == 0
+    assert "<h1>invalid</h1>" in (tmp_path / "report.html").read_text()
+
+
+def test_a_history_without_times_is_shown_by_its_events(tmp_path):
+    file = tmp_path / "history.edn"
+    file.write_text(re.sub(r", :time \d+", "", JEPSEN).replace(':read, :value "<img>"', ":read, :value 2"))
+    assert cli.main(["check", str(file), "--report"]) == 0
+    text = (tmp_path / "history.report.html").read_text()
+    drawn = data_of(text)
+    assert [call // drawn["event"] for call in drawn["ops"]["call"]] == [0, 4, 6]
+    assert "Checks that passed" in text
+    assert "Latency" not in Seen(text).said
+
+
+def test_the_drawn_cycle_is_the_first_one_in_the_text(tmp_path):
+    """The first cycle to be found has three transactions, and the text explains the shorter, later one."""
+    transactions = [
+        [["append", "a", 1], ["r", "c", [1]]],
+        [["append", "b", 1], ["r", "a", [1]]],
+        [["append", "c", 1], ["r", "b", [1]]],
+        [["append", "x", 1], ["r", "y", [1]]],
+        [["append", "y", 1], ["r", "x", [1]]],
+    ]
+    lines = [
+        Op(5 * phase + process, 0, process, kind, "txn", value=value)
+        for phase, kind in enumerate(("invoke", "ok"))
+        for process, value in enumerate(transactions)
+    ]
+    file = tmp_path / "h.jsonl"
+    file.write_bytes(b"".join(map(encode_op, lines)))
+    assert cli.main(["report", str(file), "--checker", "list-append:model=serializable"]) == 0
+    text = (tmp_path / "h.report.html").read_text()
+    explained = re.findall(r'(T\d) = <a class="op" href="#time" data-op="(\d+)"', text)
+    assert sorted(re.findall(r">(T\d) \[(\d+)\]</text>", text)) == explained == [("T1", "3"), ("T2", "4")]
+
+
+def test_an_etcd_report_gets_a_page_whose_many_processes_share_lanes(tmp_path):
+    operations_, watches = etcd_reports.generate(0, length=120, timeouts=0.3)
+    del watches[0]["Responses"][1]
+    assert cli.main(["check", str(etcd_reports.write(tmp_path, operations_, watches)), "--report"]) == 1
+    text = (tmp_path / "report.html").read_text()
+    drawn = data_of(text)
+    assert "never received" in Seen(text).said
+    assert len(drawn["marked"]) == 2
+    assert "watch /k/* from revision 2" in drawn["words"]
+    assert len({lane for _, lane in drawn["packed"]}) < len(drawn["packed"]) / 2
