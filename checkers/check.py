@@ -29,7 +29,7 @@ from splitbrain.checkers.history import CheckerCall, CheckerCallError, History, 
 from splitbrain.checkers.linear import Budget, check_linearizable
 from splitbrain.checkers.linear.check import tells_revisions
 from splitbrain.checkers.linear.problem import now_s
-from splitbrain.checkers.models import MODELS, Model, Register, model_by_name, uses_of
+from splitbrain.checkers.models import MODELS, Model, Register, StringKv, model_by_name, uses_of
 from splitbrain.checkers.models.vetted import vetted
 from splitbrain.checkers.own_checker import given_checker, is_own
 from splitbrain.checkers.own_code import absolute, is_place, made
@@ -37,6 +37,7 @@ from splitbrain.checkers.recorded import compared_with_test, said_of_the_run
 from splitbrain.checkers.synonyms import empty_as_absent, in_terms_of
 from splitbrain.checkers.touching import apart
 from splitbrain.checkers.usage import NOTHING_ANSWERED, UnusedPart, notes_on, refusal, settle, unused_parts
+from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import Verdict, merge
 
 
@@ -210,12 +211,25 @@ def _by_target(history: History, target: Any, request: _Request) -> Judged:
 
 
 def _parts_unused_by(judged: Judged) -> list[UnusedPart]:
+    """The arguments and results that the model left out.
+
+    Raises:
+        AmbiguousHistoryError: an append returns a string, which shows the state.
+    """
     uses = None if judged.model is None else uses_of(judged.model)
     if uses is None or judged.history is None:
         return []
     # No model uses more of a register's operations, so a long history is not searched for the sake of a note.
     is_long_register = isinstance(judged.model, Register) and len(judged.history) > RIVAL_LINES_MAX
-    return [] if is_long_register else unused_parts(judged.history, uses)
+    parts = [] if is_long_register else unused_parts(judged.history, uses)
+    for part in parts if judged.verdicts[0].valid == "valid" else ():
+        if isinstance(judged.model, StringKv) and part.op.f == "append" and isinstance(part.op.value, str):
+            raise refusal(
+                judged.history,
+                f"no model checks {part.subject}, which could change the verdict: write a model of your own, or give "
+                "--field ignore=results",
+            )
+    return parts
 
 
 def _note_on(parts: Sequence[UnusedPart]) -> tuple[str, ...]:
@@ -277,7 +291,7 @@ def _by_choice(history: History, choice: Choice, request: _Request, *, is_brief:
     """
     if choice.target == "kv":
         history = empty_as_absent(history)
-    judged = _decided(history, choice, request)
+    judged = _with_initial_of_test(history, choice, _decided(history, choice, request), request)
     verdict = as_known(judged.verdicts[0], history)
     rivals = [
         rival
@@ -301,6 +315,29 @@ def _by_choice(history: History, choice: Choice, request: _Request, *, is_brief:
             judged, verdicts=[compared_with_test(as_known(judged.verdicts[0], history), choice.test)]
         )
     return judged.noting(_note_on(_parts_unused_by(judged)))
+
+
+def _with_initial_of_test(history: History, choice: Choice, judged: Judged, request: _Request) -> Judged:
+    """Jepsen does not store a register's initial value. If Knossos passed the run, it is the value never written."""
+    test = choice.test
+    if (
+        judged.verdicts[0].valid != "invalid"
+        or not isinstance(judged.model, Register)
+        or history.initial is not None
+    ):
+        return judged
+    if test is None or not test.reports("knossos.model") or test.recorded()[0] != "valid":
+        return judged
+    from splitbrain.checkers.hints import other_initial  # noqa: PLC0415 - only for these
+
+    started = history.with_lines(history.lines)
+    started.initial = other_initial(judged.history or history, judged.model)
+    if started.initial is None:
+        return judged
+    note = (
+        f"checked with --initial {show(started.initial, 40)}, which is never written: Knossos passed this run"
+    )
+    return _decided(started, choice, request).noting([note])
 
 
 def _validity_with(history: History, rival: Rival, request: _Request) -> str | None:

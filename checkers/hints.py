@@ -38,7 +38,8 @@ def hints(history: History, model: Model | None) -> tuple[str, ...]:
     calls = calls_of(history)
     found = [*_read_though_failed(calls, bare=history.bare_mismatch)]
     if model is not None and history.initial is None:
-        found += _other_initial(history, model)
+        initial = other_initial(history, model)
+        found += [] if initial is None else [_on_initial(initial)]
     elif history.initial is None:
         found += _other_initial_of_transactions(history, calls)
     return tuple(found)
@@ -122,12 +123,16 @@ def _first_writers(
     return writers
 
 
-def _other_initial(history: History, model: Model) -> Iterator[str]:
-    """An initial value with which the history would be valid: the one that was read and that nobody wrote."""
+def _on_initial(value: Any) -> str:
+    return f"with --initial {show(value, _CHARS)} the history is valid: nobody wrote that value"
+
+
+def other_initial(history: History, model: Model) -> Any:
+    """An initial value with which the history would be valid: the one that was read and never written, or None."""
     operations = history.operations
     codes = [register_code(model, operation) for operation in operations[:1]]
     if not codes or codes[0] is None or model.initial() is not None:
-        return
+        return None
     written = {hashable(operation.argument) for operation in operations if operation.f not in _READS}
     written |= {o.argument[1] for o in operations if o.f == "cas" and isinstance(o.argument, tuple)}
     read = (o.result for o in operations if o.f in _READS and o.status == "ok" and o.result is not None)
@@ -137,10 +142,10 @@ def _other_initial(history: History, model: Model) -> Iterator[str]:
         strange or [value for value in dict.fromkeys(expected) if value not in written][:1]
     )
     if len(candidates) != 1 or candidates[0] is None:
-        return
+        return None
     other = model_by_name(model.name, candidates[0])
-    if check_linearizable(history, other, budget=Budget(seconds=_SECONDS), explain=False).valid == "valid":
-        yield f"with --initial {show(candidates[0], _CHARS)} the history is valid: nobody wrote that value"
+    verdict = check_linearizable(history, other, budget=Budget(seconds=_SECONDS), explain=False)
+    return candidates[0] if verdict.valid == "valid" else None
 
 
 def _other_initial_of_transactions(history: History, calls: Sequence[Call]) -> Iterator[str]:
@@ -156,4 +161,4 @@ def _other_initial_of_transactions(history: History, calls: Sequence[Call]) -> I
     other = history.with_lines(history.lines)
     other.initial = strange.pop()
     if check_rw_register(other).valid == "valid":
-        yield f"with --initial {show(other.initial, _CHARS)} the history is valid: nobody wrote that value"
+        yield _on_initial(other.initial)

@@ -63,7 +63,8 @@ class UnusedPart:
 def unused_parts(history: History, uses: Mapping[str, Use]) -> list[UnusedPart]:
     """Find the arguments and results that carry information and that `uses` does not declare.
 
-    A result that repeats its argument carries none. Neither does a constant, unless it is a result above 1.
+    A result that repeats its argument carries none. Neither does a constant, unless it is more than an
+    acknowledgment.
     """
     without_argument = {f for f, use in uses.items() if Use.ARGUMENT not in use}
     without_result = {f for f, use in uses.items() if Use.RESULT not in use}
@@ -84,11 +85,16 @@ def unused_parts(history: History, uses: Mapping[str, Use]) -> list[UnusedPart]:
             parts.setdefault("arguments", UnusedPart("arguments", invocation))
         if op.f in without_result and op.value is not None:
             result = _ECHO if is_echo else op.value
-            if first_values.setdefault(("results", op.f), result) != result or (
-                type(result) is int and result > 1
-            ):
+            if first_values.setdefault(("results", op.f), result) != result or _is_substantial(op.f, result):
                 parts.setdefault("results", UnusedPart("results", op))
     return [part for name, part in parts.items() if name not in history.ignored]
+
+
+def _is_substantial(f: str, result: object) -> bool:
+    """Whether a result is more than an acknowledgment, even if it is the only one."""
+    if isinstance(result, str):
+        return f == "append" and result.lower().lstrip(":") not in {"", "ok"}
+    return type(result) is int and result > 1
 
 
 #: Stands for a result that repeats its argument.

@@ -4,14 +4,12 @@ Rules of this module
     1. The user's mapping decides first (`checkers.formats.fields`).
     2. A field is applied without a mapping only if its name or all of its values say what it is: ``ok: false``,
        ``rc: "timeout"``, ``found: false``, ``:final? true``, the version in the input of a put. A note says so.
-    3. Every other field is unused. If it has the shape of an outcome, an answer or a key, the mappings that would read
-       it as one go with it, and `checkers.usage` tries them.
+    3. Every other field is unused (`checkers.formats.unused_fields`).
     4. An outcome field only changes completions that are ``ok`` so far.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
@@ -20,9 +18,21 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.calls import hashable
 from splitbrain.checkers.formats import vocabulary
+from splitbrain.checkers.formats.field_table import (
+    CONDITIONAL,
+    EMPTY,
+    RESULT_NAMES,
+    TAKERS,
+    Columns,
+    FieldTable,
+    is_keyed_result,
+    outcome_of_code,
+    outcome_of_flag,
+)
 from splitbrain.checkers.formats.fields import EXTRA_ROLES, MEANINGS, RESERVED, FieldMapping, Source, word
 from splitbrain.checkers.formats.positions import Where
-from splitbrain.checkers.formats.records import READS, is_client
+from splitbrain.checkers.formats.records import READS
+from splitbrain.checkers.formats.unused_fields import UnusedFields
 from splitbrain.checkers.formats.vocabulary import (
     ACKNOWLEDGED,
     OPERATIONS,
@@ -35,19 +45,8 @@ from splitbrain.checkers.history import HistoryError, Op, Unused
 from splitbrain.checkers.usage import EITHER, VALID, field_options
 from splitbrain.checkers.values import freeze, show
 
-#: For each field, its value on each line; None where the line has none.
-Columns = Mapping[str, Sequence[Any]]
-
 EXTRA_FIELDS_MAX = 256
 VERSIONED_PUT = "versioned-put"
-#: Names of the answer that may hold an outcome instead.
-RESULT_NAMES = ("result", "output", "response")
-
-_EMPTY = (None, "", 0)
-_CODES = 8
-_CONDITIONAL = frozenset({"cas", "acquire", "lock"})
-_CODE_NAMES = frozenset({*RESULT_NAMES, "status", "state", "outcome", "code", "rc", "ret", "res"})
-_TAKERS = READS | {"dequeue", "pop", "generate", "contains", "drain"}
 
 
 class Interpretation(NamedTuple):
@@ -90,45 +89,30 @@ def interpret(
     Raises:
         HistoryError: a mapped field has a value that does not fit its role.
     """
-    is_odd = any(op.type == "ok" and (op.error is not None or op.value is False) for op in lines)
+    is_odd = any(
+        (op.error is not None or op.value is False)
+        if op.type == "ok"
+        else op.value is None and op.f in WRITES
+        for op in lines
+    )
     if not columns and not is_odd:
         return Interpretation(lines)
     fields = _Fields(lines, columns, source, where, is_whole=is_whole)
     fields.apply_mapping(mapping)
     fields.apply_certain()
-    return Interpretation(fields.lines, tuple(fields.notes), (*fields.doubts, *fields.unused()))
+    rest = UnusedFields(fields.lines, fields.columns, where, is_whole=is_whole)
+    return Interpretation(fields.lines, tuple(fields.notes), (*fields.doubts, *rest.unused()))
 
 
-def could_matter(name: str, value: Any, op: Op) -> bool:
-    """Whether one extra field could change a verdict, for a reader that sees a single line."""
-    if vocabulary.is_annotation(name):
-        return False
-    if op.type == "invoke":
-        is_version = leaf(name).endswith("version") and op.f in WRITES
-        return (
-            is_version
-            or (op.key is None and vocabulary.is_key_name(name))
-            or (op.f in WRITES and op.value is None)
-        )
-    if op.type != "ok" or value in (op.value, ""):
-        return False
-    if isinstance(value, bool):
-        is_known = vocabulary.flag_outcome(name) is not None or vocabulary.is_found_flag(name)
-        return not is_known or _flag_outcome(name, value) != "ok"
-    outcome = _plain_outcome(name, value)
-    if outcome is not None:
-        return outcome != "ok"
-    is_answer = op.f in READS and (op.value is None or leaf(name) in RESULT_NAMES)
-    is_code = op.f not in READS and isinstance(value, str | int) and leaf(name) in _CODE_NAMES
-    return is_answer or is_code or (vocabulary.is_error_name(name) and value not in _EMPTY)
-
-
-class _Fields:
+class _Fields(FieldTable):
     def __init__(
         self, lines: Sequence[Op], columns: Columns, source: str, where: Where, *, is_whole: bool
     ) -> None:
-        self.lines = list(lines)
-        self.source, self.where, self.is_whole = source, where, is_whole
+        flagged = {
+            name.removeprefix(RESERVED): _with_booleans(name, column) for name, column in columns.items()
+        }
+        super().__init__(lines, flagged, where, is_whole=is_whole)
+        self.source = source
         self.notes: list[str] = []
         self.doubts: list[Unused] = []
         self.version: Sequence[Any] | None = None
@@ -136,17 +120,9 @@ class _Fields:
         self.absences: list[Sequence[Any]] = []
         #: The outcomes by the user's mapping. They are applied with the others, since an unknown one goes first.
         self.mapped: dict[str, dict[int, str]] = {}
-        self.clients = [place for place, op in enumerate(lines) if is_client(op)]
-        self._ok = self.clients
-        self.columns = {name.removeprefix(RESERVED): column for name, column in columns.items()}
         errors = [op.error if op.type == "ok" and outcome_of(op.error) != "ok" else None for op in lines]
         if any(errors):
             self.columns.setdefault("error", errors)
-
-    def _answered(self) -> list[int]:
-        lines = self.lines
-        self._ok = [place for place in self._ok if lines[place].type == "ok"]
-        return self._ok
 
     @cached_property
     def _written(self) -> set[Hashable]:
@@ -154,16 +130,13 @@ class _Fields:
         values = (self.lines[place].value for place in self.clients if self.lines[place].type == "invoke")
         return {hashable(value[-1] if isinstance(value, list) and value else value) for value in values}
 
-    def _subject(self, name: str, place: int) -> str:
-        return f"the field {name} ({show(freeze(self.columns[name][place]), 30)} on {self.where(place)})"
-
-    # -- the user's mapping -------------------------------------------------------------------------------------
-
     def apply_mapping(self, mapping: FieldMapping) -> None:
         """Rule 1."""
         sources = [one for one in mapping.sources if one.role in EXTRA_ROLES]
         setters = {
             "key": self._set_key,
+            "argument": self._set_argument,
+            "old": self._set_old,
             "result": self._set_result,
             "error": self._set_error,
             "found": self.absences.append,
@@ -186,16 +159,16 @@ class _Fields:
 
     def _mapped_outcomes(self, source: Source, column: Sequence[Any]) -> dict[int, str]:
         outcomes = {}
-        for place in self._answered():
+        for place in self.answered():
             value = source.translate(column[place])
             if isinstance(value, bool):
-                outcome: str | None = _flag_outcome(source.path, value)
+                outcome: str | None = outcome_of_flag(source.path, value)
             elif value == "fail" and column[place] is False:
                 outcome = "refused"
-            elif value == "mismatch" and column[place] is False and self._is_about_conditions(column):
-                outcome = value if self.lines[place].f in _CONDITIONAL else "ok"
+            elif value == "mismatch" and column[place] is False and self.is_about_conditions(column):
+                outcome = value if self.lines[place].f in CONDITIONAL else "ok"
             else:
-                outcome = value if value in MEANINGS else _plain_outcome(source.path, value)
+                outcome = value if value in MEANINGS else outcome_of_code(source.path, value)
             if outcome is None:
                 raise HistoryError(
                     f"{self.source}: {self.where(place)} has the {source.path} {show(freeze(value), 40)}, which is not "
@@ -203,17 +176,6 @@ class _Fields:
                 )
             outcomes[place] = outcome
         return outcomes
-
-    def _is_about_conditions(self, column: Sequence[Any]) -> bool:
-        """Whether a flag is true only on conditional operations. Go writes it as false on all others."""
-        places = [place for place in self._answered() if isinstance(column[place], bool)]
-        others = [place for place in places if self.lines[place].f not in _CONDITIONAL]
-        is_filler = len(others) == sum(self.lines[place].f not in _CONDITIONAL for place in self._answered())
-        return (
-            len(others) < len(places)
-            and (is_filler or not others)
-            and not any(column[place] for place in others)
-        )
 
     def _set_outcomes(self, name: str, outcomes: Mapping[int, str]) -> None:
         """Rule 4. A ``refused`` cas compared its value, unless plain writes are refused in the same way."""
@@ -238,20 +200,61 @@ class _Fields:
                 )
 
     def _set_key(self, column: Sequence[Any]) -> None:
-        for place in self.clients:
-            if column[place] is not None:
+        """Set the key, or qualify the one that an operation has."""
+        if all(self.lines[place].type != "invoke" for place in self.clients):
+            for place in self.clients:
                 self.lines[place] = replace(self.lines[place], key=column[place])
+            return
+        for place in self.clients:
+            op, key = self.lines[place], column[place]
+            if op.type == "invoke" and key is not None:
+                self.lines[place] = replace(op, key=key if op.key is None else [key, op.key])
+            elif op.type != "invoke":  # a completion may leave its key out
+                self.lines[place] = replace(op, key=None)
+
+    def _pairs(self) -> Iterator[tuple[int, int | None]]:
+        """Yield the places of each invocation and its completion, as far as the order of the file tells."""
+        running: dict[int | str, int] = {}
+        for place in self.clients:
+            op = self.lines[place]
+            invoked = running.pop(op.process, None)
+            if invoked is not None:
+                yield invoked, None if op.type == "invoke" else place
+            if op.type == "invoke":
+                running[op.process] = place
+        yield from ((invoked, None) for invoked in running.values())
+
+    def _set_argument(self, column: Sequence[Any]) -> None:
+        for place in self.clients:
+            op = self.lines[place]
+            if op.type == "invoke" and op.f not in READS and column[place] is not None:
+                self.lines[place] = replace(op, value=column[place])
+
+    def _set_old(self, column: Sequence[Any]) -> None:
+        """Complete the pair of a cas, and make a cas of a write that expects a value."""
+        news = next((self.columns.pop(name) for name in ("new", "to") if name in self.columns), None)
+        for invoked, completed in self._pairs():
+            op, old = self.lines[invoked], column[invoked]
+            if op.f == "cas" or (op.f in WRITES and old not in (None, "")):
+                is_pair = op.f == "cas" and isinstance(op.value, list) and len(op.value) == 2
+                new = news[invoked] if news is not None else op.value[1] if is_pair else op.value
+                self.lines[invoked] = replace(op, f="cas", value=[old, new])
+                if completed is not None:
+                    answer = self.lines[completed]
+                    self.lines[completed] = replace(
+                        answer, f="cas", value=answer.value is not False and [old, new]
+                    )
 
     def _set_result(self, column: Sequence[Any]) -> None:
-        for place in self._answered():
+        for place in self.answered():
             if column[place] is not None or self.lines[place].f in READS:
                 self.lines[place] = _with_result(self.lines[place], column[place])
 
     def _set_error(self, column: Sequence[Any]) -> None:
         found: list[bool | None] = [None] * len(column)
-        for place in self._answered():
+        for place in self.answered():
             error, op = column[place], self.lines[place]
-            if error in _EMPTY or outcome_of(error) == "ok":
+            if error in EMPTY or outcome_of(error) == "ok":
                 continue
             if op.f in READS and outcome_of(error) == "absent":
                 found[place] = False
@@ -260,9 +263,12 @@ class _Fields:
         self.absences.append(found)
 
     def _set_found(self, column: Sequence[Any]) -> None:
-        for place in self._answered():
-            if self.lines[place].f in READS and word(column[place]) in {"false", "0"}:
-                self.lines[place] = _with_result(self.lines[place], None)
+        for place in self.answered():
+            op = self.lines[place]
+            if op.f == "contains" and isinstance(column[place], bool):
+                self.lines[place] = replace(op, value=column[place])
+            elif op.f in TAKERS and word(column[place]) in {"false", "0"}:
+                self.lines[place] = _with_result(op, None)
 
     def _set_final(self, column: Sequence[Any]) -> None:
         for place in self.clients:
@@ -273,11 +279,15 @@ class _Fields:
         """Remember the expected versions; they are applied last, when the outcomes are known."""
         self.version = column
 
-    # -- fields whose meaning is certain ------------------------------------------------------------------------
-
     def apply_certain(self) -> None:
         """Rule 2."""
         self._take("final", lambda name: name == "final?", self._set_final, is_noted=False)
+        if any(
+            self.lines[p].f == "cas" and not isinstance(self.lines[p].value, list | bool)
+            for p in self.clients
+        ):
+            self._take("old", lambda name: name in {"old", "from", "expected"}, self._set_old)
+        self._doubt_late_values()
         self._take_errors()
         self._take_results()
         found = {
@@ -291,8 +301,8 @@ class _Fields:
             self._set_found(column)
         refused = {
             p: "refused"
-            for p in self._answered()
-            if self.lines[p].f == "cas" and self.lines[p].value is False
+            for p in self.answered()
+            if self.lines[p].f in CONDITIONAL and self.lines[p].value is False
         }
         self._set_outcomes("value", refused)
         if self.version is None:
@@ -313,6 +323,17 @@ class _Fields:
             if is_noted:
                 self.notes.append(f"read with {field_options([f'{role}={name}'])}")
 
+    def _doubt_late_values(self) -> None:
+        """A write whose value stands only in its completion would be taken for a write of null."""
+        for invoked, completed in self._pairs():
+            op = self.lines[invoked]
+            if op.f in WRITES and op.value is None and completed is not None:
+                value = self.lines[completed].value
+                if value is not None and self.lines[completed].type == "ok" and outcome_of(value) is None:
+                    subject = f"the value {show(freeze(value), 30)} of the write on {self.where(completed)}"
+                    self.doubts.append(Unused(subject, ("invalid",), remedy="give it in the invocation too"))
+                    return
+
     def _take_errors(self) -> None:
         """Apply the errors that say that a key is absent, and those on lines that a flag also marks as not ok."""
         flags = [
@@ -323,13 +344,13 @@ class _Fields:
         for name in [name for name in self.columns if vocabulary.is_error_name(name)]:
             errors = list(self.columns[name])
             certain: list[Any] = [None] * len(errors)
-            for place in self._answered():
+            for place in self.answered():
                 error = errors[place]
                 if not isinstance(error, str):
                     continue
                 is_absent = self.lines[place].f in READS and outcome_of(error) == "absent"
                 is_flagged = any(mapped.get(place, "ok") != "ok" for mapped in self.mapped.values()) or any(
-                    isinstance(flag[place], bool) and _flag_outcome(path, flag[place]) != "ok"
+                    isinstance(flag[place], bool) and outcome_of_flag(path, flag[place]) != "ok"
                     for path, flag in flags
                 )
                 if is_absent or (is_flagged and outcome_of(error) in {None, "info"}):
@@ -347,7 +368,7 @@ class _Fields:
             if name.startswith("input."):
                 continue
             rest: list[Any] = [None] * len(self.lines)
-            for place in self._answered():
+            for place in self.answered():
                 rest[place] = self._take_result(place, self.columns[name][place])
             self.columns[name] = rest
             if all(value is None for value in rest):
@@ -362,11 +383,9 @@ class _Fields:
             return value
         if isinstance(value, bool) and op.f in REFUSABLE:
             return value
-        if value is None or value == op.value or _is_keyed_result(op, value):
+        if value is None or value == op.value or is_keyed_result(op, value):
             return None
-        if op.f in ACKNOWLEDGED or (
-            op.f in READS and op.value is not None and not _is_keyed_result(op, None)
-        ):
+        if op.f in ACKNOWLEDGED or (op.f in READS and op.value is not None and not is_keyed_result(op, None)):
             return None if value == "" else value
         if value != "" or op.f in READS:
             self.lines[place] = _with_result(op, value)
@@ -374,10 +393,10 @@ class _Fields:
 
     def _take_outcomes(self) -> None:
         """Apply the fields of which every value is an outcome, those with unknown outcomes first."""
-        answered = self._answered()
+        answered = self.answered()
         certain = dict(self.mapped)
         for name, column in self.columns.items():
-            if name == "error" or vocabulary.is_annotation(name) or self._is_known_early(column):
+            if name == "error" or vocabulary.is_annotation(name) or self.is_known_early(column):
                 continue
             outcomes = self._certain_outcomes(name, answered)
             if outcomes is not None:
@@ -398,15 +417,15 @@ class _Fields:
         is_conditional = (
             is_flag
             and vocabulary.flag_outcome(name) == "ok"
-            and ("swap" in name or self._is_about_conditions(column))
+            and ("swap" in name or self.is_about_conditions(column))
         )
         for place in answered:
             value, op = column[place], self.lines[place]
             if value is None or value == "":
                 continue
             if isinstance(value, bool) and is_flag:
-                is_filler = is_conditional and op.f not in _CONDITIONAL
-                outcomes[place] = "ok" if is_filler else _flag_outcome(name, value)
+                is_filler = is_conditional and op.f not in CONDITIONAL
+                outcomes[place] = "ok" if is_filler else outcome_of_flag(name, value)
             elif (outcome := outcome_of(value)) is not None and value not in self._written:
                 outcomes[place] = outcome
             else:
@@ -425,7 +444,7 @@ class _Fields:
         absent, ignored = f"found={name}", f"ignore={name}"
         succeeded = {lines[place].f for place, outcome in outcomes.items() if outcome == "ok"}
         found = [place for place, outcome in outcomes.items() if outcome == "ok" and lines[place].f in READS]
-        succeeded |= {lines[place].f for place in self._answered() if place not in outcomes}
+        succeeded |= {lines[place].f for place in self.answered() if place not in outcomes}
         if any(lines[place].f not in succeeded for place in writes):
             # Go writes every field of a struct, so the flag may be false only because these operations never set it.
             mappings = (absent, failed, unknown) if succeeded & READS else (failed, unknown, absent)
@@ -438,7 +457,7 @@ class _Fields:
         elif reads and all(lines[place].f in READS for place in outcomes):
             outcomes.update(dict.fromkeys(reads, "absent"))
             self._doubt(name, reads[0], ("invalid",), (absent, failed), ignored)
-        elif reads and leaf(name) == "ok" and not any(lines[place].value in _EMPTY for place in found):
+        elif reads and leaf(name) == "ok" and not any(lines[place].value in EMPTY for place in found):
             self._doubt(name, reads[0], VALID, (failed, absent), ignored)
 
     def _doubt(
@@ -446,32 +465,27 @@ class _Fields:
     ) -> None:
         self.doubts.append(
             Unused(
-                self._subject(name, place), overturns, mappings, field_options([other]), is_partly_used=True
+                self.subject(name, place), overturns, mappings, field_options([other]), is_partly_used=True
             )
         )
 
     def _take_answers(self) -> None:
         """Where no read has a value, use the only field that reads alone have, if it holds values that were written."""
-        reads = self._reads_without_answers()
-        others = [place for place in self._answered() if self.lines[place].f not in READS] if reads else []
+        reads = self.reads_without_answers()
+        others = [place for place in self.answered() if self.lines[place].f not in READS] if reads else []
         names = [
             name
             for name, column in self.columns.items()
             if not vocabulary.is_annotation(name)
             and any(column[place] is not None for place in reads)
-            and all(column[place] in _EMPTY for place in others)
+            and all(column[place] in EMPTY for place in others)
         ]
         if len(names) == 1 and any(
             hashable(value) in self._written
             for value in (self.columns[names[0]][p] for p in reads)
-            if value not in _EMPTY
+            if value not in EMPTY
         ):
             self._take("result", names[0].__eq__, self._set_result)
-
-    def _reads_without_answers(self) -> list[int]:
-        reads = [place for place in self._answered() if self.lines[place].f in _TAKERS]
-        is_silent = all(self.lines[p].value in _EMPTY or _is_keyed_result(self.lines[p], None) for p in reads)
-        return reads if is_silent else []
 
     def _is_expected_version(self, name: str) -> bool:
         if leaf(name) not in {"version", "expected_version", "if_version"}:
@@ -496,206 +510,19 @@ class _Fields:
                 self.lines[place] = _versioned_answer(op)
         self._ok = self.clients  # a refused put is an answer now
 
-    # -- the others ---------------------------------------------------------------------------------------------
 
-    def unused(self) -> Iterator[Unused]:
-        """Rule 3."""
-        answered = self._answered()
-        for name, column in self.columns.items():
-            if vocabulary.is_annotation(name) or self._is_constant(name):
-                yield Unused(f"the field {name}")
-                continue
-            place, mappings = self._as_outcome(name, answered)
-            mappings = [*self._as_answer(name, answered), *mappings, *self._as_version(name)]
-            overturns: tuple[str, ...] = EITHER
-            if self._could_be_key(name):
-                overturns = EITHER if mappings or vocabulary.is_key_name(name) else ("invalid",)
-                mappings.insert(0 if vocabulary.is_key_name(name) else len(mappings), f"key={name}")
-            if not mappings:
-                yield Unused(f"the field {name}")
-                continue
-            if place is None:
-                place = next(place for place in self.clients if column[place] is not None)
-            yield Unused(
-                self._subject(name, place), overturns, tuple(mappings), field_options([f"ignore={name}"])
-            )
-
-    def _is_constant(self, name: str) -> bool:
-        """Whether every line has the same text or number, and the name does not suggest an error or a version."""
-        column = self.columns[name]
-        is_plain = (
-            type(column[0]) in {str, int}
-            and not vocabulary.is_error_name(name)
-            and not self._as_version(name)
-        )
-        return is_plain and _plain_outcome(name, column[0]) is None and column.count(column[0]) == len(column)
-
-    def _is_known_early(self, column: Sequence[Any]) -> bool:
-        """Whether the field already varies on invocations, so that it cannot describe how they ended."""
-        if self.is_whole:
-            return False
-        first = _UNSET
-        for place in self.clients:
-            if self.lines[place].type == "invoke":
-                first = column[place] if first is _UNSET else first
-                if column[place] != first:
-                    return True
-        return False
-
-    def _as_outcome(self, name: str, answered: Sequence[int]) -> tuple[int | None, list[str]]:
-        """Return a line on which the field may report a failure, and the mappings that say so."""
-        column = self.columns[name]
-        if vocabulary.is_error_name(name):
-            place = next((place for place in answered if column[place] not in _EMPTY), None)
-            return place, [] if place is None else [f"error={name}"]
-        if (
-            self._is_known_early(column)
-            or not _is_code([column[place] for place in answered])
-            or self._is_on_failures(column)
-        ):
-            return None, []
-        if self._is_about_conditions(column):
-            refused = next(
-                (p for p in answered if column[p] is False and self.lines[p].f in _CONDITIONAL), None
-            )
-            return refused, [] if refused is None else [f"outcome={name}:false=mismatch,*=ok"]
-        words = {place: word(column[place]) for place in answered}
-        known = {words[place]: _plain_outcome(name, column[place]) for place in answered}
-        choices = self._failure_words(words, known)
-        if not choices:
-            return None, []
-        first = next(place for place in answered if words[place] in choices[0])
-        is_spellable = len(choices[0]) <= _CODES and all(
-            _is_spellable(one) for choice in choices for one in choice
-        )
-        mappings = [
-            f"outcome={name}:{','.join(f'{one}={known[one] or meaning}' for one in choice)},*=ok"
-            for choice in choices
-            for meaning in ("fail", "info")
-        ]
-        reads = [place for place in answered if self.lines[place].f in READS]
-        if any(column[place] is False for place in reads) and not any(
-            column[place] for place in answered if self.lines[place].f not in READS
-        ):
-            mappings.insert(0, f"found={name}")
-        return first, list(dict.fromkeys(mappings)) if is_spellable else [f"error={name}"]
-
-    def _is_on_failures(self, column: Sequence[Any]) -> bool:
-        """Whether known failures have the same value as reads with an answer, so that the field is no outcome."""
-        lines = self.lines
-        failed = {word(column[p]) for p in self.clients if lines[p].type == "fail" and lines[p].f != "cas"}
-        reads = (p for p in self._answered() if lines[p].f in READS and lines[p].value not in _EMPTY)
-        return any(column[place] is not None and word(column[place]) in failed for place in reads)
-
-    def _failure_words(self, words: Mapping[int, str], known: Mapping[str, str | None]) -> list[list[str]]:
-        """Return each set of a field's values that may mean a failure. The value of a read with an answer does not."""
-        lines = self.lines
-        good = {
-            one
-            for place, one in words.items()
-            if lines[place].f in READS and lines[place].value not in _EMPTY
-        }
-        good |= {one for one, outcome in known.items() if outcome == "ok"}
-        counts = Counter(one for one in words.values() if one not in good)
-        has_success_word = bool(good - {"null", ""})
-        if len(good - {"null", ""}) > 1 or not counts:
-            return []
-        if counts.keys() <= {"true", "false"}:
-            is_constant = counts.keys() == {"true"} and not has_success_word and self._is_uniform(words)
-            return [] if is_constant else [[one] for one in ("false", "true") if one in counts]
-        if self._is_uniform(words) and not any(known[one] for one in counts):
-            return []
-        if not has_success_word and self._covers_an_operation(words, good):
-            usual = next((one for one, _ in counts.most_common() if known[one] is None), "")
-            del counts[usual]
-        is_rare = 2 * counts.total() <= len(words) or any(known[one] for one in counts)
-        return [list(counts)] if counts and is_rare else []
-
-    def _is_uniform(self, words: Mapping[int, str]) -> bool:
-        """Whether the field follows from the kind of operation."""
-        pairs = {(self.lines[place].f, one) for place, one in words.items()}
-        return len(pairs) == len({f for f, _ in pairs})
-
-    def _covers_an_operation(self, words: Mapping[int, str], good: set[str]) -> bool:
-        """Whether some kind of operation never has a value that is known to mean success."""
-        fs = {self.lines[place].f for place in words}
-        return fs != {self.lines[place].f for place, one in words.items() if one in good}
-
-    def _as_answer(self, name: str, answered: Sequence[int]) -> list[str]:
-        column = self.columns[name]
-        has_answers = any(
-            column[place] not in (None, "") and self.lines[place].f in _TAKERS for place in answered
-        )
-        is_candidate = has_answers and (leaf(name) in RESULT_NAMES or bool(self._reads_without_answers()))
-        is_flag = all(isinstance(column[place], bool | None) for place in answered)
-        return [f"result={name}"] if is_candidate and not is_flag and not self._is_known_early(column) else []
-
-    def _as_version(self, name: str) -> list[str]:
-        """A put that succeeds with version 0 expected that version: the one that it creates is higher."""
-        column = self.columns[name]
-        puts = [
-            column[p] for p in self.clients if self.lines[p].type == "invoke" and self.lines[p].f in WRITES
-        ]
-        is_version = leaf(name).startswith(("ver", "expect", "if_")) and all(type(one) is int for one in puts)
-        return [f"version={name}"] if is_version and 0 in puts else []
-
-    def _could_be_key(self, name: str) -> bool:
-        asked = [place for place in self.clients if self.lines[place].type == "invoke"] or self.clients
-        keys = [self.columns[name][place] for place in asked]
-        if any(self.lines[place].key is not None for place in asked) or any(
-            type(key) not in {int, str} for key in keys
-        ):
-            return False
-        distinct = len(set(keys))
-        return distinct > 1 and (distinct < len(keys) or vocabulary.is_key_name(name))
-
-
-_UNSET: Any = object()
-
-
-def _flag_outcome(name: str, value: bool) -> str:  # noqa: FBT001 - a value from the file
-    meaning = vocabulary.flag_outcome(name) or "ok"
-    if meaning == "ok":
-        return "ok" if value else "refused"
-    return meaning if value else "ok"
-
-
-def _plain_outcome(name: str, value: Any) -> str | None:
-    """The outcome that a word or an HTTP status names; a field that is empty reports no failure."""
-    if value is None or value == "":
-        return "ok"
-    if type(value) is int:
-        if vocabulary.flag_outcome(name) is not None and value in (0, 1):
-            return _flag_outcome(name, bool(value))
-        return "ok" if 200 <= value < 300 else "info" if 500 <= value < 600 else outcome_of(str(value))
-    return outcome_of(value)
-
-
-def _is_code(values: Sequence[Any]) -> bool:
-    """Whether the values look like flags, status codes or messages, rather than measurements or identifiers."""
-    if not all(isinstance(value, int | str | None) for value in values):
-        return False
-    distinct = set(values)
-    numbers = [value for value in distinct if type(value) is int]
-    if numbers:
-        return len(distinct) <= _CODES and (
-            all(-1 <= n <= 1 for n in numbers) or all(200 <= n < 600 for n in numbers)
-        )
-    return len(distinct) <= _CODES or not distinct.isdisjoint((None, ""))
-
-
-def _is_spellable(text: str) -> bool:
-    """Whether a word can stand in a mapping."""
-    return 0 < len(text) <= 24 and not set(text) & set(",=:*")
-
-
-def _is_keyed_result(op: Op, value: Any) -> bool:
-    return isinstance(op.value, list) and len(op.value) == 2 and op.value[1] == value
+def _with_booleans(name: str, column: Sequence[Any]) -> Sequence[Any]:
+    """Read 0, 1, ``"true"`` and ``"false"`` as booleans, in a field that is named like a flag and not mapped."""
+    if name.startswith(RESERVED) or vocabulary.flag_outcome(name) is None or vocabulary.is_error_name(name):
+        return column
+    flags = {"1": True, "true": True, "0": False, "false": False, "null": None}
+    words = [word(value) for value in column]
+    return [flags[one] for one in words] if flags.keys() >= set(words) else column
 
 
 def _with_result(op: Op, value: Any) -> Op:
     """Set the answer; a read that holds ``[key, null]`` keeps its key."""
-    return replace(op, value=[op.value[0], value] if op.f in READS and _is_keyed_result(op, None) else value)
+    return replace(op, value=[op.value[0], value] if op.f in READS and is_keyed_result(op, None) else value)
 
 
 def _versioned_answer(op: Op) -> Op:

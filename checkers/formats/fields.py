@@ -21,7 +21,6 @@ LAYOUT_ROLES = (
     "type",
     "f",
     "value",
-    "old",
     "new",
     "call",
     "return",
@@ -30,7 +29,7 @@ LAYOUT_ROLES = (
     "node",
     "revision",
 )
-EXTRA_ROLES = ("key", "result", "outcome", "error", "found", "version", "final")
+EXTRA_ROLES = ("key", "argument", "old", "result", "outcome", "error", "found", "version", "final")
 MEANINGS = ("ok", "fail", "info", "mismatch", "absent")
 #: Prefix of the name under which a field of `EXTRA_ROLES` passes through a reader.
 RESERVED = "@@"

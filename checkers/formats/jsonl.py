@@ -39,6 +39,7 @@ from splitbrain.checkers.history import (
     NoHistoryError,
     Op,
     OpType,
+    Unused,
     collector_paused,
 )
 from splitbrain.checkers.values import freeze, number, show
@@ -64,6 +65,7 @@ class Header(msgspec.Struct, frozen=True, omit_defaults=True):
         model: name of the model to check with, or None.
         initial: the object's value before the history.
         checkers: names and options of the checkers to use beside, or instead of, the model.
+        others: the names of the header's other fields.
     """
 
     splitbrain: str
@@ -71,6 +73,7 @@ class Header(msgspec.Struct, frozen=True, omit_defaults=True):
     model: str | None = None
     initial: Any = None
     checkers: tuple[CheckerCall, ...] = ()
+    others: tuple[str, ...] = ()
 
 
 class _Line(msgspec.Struct, frozen=True, gc=False):
@@ -350,7 +353,8 @@ def _with_header(reading: Reading, header: Header) -> Reading:
         initial=implied.initial if header.initial is None else header.initial,
         checkers=header.checkers or (() if header.model else implied.checkers),
     )
-    return replace(reading, told=told)
+    unused = (Unused(f"the field {name} of the header") for name in header.others)
+    return replace(reading, told=told, unused=(*reading.unused, *unused))
 
 
 def _values(text: str, source: str) -> Iterator[Any]:
@@ -427,7 +431,8 @@ def header_of(found: dict[str, Any], source: str) -> Header:
         HistoryError: it is none.
     """
     try:
-        header = msgspec.convert(found, Header, strict=False)
+        others = [name for name in found if name not in Header.__struct_fields__[:-1]]
+        header = msgspec.convert(found | {"others": others}, Header, strict=False)
     except msgspec.ValidationError as error:
         raise _no_header(source, error) from None
     if header.splitbrain != "history" or header.version != 1:

@@ -8,7 +8,8 @@ from functools import partial
 from typing import Any
 
 from splitbrain.checkers.formats.clients import number_clients
-from splitbrain.checkers.formats.extras import Columns, interpret
+from splitbrain.checkers.formats.extras import interpret
+from splitbrain.checkers.formats.field_table import Columns
 from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
 from splitbrain.checkers.formats.keyed import KEYED, by_key
 from splitbrain.checkers.formats.order import Ordered, in_order

@@ -18,13 +18,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from splitbrain.checkers.formats import etcd
-from splitbrain.checkers.formats.extras import RESULT_NAMES, Columns, column_for
+from splitbrain.checkers.formats.extras import column_for
+from splitbrain.checkers.formats.field_table import RESULT_NAMES, Columns
 from splitbrain.checkers.formats.fields import RESERVED, leaves
 from splitbrain.checkers.formats.positions import Position, Where
 from splitbrain.checkers.formats.reading import Reading
 from splitbrain.checkers.formats.records import FIELDS, OUTCOMES, TYPES, Record, field_of, process_of
 from splitbrain.checkers.formats.times import NoTimeError, column_of, end_of, moments
-from splitbrain.checkers.formats.vocabulary import leaf, outcome_of
+from splitbrain.checkers.formats.vocabulary import ACKNOWLEDGED, leaf, outcome_of
 from splitbrain.checkers.history import HistoryError, Op, OpType
 from splitbrain.checkers.usage import field_options
 from splitbrain.checkers.values import freeze, show
@@ -162,7 +163,9 @@ def _extras(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Columns:
         others = _RESPONSES if op.type == "invoke" else _REQUESTS
         for name, value in rests[op.index].items():
             group, _, inner = name.partition(".")
-            is_filler = value in ("", 0) and not isinstance(value, bool) and (inner or group) in _KNOWN
+            is_answer = group in _RESPONSES and op.f not in ACKNOWLEDGED and op.f not in _READS
+            is_zero = value == "" or (type(value) is int and value == 0 and not is_answer)
+            is_filler = is_zero and (inner or group) in _KNOWN  # Go writes every field of a struct
             if not (inner and group in others) and not is_filler:
                 column_for(columns, name, len(lines))[place] = value
     return columns

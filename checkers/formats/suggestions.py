@@ -119,9 +119,10 @@ def _alternates(lines: Sequence[Op], processes: Sequence[Any]) -> bool:
     return True
 
 
-def _likeness_to_values(lines: Sequence[Op], column: Sequence[Any], writes: Sequence[int]) -> tuple[int, int]:
+def _likeness_to_values(lines: Sequence[Op], column: Sequence[Any], writes: Sequence[int]) -> tuple[int, ...]:
     """Rank a field: written values are what reads return, and they differ from each other."""
     written = {hashable(column[place]) for place in writes if not isinstance(column[place], bool)}
     reads = [place for place, op in enumerate(lines) if op.type == "ok" and op.f in READS]
     returned = {hashable(lines[place].value) for place in reads}
-    return len(written & returned), len(written)
+    on_reads = {hashable(column[place]) for place in reads} - {None, ""}
+    return len(written & returned), 2 * len(on_reads & written) >= len(on_reads), len(written), -len(on_reads)

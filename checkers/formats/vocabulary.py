@@ -36,6 +36,13 @@ _KEY_NAME = re.compile(
 _ERROR_NAME = re.compile(r"(?:^|_)(?:err|error|errno|exception|exc|failure)|^err")
 
 
+_SCOPE_NAMES = frozenset(
+    {"table", "namespace", "ns", "bucket", "collection", "database", "db", "tenant", "group"}
+)
+_OWNER_NAME = re.compile(r"owner|holder|session|client|user|^who$")
+_OLD_NAME = re.compile(r"^(?:old|from|expected|expect|prev|previous|compare|if_match)(?:_?val(?:ue)?)?$")
+
+
 def leaf(path: str) -> str:
     """Return the last name of a path such as ``output.value``."""
     return path.rpartition(".")[2]
@@ -78,6 +85,21 @@ def is_key_name(path: str) -> bool:
     return _KEY_NAME.search(leaf(path)) is not None
 
 
+def is_scope_name(path: str) -> bool:
+    """Whether the name suggests a set of keys, such as a table."""
+    return leaf(path) in _SCOPE_NAMES
+
+
+def is_owner_name(path: str) -> bool:
+    """Whether the name suggests the owner of a lock."""
+    return _OWNER_NAME.search(leaf(path)) is not None
+
+
+def is_old_name(path: str) -> bool:
+    """Whether the name suggests the value that a conditional write expects."""
+    return _OLD_NAME.search(leaf(path)) is not None
+
+
 def is_error_name(path: str) -> bool:
     """Whether the name suggests an error message or code."""
     return any(_ERROR_NAME.search(name) for name in path.split("."))
@@ -85,5 +107,7 @@ def is_error_name(path: str) -> bool:
 
 def is_annotation(path: str) -> bool:
     """Whether the name says that the field cannot matter to a verdict, as a latency or a trace identifier."""
-    has_role = is_key_name(path) or is_error_name(path) or flag_outcome(path) is not None
+    has_role = (
+        is_key_name(path) or is_scope_name(path) or is_error_name(path) or flag_outcome(path) is not None
+    )
     return not has_role and _ANNOTATION.search(leaf(path)) is not None

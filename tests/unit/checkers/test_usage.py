@@ -51,6 +51,11 @@ def go_cas(old, new, **output):
     [
         (spans(put("a", ok=True), put("b", ok=False), get("a", ok=True)), "valid"),
         (spans(put("a", result="ok"), put("b", result="fail"), get("b", result="ok")), "invalid"),
+        (spans(put("a", ok=1), put("b", ok=0), get("a", ok=1)), "valid"),
+        (spans({"op": "add", "value": 5}, {"op": "contains", "value": 5, "found": False}), "invalid"),
+        (events(("acquire", None, {"value": True}), ("acquire", None, {"value": False})), "valid"),
+        (events(("write", 1, {}), ("cas", None, {}, {"old": 1, "new": 2}), ("read", 2, {})), "valid"),
+        (spans(go("add", 5, Value=0), go("add", 5, Value=5), go("add", 5, Value=10)), "valid"),
         (spans(put("ok"), get(None, result="ok")), "valid"),
         (spans(go("put", "a"), go_cas("z", "b", Swapped=False), go("get", Value="a")), "valid"),
         (
@@ -91,6 +96,25 @@ def test_a_field_whose_meaning_is_certain_is_used(lines, valid):
             "outcome=good:false=fail,*=ok",
             "valid",
         ),
+        (spans({"op": "lock", "owner": "a"}, {"op": "unlock", "owner": "b"}), "argument=owner", "invalid"),
+        (
+            spans({"op": "lock", "token": 5}, {"op": "unlock"}, {"op": "lock", "token": 3}),
+            "result=token",
+            "invalid",
+        ),
+        (spans(*[{"op": "add", "value": 1, "now": n} for n in (1, 2, 2)]), "result=now", "invalid"),
+        (spans({"op": "increment", "delta": 5}, {"op": "read", "value": 5}), "argument=delta", "valid"),
+        (spans(put("a"), put("b", prev="z"), get("b")), "old=prev", "invalid"),
+        (spans(put("a", table="t"), get("a", table="u")), "key=table", "invalid"),
+        (
+            spans(
+                go("dequeue", 0, Value=0, Empty=True),
+                go("enqueue", 3),
+                go("dequeue", 0, Value=3, Empty=False),
+            ),
+            "found=output.empty:true=false,false=true",
+            "valid",
+        ),
         (spans(put("a", rc=0), put("b", rc=1), get("b", rc=0)), "outcome=rc:1=fail,*=ok", "invalid"),
         (spans(put("a", ok=True), put("b", ok=False), get("b", ok=True)), "outcome=ok:false=info", "valid"),
         (spans(put("a", ok=True), get(None, ok=False)), "found=ok", "invalid"),
@@ -116,6 +140,17 @@ def test_a_field_that_could_change_the_verdict_is_refused_with_a_mapping(lines, 
         check(lines)
     assert mapping in str(error.value)
     assert check(lines, fields=[mapping]).valid == valid
+
+
+def test_values_that_no_mapping_can_use_are_refused():
+    with pytest.raises(HistoryError, match="give it in the invocation too"):
+        check(events(("write", None, {"value": 5}), ("read", 5, {})))
+    appended = spans(go("put", "a"), go("append", "b", Value="zzz"))
+    with pytest.raises(HistoryError, match="no model checks the results of append"):
+        check(appended)
+    assert check(appended, fields=["ignore=results"]).valid == "valid"
+    headed = [{"splitbrain": "history", "author": "me"}, *events(("write", 1, {}))]
+    assert check(headed).notes == ("not used: the field author of the header",)
 
 
 def test_an_unused_field_is_noted_and_can_be_ignored():
