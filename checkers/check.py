@@ -188,7 +188,7 @@ def _judge(history: History, request: _Request, *, is_brief: bool = False) -> Ju
             tuple(call for call in calls if call.name not in BESIDE) or calls
         )  # as where every read found nothing
     verdicts = [_by_checker(call, history, request.budget) for call in calls]
-    if verdicts and (checkers or history.model is None):
+    if verdicts and (checkers or history.model is None or etcd.stands_for_checker(history.model, history)):
         return Judged(verdicts if checkers else _told(verdicts))
     if model is None and history.model is None:
         return _by_choice(history, choose(history), request, is_brief=is_brief)

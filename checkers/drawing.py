@@ -31,7 +31,7 @@ _COLOURS = {
     "wrote over": "#8a5a00",
     "missed": "#7b3fa0",
     "forced": "#c0392b",
-    "revision": "#1f6fb4",
+    "revision": "#1b7a36",
     "event": "#8a5a00",
     "start": "#777777",
 }
@@ -279,6 +279,8 @@ class _Picture:
             if shape.row in rows
         ]
         blocked += [(one.passage_x - _TRACK, one.passage_x + _TRACK) for one in self.routes if one.passage_x]
+        ports = (end.x for one in self.routes if one is not route for end in (one.tail, one.head))
+        blocked += [(x - _TRACK, x + _TRACK) for x in ports]
         candidates = (tail.x, head.x, *(side for span in blocked for side in span))
         route.passage_x = min(
             (x for x in candidates if x >= self.left - _CLEARANCE and not any(a < x < b for a, b in blocked)),

@@ -230,7 +230,8 @@ class Replay:
             f"but {writer.call.span} changed that key at revision {revision}, as {witnesses[0].call.span} shows"
         )
         involved = (writer, denial.reader, witnesses[0])
-        return Violation("stale read", sentence, involved, _missed(writer, denial.reader))
+        shown = Precedence(writer, witnesses[0], "saw")
+        return Violation("stale read", sentence, involved, (*_missed(writer, denial.reader), shown))
 
     def _observe(self) -> Violation | None:
         """Check the operations that see the current revision without changing it, and apply their leases."""

@@ -125,7 +125,7 @@ def read_report(
     # Old reports never record IsCreate, later ones always do, and the latest ones leave it out where it is false.
     spans += [_watch(watch, place, omits_false=flags == {True, None}) for watch, place in recorded]
     lines, places = _lines(spans)
-    told = Told(checkers=(CheckerCall(schema.CHECKER),))
+    told = Told(model=schema.MODEL, checkers=(CheckerCall(schema.CHECKER),))
     return Reading(lines, FORMAT, where=places.__getitem__, regular=True, told=told)
 
 

@@ -7,11 +7,13 @@ import re
 from collections.abc import Container, Sequence
 from typing import Any
 
-from splitbrain.harness.page.operations import CALL, COLUMNS, FROM, PROCESS, TOOK
+from splitbrain.harness.page.operations import CALL, COLUMNS, FROM, OUTCOME, PROCESS, TOOK, UNKNOWN
 from splitbrain.harness.page.source import EVENT_US, Source
 
 #: With more processes than this, one takes over the lane of another that has ended.
 OWN_LANES_MAX = 24
+#: If more lanes are needed, indeterminate operations are drawn only where they begin, and then lanes overlap.
+LANES_MAX = 100
 _CLIENT = re.compile(r"c\d+")
 
 
@@ -25,10 +27,18 @@ def payload(run: Source) -> dict[str, Any]:
         *run.nodes,
         *sorted(name for name in there.difference(run.nodes) if not _CLIENT.fullmatch(name)),
     ]
+    packed = None if run.clients else _packed_lanes(rows, marked, is_clipped=False)
+    is_clipped = packed is not None and max(lane for _, lane in packed) >= LANES_MAX
+    if is_clipped:
+        packed = [
+            (process, lane % LANES_MAX)
+            for process, lane in _packed_lanes(rows, marked, is_clipped=True) or ()
+        ]
     return {
         "end": run.end_us,
         "clients": run.clients,
-        "packed": None if run.clients else _packed_lanes(rows, marked),
+        "packed": packed,
+        "clipped": is_clipped,
         "event": 0 if run.is_timed else EVENT_US,
         "nodes": lanes,
         "words": list(run.operations.words),
@@ -45,15 +55,19 @@ def payload(run: Source) -> dict[str, Any]:
     }
 
 
-def _packed_lanes(rows: Sequence[tuple[int, ...]], marked: Container[int]) -> list[tuple[int, int]] | None:
+def _packed_lanes(
+    rows: Sequence[tuple[int, ...]], marked: Container[int], *, is_clipped: bool
+) -> list[tuple[int, int]] | None:
     """Return a lane for each process, or None if each can have its own.
 
-    `rows` are in the order of their calls. The lanes that hold `marked` operations come first.
+    `rows` are in the order of their calls. The lanes that hold `marked` operations come first. With
+    `is_clipped`, an indeterminate operation takes no time.
     """
     lifetimes: dict[int, tuple[int, int]] = {}
     for row in rows:
         start, stop = lifetimes.get(row[PROCESS], (row[CALL], 0))
-        lifetimes[row[PROCESS]] = start, max(stop, row[CALL] + max(0, row[TOOK]))
+        took_us = 0 if is_clipped and row[OUTCOME] == UNKNOWN else max(0, row[TOOK])
+        lifetimes[row[PROCESS]] = start, max(stop, row[CALL] + took_us)
     if len(lifetimes) <= OWN_LANES_MAX:
         return None
     busy: list[tuple[int, int]] = []

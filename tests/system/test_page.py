@@ -89,7 +89,7 @@ def test_a_page_is_whole_by_itself_and_can_be_explored(run_dir, tmp_path):
 
         # The counterexample is in sight; what the pointer meets there is told, and so is what a link leads to.
         tab.tell(
-            "[...document.querySelectorAll('button')].find((b) => b.textContent.includes('wrong')).click()"
+            "[...document.querySelectorAll('button')].find((b) => b.textContent.includes('failure')).click()"
         )
         told = hovered(tab, box)
         assert "called" in told, told

@@ -32,7 +32,8 @@
     const lane = laneOf.get(clientOf(ops.process[i]));
     lanes[lane].push(i);
     until[i] = ops.took[i] < 0 ? end : ops.call[i] + ops.took[i];
-    if (ops.took[i] >= 0) longest[lane] = Math.max(longest[lane], ops.took[i]);
+    if (run.clipped && OUTCOMES[ops.outcome[i]] === "unknown") until[i] = ops.call[i];
+    else if (ops.took[i] >= 0) longest[lane] = Math.max(longest[lane], ops.took[i]);
   }
   const ofKey = keys.map(() => []);
   for (let i = 0; i < count; i++) ofKey[ops.key[i]].push(i);
@@ -75,6 +76,7 @@
       left += match[i];
     }
     shown.textContent = left === count ? `${count} operations` : `${left} of ${count} operations`;
+    if (run.clipped) shown.textContent += "; indeterminate ones are drawn only where they begin";
     paint();
   }
   keyBox.oninput = clientBox.onchange = filter;
@@ -313,7 +315,7 @@
   function describe(i) {
     const key = keys[ops.key[i]], node = words[ops.node[i]], error = words[ops.error[i]];
     const latency = run.event ? "" : ` (${(ops.took[i] / 1000).toFixed(3)} ms)`;
-    const back = ops.took[i] < 0 ? "never returned" : `returned at ${seconds(until[i], 6)}${latency}`;
+    const back = ops.took[i] < 0 ? "never returned" : `returned at ${seconds(ops.call[i] + ops.took[i], 6)}${latency}`;
     const lines = [
       `${text(i)}${key ? ` on key ${plain(key)}` : ""}`,
       `called at ${seconds(ops.call[i], 6)}, ${back}`,

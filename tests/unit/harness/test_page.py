@@ -383,3 +383,16 @@ def test_an_etcd_report_gets_a_page_whose_many_processes_share_lanes(tmp_path):
     assert len(drawn["marked"]) == 2
     assert "watch /k/* from revision 2" in drawn["words"]
     assert len({lane for _, lane in drawn["packed"]}) < len(drawn["packed"]) / 2
+
+
+def test_long_indeterminate_operations_do_not_take_a_lane_each(tmp_path):
+    lines = [
+        Op(150 * phase + process, (150 * phase + process) * MS, process, kind, "write", value=process)
+        for phase, kind in enumerate(("invoke", "info"))
+        for process in range(150)
+    ]
+    (tmp_path / "h.jsonl").write_bytes(b"".join(map(encode_op, lines)))
+    assert cli.main(["report", str(tmp_path / "h.jsonl")]) == 0
+    text = (tmp_path / "h.report.html").read_text()
+    assert "<h1>unknown</h1>" in text
+    assert (data_of(text)["clipped"], {lane for _, lane in data_of(text)["packed"]}) == (True, {0})

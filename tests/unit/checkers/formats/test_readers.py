@@ -468,7 +468,7 @@ def test_reports_of_etcd(tmp_path):
         folder.mkdir()
         (folder / "operations.json").write_text("\n".join(json.dumps(one, indent=2) for one in requests))
     history = read_history(tmp_path)
-    assert (history.format, len(history.operations)) == ("etcd", 4)
+    assert (history.model, len(history.operations)) == ("revision-kv", 4)
     assert check_linearizable(history, "revision-kv").valid == "valid"
     file = tmp_path / "client-2" / "operations.json"
     file.write_text(file.read_text().replace('"ModRevision": 3', '"ModRevision": 2'))
