@@ -16,7 +16,7 @@ _FREE_FACTOR = 64
 _OPEN_MAX = 8
 _NAME_ANOTHER = "name a directory that can be written"
 _REMEDIES = {
-    errno.ENOSPC: "free some space on its file system, and start this server again",
+    errno.ENOSPC: "free some space, and start this server again",
     errno.EDQUOT: "raise the quota or remove other files, and start this server again",
     errno.EFBIG: "raise the limit on the size of files (ulimit -f), and start this server again",
     errno.EMFILE: "raise the limit on open files (ulimit -n), and start this server again",
@@ -36,7 +36,7 @@ def unusable(directory: str | Path, error: OSError) -> OSError:
     """An error of a disk in one sentence: where, what, and what to do.
 
     >>> print(unusable("data/n1", OSError(errno.ENOSPC, "No space left on device")))
-    data_dir data/n1 cannot be used: No space left on device; free some space on its file system, and start this server again
+    data_dir data/n1 cannot be used: No space left on device; free some space, and start this server again
     """
     remedy = _REMEDIES.get(error.errno or 0, _NAME_ANOTHER)
     return OSError(f"data_dir {directory} cannot be used: {error.strerror or error}; {remedy}")

@@ -14,7 +14,7 @@ from splitbrain.raft.settings import load
 from tests.support.raft_processes import free_ports
 
 REMEDIES = {
-    errno.ENOSPC: "No space left on device; free some space on its file system, and start this server again",
+    errno.ENOSPC: "No space left on device; free some space, and start this server again",
     errno.EDQUOT: "Disk quota exceeded; raise the quota or remove other files, and start this server again",
     errno.EIO: "Input/output error; the device fails, so move the directory to another, or remove this member and",
     errno.EROFS: "Read-only file system; mount its file system such that it can be written, or name a directory",
