@@ -107,7 +107,7 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             ("add", "broadcast", "read", "remove"),
         ),
         "set-full": CheckerEntry(
-            "every element stays once it was seen or acknowledged; how long that takes",
+            "an element stays visible once it was read or acknowledged; measures stale reads",
             check_set_full,
             {"linearizable": True},
             ("add", "broadcast", "read", "remove"),
@@ -127,14 +127,14 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             uses=_ADDITIONS,
         ),
         "eventual-set": CheckerEntry(
-            "in the end every node has every element that was known",
+            "every node converges to all acknowledged elements",
             check_eventual_set,
             {},
             ("add", "broadcast", "read", "final-read"),
             needs=("final-read",),
         ),
         "eventual-counter": CheckerEntry(
-            "in the end every node has a possible sum",
+            "every node converges to a possible sum",
             check_eventual_counter,
             {},
             ("add", "subtract", "read", "final-read"),
@@ -142,34 +142,40 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             needs=("final-read",),
         ),
         "answered": CheckerEntry(
-            "at least this share of the operations succeeded", check_answered, {"share": 1.0}, any_name=True
+            "at least this fraction of the operations succeeded",
+            check_answered,
+            {"share": 1.0},
+            any_name=True,
         ),
         "echo": CheckerEntry(
-            "what comes back is what was sent", check_echo, {}, ("echo",), uses_real_time=False
+            "each response equals its request", check_echo, {}, ("echo",), uses_real_time=False
         ),
         "unique-ids": CheckerEntry(
-            "no identifier is given twice", check_unique_ids, {}, ("generate",), uses_real_time=False
+            "no identifier is issued twice", check_unique_ids, {}, ("generate",), uses_real_time=False
         ),
         "queue": CheckerEntry(
-            "nothing is dequeued that was not in, nor out of order",
+            "only enqueued elements are dequeued, in order",
             check_queue,
             {"fifo": False},
             ("enqueue", "dequeue", "drain"),
         ),
         "total-queue": CheckerEntry(
-            "what goes in comes out, once", check_total_queue, {}, ("enqueue", "dequeue", "drain")
+            "each enqueued element is dequeued exactly once",
+            check_total_queue,
+            {},
+            ("enqueue", "dequeue", "drain"),
         ),
         "log": CheckerEntry(
-            "logs as of Kafka: offsets, and polls in their order",
+            "Kafka-style logs: consistent offsets and ordered polls",
             check_log,
             {"whole": False},
             LOG_OPERATIONS,
         ),
         "watch": CheckerEntry(
-            "who watches sees every change, once, in order", check_watch, {}, ("write", "watch")
+            "a watcher sees every change once, in order", check_watch, {}, ("write", "watch")
         ),
         "lease": CheckerEntry(
-            "what a lease keeps is there while it lasts",
+            "a key exists for as long as its lease lasts",
             check_lease,
             {"ttl_ms": 2000},
             ("hold", "renew", "drop", "look"),
@@ -181,7 +187,7 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             ("append", "read"),
         ),
         "causal": CheckerEntry(
-            "no register is read as it was before what caused the read",
+            "registers are causally consistent",
             check_causal,
             {"convergence": True},
             ("read", "write"),

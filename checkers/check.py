@@ -75,7 +75,7 @@ def check(
     if initial is not None:
         if not isinstance(model, str | None):
             raise ValueError(
-                "initial is for models that are named: a model of your own has an initial() of its own"
+                "initial is for models that are named: a model of your own has its own initial()"
             )
         read = copy.copy(read)
         read.initial = initial
@@ -411,7 +411,7 @@ def _by_checker(call: CheckerCall, history: History, budget: Budget) -> Verdict:
     except Exception as error:  # noqa: BLE001 - a checker that crashes is never a pass
         cause = (
             f"the checker {call.name} failed with {type(error).__name__}: {error}; does the history hold the "
-            "operations that it reads (docs/workloads.md)? Else this is a fault of splitbrain"
+            "operations that it reads (docs/workloads.md)? Otherwise this is a bug in splitbrain"
         )
         return Verdict(valid="unknown", checker=call.name, cause=cause)
     uses = CHECKERS[call.name].uses if call.name in CHECKERS else None
@@ -437,7 +437,7 @@ def as_known(verdict: Verdict, history: History) -> Verdict:
     if verdict.valid != "valid":
         return verdict
     if history.truncated:
-        cause = "what stands before the cut is valid, and the rest is not there"
+        cause = "the history is truncated; the part before that is valid"
         return replace(verdict, valid="unknown", cause=cause)
     if lacks_real_time(verdict, history):
         cause = "nothing contradicts it, but a stale answer would not show: write the invocation of each operation"

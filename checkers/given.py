@@ -43,7 +43,7 @@ def history_of(given: Lines, fields: Sequence[str] = ()) -> History:
     if isinstance(given, Mapping):
         given = [given]
     if not isinstance(given, Iterable):
-        raise HistoryError(f"{_text(given)} is no history: {_GIVE}")
+        raise HistoryError(f"{_text(given)} is not a history: {_GIVE}")
     lines: tuple[Any, ...] = tuple(given)
     kind: type = Mapping if lines and isinstance(lines[0], Mapping) else Op
     for place, line in enumerate(lines):
@@ -68,7 +68,7 @@ def _of_file(file: Any, fields: Sequence[str]) -> History:
         return parse_history(data.encode("utf-8", "surrogateescape"), source=source, fields=fields)
     text = unpack(io.BytesIO(data), source)
     if text.cut:
-        raise HistoryError(f"{source}: is cut off: give its path, and what stands before the cut is checked")
+        raise HistoryError(f"{source}: is cut off: give its path, to check the complete part")
     return parse_history(text.data, source=source, fields=fields)
 
 

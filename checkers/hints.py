@@ -103,7 +103,7 @@ def _read_though_failed(calls: Sequence[Call], *, bare: bool) -> Iterator[str]:
 def _why_not(writer: Call, bare: bool) -> str:  # noqa: FBT001 - as `is_mismatch` has it
     """What the history says of an operation that failed."""
     if is_mismatch(writer.complete, bare=bare):
-        return "that was refused, and so changed nothing: was it done all the same, or twice?"
+        return "that was rejected: did it take effect anyway, or was it retried?"
     error = f" ({writer.complete.error})" if writer.complete.error else ""
     return (
         f"that is recorded as fail{error}: fail says that it never happened; record as info what may have happened, "
@@ -124,7 +124,7 @@ def _first_writers(
 
 
 def _on_initial(value: Any) -> str:
-    return f"with --initial {show(value, _CHARS)} the history is valid: nobody wrote that value"
+    return f"with --initial {show(value, _CHARS)} the history is valid: no client wrote that value"
 
 
 def other_initial(history: History, model: Model) -> Any:

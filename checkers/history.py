@@ -437,7 +437,8 @@ def _stands_twice(history: History, operations: Sequence[Operation]) -> HistoryE
     index = Counter(operation.invoke_index for operation in operations).most_common(1)[0][0]
     where = f"{history.source}: " if history.source else ""
     return HistoryError(
-        f"{where}index {index} stands on two lines: number the lines, or leave index out so that their order counts"
+        f"{where}index {index} appears on two lines: number the lines, or leave index out so that their order "
+        "counts"
     )
 
 
@@ -454,8 +455,8 @@ def nobody_asked(history: History) -> str | None:
     if named is not None:
         where = f"{history.source}: " if history.source else ""
         raise HistoryError(
-            f"{where}no process is a number: lines of a name such as {show(freeze(named), 40)} are notes, which nobody "
-            "checks; give each client an integer"
+            f"{where}no process is a number: lines of a name such as {show(freeze(named), 40)} are notes, which "
+            "are not checked; give each client an integer"
         )
     return "no client did anything in this history: there is nothing to check"
 

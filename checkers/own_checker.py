@@ -100,7 +100,7 @@ def run_own(call: CheckerCall, history: History) -> Verdict:
         raise
     except Exception as error:  # noqa: BLE001 - a checker that crashes is never a pass
         place = line_of(error, {getattr(getattr(check, "__code__", None), "co_filename", "")})
-        cause = f"the checker {name} raised {type(error).__name__}: {error}{place and f' ({place})'}; mend it"
+        cause = f"the checker {name} raised {type(error).__name__}: {error}{place and f' ({place})'}; fix it"
         return Verdict(valid="unknown", checker=name, cause=cause)
     return _verdict(answer, name, len(history.operations))
 
@@ -117,7 +117,7 @@ def _verdict(answer: Any, name: str, operations: int) -> Verdict:
     if not isinstance(answer, list | tuple) or not all(isinstance(line, str) for line in answer):
         cause = (
             f"the checker {name} returned {type(answer).__name__}; return a splitbrain.Verdict, or a list of "
-            "sentences, one for each thing that is wrong"
+            "messages, one for each violation"
         )
         return Verdict(valid="unknown", checker=name, cause=cause)
     if answer:

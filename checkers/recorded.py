@@ -49,11 +49,11 @@ def said_of_the_run(source: str) -> Iterator[Verdict]:
         results = json.loads((run / _RESULTS).read_bytes())
         checks = {name: results["checks"][name] for name in _OWN if name in results["checks"]}
     except FileNotFoundError:
-        cause = "the run has not finished: it was killed, or it goes on"
+        cause = "the run has not finished: it was killed, or is still running"
         yield Verdict(valid="unknown", checker="harness", cause=cause)
         return
     except (OSError, ValueError, KeyError, TypeError, RecursionError):
-        cause = f"{run / _RESULTS} is damaged, so that nobody knows whether the run came to its end"
+        cause = f"{run / _RESULTS} is damaged, so it is unknown whether the run finished"
         yield Verdict(valid="unknown", checker="harness", cause=cause)
         return
     for name, check in checks.items():

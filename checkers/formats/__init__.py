@@ -241,7 +241,7 @@ def _parse(text: unpack.Text, form: str, source: str, order: str, fields: Sequen
         history.truncated = True
         history.notes = (
             *history.notes,
-            f"{source}: the file is cut off; the operations before the cut were checked",
+            f"{source}: the file is truncated; the complete operations were checked",
         )
     return history
 
@@ -307,8 +307,9 @@ def _sniff(data: bytes, source: str, mapping: FieldMapping) -> str:
             f"{source}: is a table whose columns have other names: give {field_options(suggested)}"
         )
     raise NoHistoryError(
-        f"{source}: does not look like a history, since it begins with {first[:40]!r}: it should be JSON, EDN maps, "
-        "the log of a Jepsen test or a table (docs/history-format.md); remove what stands before, or name the format"
+        f"{source}: does not look like a history, since it begins with {first[:40]!r}: it should be JSON, EDN "
+        "maps, the log of a Jepsen test or a table (docs/history-format.md); remove the text before it, or "
+        "name the format"
     )
 
 

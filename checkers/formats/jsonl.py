@@ -306,7 +306,7 @@ def _object(raw: bytes, line: int, source: str) -> dict[Any, Any]:
         _line_decoder.decode(raw)
     except _UNREADABLE as error:
         raise _bad_line(source, line, raw, error) from None
-    raise AssertionError("what is no object is no line")
+    raise AssertionError("each line must be an object")
 
 
 def read_json(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:
@@ -367,7 +367,7 @@ def _values(text: str, source: str) -> Iterator[Any]:
         except ValueError as error:
             line = text.count("\n", 0, getattr(error, "pos", at)) + 1
             reason = getattr(error, "msg", error)
-            raise HistoryError(f"{source}: line {line} is no JSON ({reason}): correct it there") from None
+            raise HistoryError(f"{source}: line {line} is not JSON ({reason}): correct it there") from None
         yield from value if isinstance(value, list) else [value]
         at = _blank(text, end)
 
@@ -445,7 +445,7 @@ def header_of(found: dict[str, Any], source: str) -> Header:
 
 
 def _no_header(source: str, error: Exception) -> HistoryError:
-    return HistoryError(f"{source}: line 1 is no header: {error}: see docs/history-format.md")
+    return HistoryError(f"{source}: line 1 is not a header: {error}: see docs/history-format.md")
 
 
 def is_cut(line: bytes) -> bool:
@@ -529,5 +529,5 @@ def _bad_line(source: str, number: int, raw: bytes, error: Exception) -> History
         return not_utf8(raw, number, source)
     kind = NoHistoryError if number == 1 else HistoryError
     return kind(
-        f"{source}: line {number}{column} is no line of a history ({reason}): {text!r}; correct or remove it"
+        f"{source}: line {number}{column} is not a history event ({reason}): {text!r}; correct or remove it"
     )

@@ -163,8 +163,8 @@ def _sorted(lines: Sequence[Op], keys: Sequence[int]) -> Sequence[Op]:
 def _note(keys: Sequence[int], name: str, source: str) -> str:
     place = next(n for n, (one, other) in enumerate(itertools.pairwise(keys), 1) if one > other)
     return (
-        f"{source}: the lines are not in the order of events ({name} {keys[place - 1]} stands before {keys[place]}), "
-        f"and were put in that of their {name}; --order lines takes them as they stand"
+        f"{source}: the lines are not in the order of events ({name} {keys[place - 1]} stands before "
+        f"{keys[place]}), and were put in that of their {name}; --order lines keeps the order of the file"
     )
 
 

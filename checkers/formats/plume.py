@@ -41,7 +41,7 @@ def read_plume(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> 
         HistoryError: a line is not an event, or a field is mapped.
     """
     if mapping.sources:
-        raise HistoryError(f"{source}: Plume's format has no named fields: leave out --field")
+        raise HistoryError(f"{source}: Plume's format has no named fields: remove --field")
     steps: _Steps = {}
     first_lines: dict[_Name, int] = {}
     for number, line in enumerate(text_of(data, source).split("\n"), 1):

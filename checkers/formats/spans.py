@@ -320,8 +320,8 @@ def _state(fields: dict[str, Any], where: Position) -> str:
             return state
         if word and name != "type":  # which may say what was asked
             raise HistoryError(
-                f"{where} has the {name} {show(freeze(told), 40)}, which is no known word: write ok, fail (it "
-                f"certainly did not happen) or info (nobody knows), or say which it is: "
+                f"{where} has the {name} {show(freeze(told), 40)}, which is not a known outcome: write ok, fail "
+                "(it certainly did not happen) or info (unknown), or say which it is: "
                 f"{field_options([f'outcome={name}:{word}=info'])}"
             )
     return ""

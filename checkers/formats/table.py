@@ -89,7 +89,7 @@ def read_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> 
     try:
         rows = list(csv.reader(io.StringIO(text, newline=""), delimiter=separator))[place:]
     except csv.Error as error:
-        raise HistoryError(f"{source}: is no table ({error}): write it again as CSV") from None
+        raise HistoryError(f"{source}: is not a table ({error}): write it again as CSV") from None
     if not rows:
         raise HistoryError(f"{source}: has a quote that is never closed: write it again as CSV")
     names = [field_of(name) for name in rows[0]]
@@ -136,8 +136,8 @@ def _each_once(names: Sequence[str], rows: Sequence[tuple[int, Sequence[str]]], 
         else:
             number, one, two = other
             raise HistoryError(
-                f"{source}: the column {name} stands twice, and row {number} has {one!r} in one and {two!r} in the "
-                "other: remove or rename one of them"
+                f"{source}: the column {name} appears twice, and row {number} has {one!r} in one and {two!r} in "
+                "the other: remove or rename one of them"
             )
     return once
 

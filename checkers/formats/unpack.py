@@ -302,7 +302,7 @@ def lines_of(file: IO[bytes], source: str) -> Iterator[bytes]:
             yield from _decoded_lines(stream, source)
         except EOFError:
             raise HistoryError(
-                f"{source}: is cut off: check it without --online to judge what stands before the cut"
+                f"{source}: is cut off: check it without --online to check the complete part"
             ) from None
 
 

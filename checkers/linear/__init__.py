@@ -226,7 +226,7 @@ def _history_of(lines: Any) -> History:
     kept = list(lines) if isinstance(lines, Iterable) else [lines]
     if isinstance(lines, str | bytes) or not all(isinstance(op, Op) for op in kept):
         raise TypeError(
-            f"{repr(lines)[:60]} is no history: give its lines (`checkers.Op`), or read_history(path)"
+            f"{repr(lines)[:60]} is not a history: give its lines (`checkers.Op`), or read_history(path)"
         )
     return History.of(kept)
 
@@ -241,6 +241,6 @@ def _crashed(history: History, model: Model, error: Exception) -> Verdict:
         if isinstance(error, ModelError)
         else OUT_OF_MEMORY
         if isinstance(error, MemoryError)
-        else f"the check failed with {type(error).__name__}: {error}; a fault of the model or of splitbrain",
+        else f"the check failed with {type(error).__name__}: {error}; a bug in the model or in splitbrain",
         notes=history.notes,
     )

@@ -87,8 +87,8 @@ def read_log(path: Path) -> tuple[LoggedRequest, ...]:
                     requests.append(_decode(line))
                 except msgspec.DecodeError as error:
                     raise HistoryError(
-                        f"{path}: line {number} is no request of a committed log ({error}); "
-                        "write op, client, seq and, of what is in the log, index and time_ns"
+                        f"{path}: line {number} is not a request of a committed log ({error}); write op, "
+                        "client, seq and, of what is in the log, index and time_ns"
                     ) from None
     except OSError as error:
         raise HistoryError(

@@ -222,8 +222,8 @@ class Online:
         if block is None:
             if op.f in _READS:
                 self.evidence = (
-                    f"the {op.f} at index {op.index} returned {show(value, _SHOWN)}, which nobody wrote, or which was "
-                    f"replaced for good before the {op.f} was called"
+                    f"the {op.f} at index {op.index} returned {show(value, _SHOWN)}, which no client wrote, or "
+                    f"which was overwritten before the {op.f} was called"
                 )
             return  # a write whose block was forgotten: somebody saw its value before it returned
         block.first_ret = min(block.first_ret, ret)
@@ -265,7 +265,7 @@ def check_stream(
     mapping = NO_MAPPING.extended(fields)
     role = next((one.role for one in mapping.sources if one.role not in _ROLES), None)
     if role is not None:
-        raise HistoryError(f"--field {role} needs the whole history: leave out --online")
+        raise HistoryError(f"--field {role} needs the whole history: remove --online")
     stream = _Stream(source, model, initial, LineReader(source, mapping))
     for number, line in enumerate(lines, 1):
         stream.take(number, line)
@@ -330,7 +330,8 @@ class _Stream:
         others = [name for name in names if name != "revisions"]
         if others:
             raise HistoryError(
-                f"{self.source}: the header names the checker {others[0]}, and --online checks registers: leave it out"
+                f"{self.source}: the header names the checker {others[0]}, and --online checks registers: "
+                "remove it"
             )
         if names:
             self.notes.append("not used: the checker revisions of the header, which needs the whole history")
@@ -359,7 +360,7 @@ class _Stream:
         register = model_by_name(name, self.initial)
         if not isinstance(register, Register):
             raise HistoryError(
-                f"{self.source}: --online checks registers, not the model {name}: leave out --online"
+                f"{self.source}: --online checks registers, not the model {name}: remove --online"
             )
         check = Online(register.start, not register.strict_nil, name, timed)
         for op in self.held:

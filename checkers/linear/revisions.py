@@ -238,9 +238,7 @@ class _Check:
             if len(infos) < len(places):
                 read = self.slots[places[len(infos)]].reads[0]
                 times = "" if not infos else f" more than {len(infos)} times"
-                why = (
-                    f"{self.text(read)} saw revision {read.revision}, but nobody can have written that{times}"
-                )
+                why = f"{self.text(read)} saw revision {read.revision}, but no client can have written that{times}"
                 raise _Clash(why, read)
             self.spare[value] = len(infos) - len(places)
             if any(self.code(info)[0] == "cas" for info in infos):

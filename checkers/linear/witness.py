@@ -102,7 +102,7 @@ def verify(order: Sequence[Operation], operations: Sequence[Operation], model: M
     """
     included = {operation.invoke_index for operation in order}
     if len(included) != len(order):
-        raise WitnessError("an operation stands twice in the order")
+        raise WitnessError("an operation appears twice in the order")
     for operation in operations:
         if operation.ret is not None and operation.invoke_index not in included:
             raise WitnessError(f"{operation} is not in the order")

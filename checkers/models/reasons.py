@@ -29,7 +29,7 @@ from splitbrain.checkers.models.effects import Inconsistent, State
 from splitbrain.checkers.models.hidden import FAILED, answered, ask, suggested
 from splitbrain.checkers.values import FALSE, TRUE, freeze
 
-_NOBODY_SAYS: tuple[Hashable, ...] = ("an answer that nobody gives", 987_654_321_987)
+_NOBODY_SAYS: tuple[Hashable, ...] = ("an impossible result", 987_654_321_987)
 _FLAGS = frozenset({None, TRUE, FALSE, 0, 1, ""})
 _STATES, _LITERALS = 4, 6
 
@@ -99,7 +99,7 @@ def _made_up(state: State) -> State:
     """Another state of that kind, for a history that has no other."""
     if state is None or type(state) is int:
         return 7_654_321
-    return "a state that never was" if isinstance(state, str) else state
+    return "an impossible state" if isinstance(state, str) else state
 
 
 def is_said(state: State, operation: Operation, after: State) -> bool:

@@ -168,7 +168,7 @@ class RevisionKv:
         if wrong is None and operation.status != "info" and operation.revision is not None:
             seen = store.revision if operation.f == "txn" else store.last_change(operation.key)
             if operation.revision != seen:
-                wrong = f"told revision {operation.revision} while it was {seen}"
+                wrong = f"returned revision {operation.revision} while it was {seen}"
         return store.state() if wrong is None else Inconsistent(wrong)
 
 

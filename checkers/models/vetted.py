@@ -57,8 +57,8 @@ def vetted(model: Any) -> Model:
     missing = next((needed for needed in _NEEDED if not hasattr(model, needed)), None)
     if missing is not None:
         raise TypeError(
-            f"{_text(model)} is no model: it has no {missing}; a model is a name from `checkers.MODELS`, or an object "
-            "with name, initial() and step(state, operation), see docs/own-model.md"
+            f"{_text(model)} is not a model: it has no {missing}; a model is a name from `checkers.MODELS`, or "
+            "an object with name, initial() and step(state, operation), see docs/own-model.md"
         )
     ours = type(model).__module__.partition(".")[0] == __name__.partition(".")[0]
     return model if ours else OwnModel(model)
@@ -150,8 +150,8 @@ class OwnModel:
         if after != again:
             changed = "" if self._kept is None else " and ".join(self._kept.changed())
             raise ImpureError(
-                f"step of the model {self.name} is not pure: {at} it answered {_text(after)}, then {_text(again)}; it "
-                f"must answer the same to the same{changed and f', and {changed} changed'}"
+                f"step of the model {self.name} is not pure: {at} it answered {_text(after)}, then "
+                f"{_text(again)}; it must be deterministic{changed and f', and {changed} changed'}"
             )
         self._look_at_kind(after, at)
         self._look_at_effect(operation, state, after, at)

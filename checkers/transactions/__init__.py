@@ -131,7 +131,7 @@ def _key(key: Any) -> int | str | OtherKey:
 
 def _no_transaction(call: Call, value: Any, history: History) -> HistoryError:
     return HistoryError(
-        f"{history.where(call.invoke.index)}: {call.f} of {show(hashable(value), 60)} is no transaction: "
+        f"{history.where(call.invoke.index)}: {call.f} of {show(hashable(value), 60)} is not a transaction: "
         'give a list of ["r", key, value], ["append", key, value] or ["w", key, value]'
     )
 

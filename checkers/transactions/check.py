@@ -135,7 +135,7 @@ def check_transactions(
     bases = [causal.BASE if name == causal.MODEL else name for name in names]
     allowed = anomalies_named(filter(None, allow.split("+")))
     if allowed and causal.MODEL in names:
-        raise CheckerCallError("the option allow does not go with the model causal: leave one of them out")
+        raise CheckerCallError("the option allow does not go with the model causal: remove one of them")
     has_real_time = history.format != "plume"
     if not has_real_time and causal.MODEL not in names and all(map(is_model, names)):
         verdict = _decide_without_real_time(history, names, checker, data)

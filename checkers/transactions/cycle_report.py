@@ -85,7 +85,7 @@ def _why(edge: Edge, everyone: Sequence[Transaction], reason: Reason) -> str:
         return _in_time(first.call, second.call)
     if edge.kind in (WW, WR, RW):
         return reason(edge)
-    return f"process {first.call.process} did them in this order"
+    return f"process {first.call.process} ran them in this order"
 
 
 def _in_time(first: Call, second: Call) -> str:
@@ -93,8 +93,10 @@ def _in_time(first: Call, second: Call) -> str:
     ended, began = first.complete, second.invoke
     if ended.time_ns < began.time_ns:
         digits = 3 if began.time_ns // 1_000_000 > ended.time_ns // 1_000_000 else 9
-        return f"it ended at {seconds(ended, digits)}, and that began at {seconds(began, digits)}"
-    return f"it ended with [{ended.index}], and that began with [{began.index}] after it"
+        return (
+            f"the first ended at {seconds(ended, digits)}, and the second began at {seconds(began, digits)}"
+        )
+    return f"the first ended with [{ended.index}], before the second began with [{began.index}]"
 
 
 def _figure(

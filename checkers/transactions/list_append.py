@@ -77,7 +77,7 @@ class Lists:
                 (known if key in known else mine).setdefault(key, []).append(value)
                 continue
             if not isinstance(value, list | tuple | None):
-                told = f"{key} was read as {show_value(value)}, which is no list"
+                told = f"{key} was read as {show_value(value)}, which is not a list"
                 self._note("unexpected-element", one, told)
                 continue
             there = list(value or ())
@@ -108,7 +108,9 @@ class Lists:
                 continue
             by = self._writer(number, element)
             if by is None:
-                self._note("unexpected-element", one, f"nobody appended {show_value(element)} to {key}")
+                self._note(
+                    "unexpected-element", one, f"no transaction appended {show_value(element)} to {key}"
+                )
             elif by.call.status == "fail":
                 told = f"{show_value(element)} of {key} was read, but its append failed"
                 self._note("G1a", one, told, by)
@@ -166,7 +168,9 @@ class Lists:
                 if by is not None and by.call.status == "fail":
                     aborted = element
                 elif by is not None and aborted is not None:
-                    told = f"{show_value(element)} of {key} stands behind {show_value(aborted)}, whose append failed"
+                    told = (
+                        f"{show_value(element)} of {key} follows {show_value(aborted)}, whose append failed"
+                    )
                     self._note("dirty-update", self.everyone[place], told, by)
                     break
 
@@ -204,19 +208,25 @@ class Lists:
         wrote, writes = _by_form(first, key), _by_form(second, key)
         if edge.kind == WW:
             one, other = self._neighbours(edge, wrote, writes)
-            told = f"it appended {show_value(one)} to {key}, and that appended {show_value(other)} after it"
+            told = (
+                f"the first appended {show_value(one)} to key {key}, and the second appended "
+                f"{show_value(other)} after it"
+            )
             return f"{told}{self._how_known(edge, other)}"
         if edge.kind == WR:
             seen = set().union(*_reads(second, key))
             last = next(value for element, value in reversed(wrote.items()) if element in seen)
-            return f"it appended {show_value(last)} to {key}, which that has read"
+            return f"the first appended {show_value(last)} to key {key}, which the second read"
         read, missing = next(
             (read, value)
             for read in _reads(first, key)
             for element, value in writes.items()
             if element not in read
         )
-        return f"it read {key} as {show_value(read)}, without {show_value(missing)}, which that appended"
+        return (
+            f"the first read key {key} as {show_value(read)}, without the {show_value(missing)} that the second "
+            "appended"
+        )
 
     def _how_known(self, edge: Edge, later: Any) -> str:
         """Whose read tells that an element came later; "" where the two transactions show it themselves."""

@@ -77,7 +77,7 @@ class Registers:
         if version == INITIAL:
             return
         if version == NOBODY:
-            self._note("unexpected-element", one, f"nobody wrote {show_value(value)} to {key}")
+            self._note("unexpected-element", one, f"no transaction wrote {show_value(value)} to {key}")
             return
         writer = self.everyone[self.versions.by[version]]
         if writer is one:
@@ -108,16 +108,24 @@ class Registers:
         v = self.versions
         key = v.columns.keys[edge.why]
         if edge.kind == WR:
-            return f"it wrote {self._written(edge.first, edge.why)} to {key}, which that has read"
+            return (
+                f"the first wrote {self._written(edge.first, edge.why)} to key {key}, which the second read"
+            )
         writes = self._written(edge.second, edge.why)
         if edge.kind == WW:
-            return f"it wrote {self._written(edge.first, edge.why)} to {key}, and that wrote {writes} over it"
+            return (
+                f"the first wrote {self._written(edge.first, edge.why)} to key {key}, and the second overwrote "
+                f"it with {writes}"
+            )
         read = next(
             version
             for version in v.reads[v.read_start[edge.first] : v.read_start[edge.first + 1]]
             if v.of[version] == edge.why
         )
-        return f"it read {key} as {show_value(self.value(read))}, and that wrote {writes} over it"
+        return (
+            f"the first read key {key} as {show_value(self.value(read))}, and the second overwrote it with "
+            f"{writes}"
+        )
 
     def _written(self, place: int, number: int) -> str:
         key = self.versions.columns.keys[number]

@@ -29,5 +29,5 @@ def check_answered(history: History, *, share: float = 1.0) -> Verdict:
             f"{first.span} of process {first.process} ({first.complete.error or 'no answer'})",
         )
     return findings.verdict(
-        ANSWERED, len(calls), 1, "" if calls else "nothing was asked: there is nothing to check"
+        ANSWERED, len(calls), 1, "" if calls else "there were no requests: there is nothing to check"
     )

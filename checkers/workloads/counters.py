@@ -62,8 +62,8 @@ def check_counter(history: History) -> Verdict:
                 findings.add(
                     "out-of-bounds",
                     call.complete.index,
-                    f"the read {call.span} of process {call.process}{of} is {some([value])}, which cannot be: "
-                    f"it is from {low} to {high}",
+                    f"the read {call.span} of process {call.process}{of} is {some([value])}, which is "
+                    f"impossible: it is from {low} to {high}",
                 )
     cause = "" if groups else "nothing was counted: there is nothing to check"
     notes = () if reads or not groups else ("no read succeeded",)

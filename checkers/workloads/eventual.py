@@ -91,7 +91,7 @@ def _look_at_set(key: Any, calls: Sequence[Call], findings: Findings) -> int:
         reads.append((call, there))
         findings.count("duplicated", len(elements) - len(there))
         strange = [e for e in dict.fromkeys(elements) if begun.get(e, _NEVER) > ended]
-        what = f"in {_of(call)}, and not added by anybody before that ended"
+        what = f"in {_of(call)}, but not added before that read ended"
         findings.several("unexpected", strange, key, call.complete.index, what)
         for element in there:
             since = 0 if call.f == FINAL else ended  # final reads are all of the same end
@@ -141,7 +141,7 @@ def check_eventual_counter(history: History) -> Verdict:
                 )
             elif not possible:
                 of = f" of {some([key])}" if key is not None else ""
-                sentence = f"{_of(call)}{of} is {some([value])}, which cannot be: {sums}"
+                sentence = f"{_of(call)}{of} is {some([value])}, which is impossible: {sums}"
                 findings.add("wrong-sum", call.complete.index, sentence)
     cause = _untested(groups, "" if added else "nothing was added") or undecided
     return findings.verdict(COUNTER, sum(map(len, groups.values())), len(groups), cause)
@@ -212,7 +212,7 @@ def _untested(groups: dict[Any, list[Call]], otherwise: str) -> str:
     if otherwise:
         return f"{otherwise}: there is nothing to check"
     if silent:
-        return f"{_of(silent[0])} did not succeed: nobody knows what its node has in the end"
+        return f"{_of(silent[0])} did not succeed: the final state of its node is unknown"
     unread = [key for key, calls in groups.items() if not any(call.f == FINAL for call in calls)]
     return f"{some(unread)} had no {FINAL}" if unread else ""
 

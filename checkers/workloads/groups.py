@@ -32,7 +32,7 @@ def check_multi_register(history: History, *, confirm: ConfirmationScope = "none
             groups.setdefault(freeze(asked.get(op.process, op.key)), []).append(op)
     if not groups:
         return Verdict(
-            valid="unknown", checker=NAME, cause="there is no transaction: there is nothing to check"
+            valid="unknown", checker=NAME, cause="there is not a transaction: there is nothing to check"
         )
     apart = {
         show(key): History(lines, source=history.source, timed=history.timed, locate=history.locate)

@@ -74,7 +74,7 @@ def check_queue(history: History, *, fifo: bool = False) -> Verdict:
         if fifo:
             _orders(calls, findings)
     cause = "" if groups else "nothing was enqueued: there is nothing to check"
-    notes = () if taken_out or not groups else ("nothing came out of a queue",)
+    notes = () if taken_out or not groups else ("nothing was dequeued",)
     return findings.verdict(QUEUE, sum(map(len, groups.values())), len(groups), cause, notes)
 
 
@@ -185,8 +185,8 @@ def _total(key: Any, calls: Sequence[Call], findings: Findings) -> str:
         (call.complete.index for call in calls if call.f != "enqueue" and call.status == "ok"), default=0
     )
     for name, what in (
-        ("unexpected", "came out before anybody put it in"),
-        ("duplicated", "came out more often than it went in"),
+        ("unexpected", "was dequeued before it was enqueued"),
+        ("duplicated", "was dequeued more often than it was enqueued"),
     ):
         findings.several(name, list(dict.fromkeys(strange[name])), key, last, what)
     findings.count("recovered", recovered)
@@ -213,7 +213,11 @@ def _total(key: Any, calls: Sequence[Call], findings: Findings) -> str:
     ]
     by = f"put in by {', '.join(call.span for call in puts[:3])}{' and others' if len(puts) > 3 else ''}"
     findings.several(
-        "lost", list(missing), key, last, f"{by}, and never came out, though the queue was drained after that"
+        "lost",
+        list(missing),
+        key,
+        last,
+        f"{by}, and never dequeued, although the queue was drained after that",
     )
     return ""
 

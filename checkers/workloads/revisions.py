@@ -69,7 +69,7 @@ def check_revisions(history: History, *, reads: str = "key") -> Verdict:
             known = f"{_who(before)} had ended with {_revision(before)}"
             sentence = f"{_who(call)} {what} revision {revision}, after {known}"
             findings.add("backwards", call.complete.index, sentence)
-    cause = "" if told else "no answer tells a revision: there is nothing to check"
+    cause = "" if told else "no response has a revision: there is nothing to check"
     return findings.verdict(NAME, len(calls), len({hashable(call.key) for call in calls}), cause)
 
 

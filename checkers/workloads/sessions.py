@@ -102,7 +102,7 @@ class _Sessions:
         missing = [value for value in self._mine.get(place, ()) if value not in there]
         if missing:
             self._note(
-                "read-your-writes", call, f"has not {some(missing)}, which the same process had appended"
+                "read-your-writes", call, f"lacks {some(missing)}, which the same process had appended"
             )
         last = self._last.get(place, _List())
         known = self._read.get(place, last)
@@ -130,7 +130,7 @@ class _Sessions:
         key = hashable(call.key)
         strange = [value for value in seen.values if (key, value) not in self._before]
         if strange:
-            self._note(UNEXPECTED, call, f"has {some(strange)}, which nobody appended")
+            self._note(UNEXPECTED, call, f"has {some(strange)}, which no client appended")
         place: dict[Any, int] = {}
         for n, value in enumerate(seen.values):
             place.setdefault(value, n)

@@ -73,9 +73,9 @@ def check_set(history: History) -> Verdict:
         )
         at = final.complete.index
         read = f"the last read {final.span} of process {final.process}"
-        missing = f"acknowledged before {read} began, which has it not"
+        missing = f"acknowledged before {read} began, but missing from it"
         findings.several("lost", [e for e in acknowledged if e not in there], key, at, missing)
-        strange = f"in {read}, and not added by anybody before that ended"
+        strange = f"in {read}, but not added before that read ended"
         findings.several("unexpected", [e for e in there if e not in possible], key, at, strange)
         twice = [e for e, count in there.items() if count > 1]
         findings.several("duplicated", twice, key, at, f"more than once in {read}")
@@ -178,7 +178,7 @@ def _go_through(key: Any, calls: Sequence[Call], findings: Findings) -> _Set:
                 findings.several("duplicated", twice, key, at, f"more than once in {read}")
             strange = [e for e in there if e not in one.elements or (call.ret or 0) < one.elements[e].begun]
             findings.several(
-                "unexpected", strange, key, at, f"in {read}, and not added by anybody before that ended"
+                "unexpected", strange, key, at, f"in {read}, but not added before that read ended"
             )
     for call, inside in sorted(reads, key=lambda read: read[0].ret or 0):
         for element in inside:  # known by the first read that has it, if no add was acknowledged before
@@ -240,8 +240,8 @@ def _judge(key: Any, one: _Set, findings: Findings, *, linearizable: bool, timed
             known = f"at {seconds(found.shown)}" if timed else f"with [{found.shown.index}]"
             begun = f", begun {late_ms:.1f} ms later," if timed else ", begun after that,"
             sentence = (
-                f"{_named(element, key)} was known {known}; the read {missed.span} of process {missed.process}"
-                f"{begun} has it not" + (", nor have later ones" if lost else "")
+                f"{_named(element, key)} was known {known}; the read {missed.span} of process "
+                f"{missed.process}{begun} lacks it" + (", as do later ones" if lost else "")
             )
             findings.add(
                 "lost" if lost else "stale", missed.complete.index, sentence, wrong=lost or linearizable

@@ -211,5 +211,5 @@ def _unexpected(calls: Sequence[Call], watches: Sequence[_Watch], findings: Find
             strange,
             None,
             watch.call.complete.index,
-            f"in {watch}, and nobody wrote that to the key",
+            f"in {watch}, but no client wrote that to the key",
         )

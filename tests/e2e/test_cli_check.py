@@ -192,7 +192,7 @@ def test_a_directory(capsys, tmp_path):
 
 
 def test_a_directory_with_a_history_that_cannot_be_checked(capsys, tmp_path):
-    """What has a fault is no pass, other than what is no history; a violation is more than either."""
+    """What has a fault is no pass, other than what is not a history; a violation is more than either."""
     history(tmp_path, *GOOD, name="good.jsonl")
     (tmp_path / "plan.json").write_text('{\n  "splitbrain": "plan"\n}\n')
     (tmp_path / "results.edn").write_text("{:valid? true}\n")
@@ -202,7 +202,7 @@ def test_a_directory_with_a_history_that_cannot_be_checked(capsys, tmp_path):
         code, out, _ = check(capsys, tmp_path)
         assert code == 254
         assert "could not be checked: bad.jsonl (" in out
-        assert "skipped, since it is no history: plan.json (line 1" in out
+        assert "skipped, since it is not a history: plan.json (line 1" in out
         bad.write_text((tmp_path / "good.jsonl").read_text() + "{\n")
     history(tmp_path, *STALE, name="stale.jsonl")
     assert check(capsys, tmp_path)[0] == 1
@@ -258,7 +258,7 @@ def test_a_directory_with_what_is_expected(capsys, tmp_path):
     assert "it needs path, model, verdict" in err
     table.write_text("model\tverdict\tpath\nregister\tvalid\n")
     code, _, err = check(capsys, tmp_path, "--expect", table)
-    assert (code, "is no row; give path, model" in err) == (254, True)
+    assert (code, "is not a row; give path, model" in err) == (254, True)
 
 
 def test_a_table_as_editors_write_it(capsys, tmp_path):
@@ -270,7 +270,7 @@ def test_a_table_as_editors_write_it(capsys, tmp_path):
     assert check(capsys, tmp_path, "--expect", table)[0] == 0
     table.write_text(f"path\tmodel\tverdict\n{row}nonsense\n")
     code, out, err = check(capsys, tmp_path, "--expect", table)
-    assert (code, out, "'nonsense' is no row" in err) == (254, "", True)
+    assert (code, out, "'nonsense' is not a row" in err) == (254, "", True)
     table.write_text("path\tmodel\tverdict\n")
     code, _, err = check(capsys, tmp_path, "--expect", table)
     assert (code, "has no row; give one for each history" in err) == (254, True)
@@ -416,7 +416,7 @@ def test_a_model_of_ones_own(capsys, tmp_path, monkeypatch):
         code, _, err = check(capsys, good, "--model", place)
         assert (code, says in err, len(err.splitlines())) == (254, True, 1), err
     code, _, err = check(capsys, good, "--model", "own_models.py:Max", "--initial", "3")
-    assert (code, "initial() of its own" in err) == (254, True)
+    assert (code, "its own initial()" in err) == (254, True)
 
 
 def test_standard_input_and_what_is_compressed(capsys, tmp_path, monkeypatch):
@@ -437,7 +437,7 @@ def test_the_order_that_explains_a_valid_history(capsys, tmp_path):
     write, read = out.splitlines()[-2:]
     assert (code, write.endswith("write 1"), read.endswith("read -> 1")) == (0, True, True)
     code, _, err = check(capsys, file, "--show-order", "--checker", "session")
-    assert (code, "leave out --checker" in err) == (254, True)
+    assert (code, "remove --checker" in err) == (254, True)
 
 
 def test_usual_mistakes_are_told(capsys, tmp_path):

@@ -175,7 +175,7 @@ def _summary(
     if not circle:
         reasons = [line.strip() for line in endings[1:] if _NOT_FIRST not in line]
         if len(reasons) != 1:
-            return "no order of these operations gives the answers that clients got"
+            return "no order of these operations explains the results"
         did = reasons[0].partition(": it ")[2] or reasons[0].removeprefix("it ")  # without what came before
         return f"process {failing.process} {did}, whatever the order of these operations"
     forced = [arrow for arrow in circle if arrow.kind == "forced"]
@@ -188,9 +188,7 @@ def _summary(
         late, new = operations[forced[0].before], operations[forced[0].after]
         if late.f in _READS and new.ret is not None and new.ret < late.call:
             return stale_summary(late, new)
-    return (
-        "each of these operations must come before the next one, in a circle: there is no order of them all"
-    )
+    return "each of these operations must come before the next one, in a cycle: there is no order of them all"
 
 
 def seen_value(operation: Operation) -> Hashable:
@@ -205,11 +203,11 @@ def stale_summary(seen: Operation, shown: Operation | None) -> str:
     value = show(seen_value(seen), _VALUE_CHARS)
     who = f"process {seen.process} saw {value}"
     if shown is None:
-        return f"{who}, which nobody had written"
+        return f"{who}, which no client had written"
     did = "seen" if shown.f in _READS else "written"
     return (
-        f"{who}, although process {shown.process} had already {did} {_value_after(shown)} "
-        f"and nobody wrote {value} again"
+        f"{who}, although process {shown.process} had already {did} {_value_after(shown)} and no client wrote "
+        f"{value} again"
     )
 
 

@@ -191,7 +191,7 @@ def _told(graph: nx.DiGraph, cycle: Sequence[tuple[int, int]], initial_name: str
     )
     lines = [f"  {text[edge]}" for edge in told]
     ring = " before ".join(_name(before) for before, _ in cycle)
-    tail = f"which is a circle: {ring} before {_name(cycle[0][0])}".replace(_INITIAL_NAME, initial_name)
+    tail = f"which is a cycle: {ring} before {_name(cycle[0][0])}".replace(_INITIAL_NAME, initial_name)
     if len(lines) > _LINES_MAX:
         lines = [*lines[: _LINES_MAX - 1], f"  and {len(lines) - _LINES_MAX + 1} steps more"]
     return Told(("because", *lines, tail), arrows)

@@ -170,7 +170,10 @@ def _look_at_commits(book: Book, findings: Findings) -> None:
                 for message in book.logs[key][offset]
                 if _is_unread(book, key, message, turn)
             ]
-            what = f"skipped by who goes on from the committed offset {end}, as told to {turn}; nobody had polled that"
+            what = (
+                f"skipped by a consumer that resumes from the committed offset {end}, as returned to {turn}; no "
+                "client had polled it"
+            )
             findings.several("commit-ahead", skipped, key, turn.call.complete.index, what)
 
 
@@ -212,4 +215,4 @@ def _look_at_ends(book: Book, findings: Findings) -> str:
                 what = f"sent for certain, and not in the poll {turn} of the whole log"
                 findings.several("unseen", missing, key, turn.call.complete.index, what)
     unread = sorted(known.keys() - read)
-    return f"nobody polled the whole of {some(unread)}: what is lost there is not known" if unread else ""
+    return f"no client polled all of {some(unread)}, so losses there cannot be detected" if unread else ""

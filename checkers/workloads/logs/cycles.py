@@ -163,7 +163,10 @@ def _sends_told(first: _Event, second: _Event) -> str:
     assert second.turn is not None
     one, other = first.turn.call.span, second.turn.call.span
     if second.offset is None:
-        return f"{other} sent to {second.key}, which nobody has polled, so it is behind what {one} had sent there"
+        return (
+            f"{other} sent to {second.key}, which no client has polled, so it is behind what {one} had sent "
+            "there"
+        )
     if first.offset is None:
         return f"{other} sent to offset {second.offset} of {second.key} after {one}"
     return f"{other} sent to offset {second.offset} of {second.key} after {one} had sent to offset {first.offset}"

@@ -73,7 +73,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="add a stricter verdict that trusts the committed log of a run (log.jsonl)",
     )
-    add("--json", action="store_true", help="one JSON object as the last line of standard output")
+    add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
 def add_reading_options(parser: argparse.ArgumentParser) -> None:
@@ -128,7 +128,7 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         "--seconds",
         type=float,
         default=budget.seconds,
-        help=f"processor time for one history before the verdict is unknown (default {budget.seconds:g})",
+        help=f"CPU time for one history before the verdict is unknown (default {budget.seconds:g})",
     )
     add(
         "--configurations",
@@ -179,7 +179,7 @@ def _check_path(args: argparse.Namespace, path: Path) -> int:
     _validate_outputs(args)
     if args.expect is not None:
         raise ConfigError(
-            f"--expect is for a directory, and {task.path} is none; leave it out, or give the directory"
+            f"--expect is for a directory, and {task.path} is none; remove it, or give the directory"
         )
     checked = one.check(args, task)
     one.tell(checked, to_stderr=args.json)
@@ -197,7 +197,7 @@ def _refuse_outputs(args: argparse.Namespace, folder: Path) -> None:
     for option in ("drawing", "report"):
         if getattr(args, option) is not None:
             raise ConfigError(
-                f"--{option} is for one history, and {folder} is a directory; leave it out, or give a file"
+                f"--{option} is for one history, and {folder} is a directory; remove it, or give a file"
             )
 
 

@@ -35,13 +35,13 @@ def check_several(args: argparse.Namespace, paths: Sequence[Path]) -> int:
     for option in ("online", "drawing", "expect", "report"):
         if getattr(args, option, None):
             raise ConfigError(
-                f"--{option} is for one path, and {len(paths)} are given; leave it out, or give one"
+                f"--{option} is for one path, and {len(paths)} are given; remove it, or give one"
             )
     tasks: list[Task] = []
     for path in paths:
         found = list(_tasks(args, path)) if path.is_dir() or stores.is_archive(path) else [Task(path)]
         if not found:
-            raise ConfigError(f"{path} holds no history; leave it out")
+            raise ConfigError(f"{path} holds no history; remove it")
         tasks += found
     return _check_all(args, tasks, None)
 
@@ -83,7 +83,7 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
     stream.write(
         f"{counted(len(done), 'history', 'histories')} in {sum(checked.wall_s for checked in done):.1f} s: {counts}\n"
     )
-    stream.writelines(f"skipped, since it is no history: {one_line(line)}\n" for line in skipped)
+    stream.writelines(f"skipped, since it is not a history: {one_line(line)}\n" for line in skipped)
     stream.writelines(f"could not be checked: {one_line(line)}\n" for line in faulty)
     stream.writelines(f"surprise: {one_line(line)}\n" for line in surprises)
     if args.json:
@@ -143,6 +143,7 @@ def _tasks(args: argparse.Namespace, path: Path) -> Iterator[Task]:
         expected = _EXPECTED.get(cells.get("verdict", ""))
         if expected is None or not words or not cells.get("path"):
             raise ConfigError(
-                f"--expect {args.expect}: {row[:60]!r} is no row; give path, model and one of {', '.join(_EXPECTED)}"
+                f"--expect {args.expect}: {row[:60]!r} is not a row; give path, model and one of "
+                f"{', '.join(_EXPECTED)}"
             )
         yield Task(path / cells["path"], (), words[0], initial, expected)

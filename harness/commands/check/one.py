@@ -137,7 +137,7 @@ def _hinted(verdicts: Sequence[Verdict], history: History, model: Model | None) 
 def _order(history: History, model: Model | None, budget: Budget) -> Iterator[str]:
     """The order that proves the history valid, key by key."""
     if model is None:
-        raise ConfigError("--show-order is for models, whose operations have an order; leave out --checker")
+        raise ConfigError("--show-order is for models, whose operations have an order; remove --checker")
     from splitbrain.checkers.linear.explain import call_text  # noqa: PLC0415 - few ask
     from splitbrain.checkers.linear.linearization import linearizations  # noqa: PLC0415
 
@@ -170,7 +170,7 @@ def _judged(args: argparse.Namespace, task: Task, history: History, budget: Budg
     if initial is not None:
         if args.checker is None and is_place(named or history.model or ""):
             raise ConfigError(
-                f"--initial is for models of splitbrain; {named or history.model} has an initial() of its own"
+                f"--initial is for models of splitbrain; {named or history.model} has its own initial()"
             )
         history.initial = json_value(initial)
     try:
@@ -237,7 +237,7 @@ def draw(path: Path, checked: Checked) -> None:
         path.write_text(render(checked.verdict.figure), encoding="utf-8")
     except OSError as error:
         raise ConfigError(
-            f"--drawing {path} cannot be written ({error.strerror}); give another place"
+            f"--drawing {path} cannot be written ({error.strerror}); give another path"
         ) from None
 
 

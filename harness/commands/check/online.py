@@ -32,7 +32,8 @@ def check_online(args: argparse.Namespace, path: Path) -> int:
     given = ", ".join(option for option, there in other.items() if there)
     if given:
         raise ConfigError(
-            f"--online goes with --model, --initial, --field and --json only, not with {given}; leave one of them out"
+            f"--online goes with --model, --initial, --field and --json only, not with {given}; remove one of "
+            "them"
         )
     try:
         with (

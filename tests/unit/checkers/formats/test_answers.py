@@ -83,7 +83,7 @@ def test_a_column_that_stands_twice(name):
     for cells in (("1", "1", "", "7"), ("", "", "", "")):
         assert check(parse_history((TWICE % (name, *cells)).encode())).valid == "invalid"
     with pytest.raises(
-        HistoryError, match="column value stands twice, and row 5 has '7' in one and '1' in the other"
+        HistoryError, match="column value appears twice, and row 5 has '7' in one and '1' in the other"
     ):
         parse_history((TWICE % (name, "1", "1", "", "1")).encode())
     notes = "note,process,type,f,value,note\na,0,invoke,read,,b\nc,0,ok,read,,d\n"
@@ -109,6 +109,6 @@ def test_words_for_how_it_ended(word, old, new):
 
 def test_a_word_that_nobody_knows():
     with pytest.raises(
-        HistoryError, match='row 3 has the status "fialed", which is no known word: write ok, fail'
+        HistoryError, match='row 3 has the status "fialed", which is not a known outcome: write ok, fail'
     ):
         parse_history((SPANS % ("fialed", 1)).encode())

@@ -117,8 +117,8 @@ def test_values_are_taken_as_clients_of_databases_answer():
 @pytest.mark.parametrize(
     ("history", "says"),
     [
-        (None, "None is no history: give"),
-        (7, "7 is no history"),
+        (None, "None is not a history: give"),
+        (7, "7 is not a history"),
         (b"{}", "line 0 of the history is 123"),
         (["h.jsonl"], "line 0 of the history is 'h.jsonl'"),
         ([*LINES, *dicts(3)], "line 4 of the history is {"),

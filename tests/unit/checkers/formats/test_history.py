@@ -199,7 +199,7 @@ def test_a_cut_last_line_is_a_note():
     ("line", "message"),
     [
         (b'{"process":0,"type":"invoke"', "line 2"),
-        (b'{"process":0,"type":"begin","f":"read"}', "line 2 is no line of a history .*'begin'"),
+        (b'{"process":0,"type":"begin","f":"read"}', "line 2 is not a history event .*'begin'"),
         (b'{"process":0,"type":"invoke"}', "line 2 .*required field `f`"),
         (b'{"process":0,"type":"invoke","f":"read"} x', "line 2, column 43"),
         (b"[1,2]", "line 2 .*got `array`"),
@@ -341,7 +341,7 @@ def test_an_index_that_stands_twice_is_a_fault():
     twice = [msgspec.structs.replace(op, index=0 if op.index == 2 else op.index + 1) for op in rows]
     assert len(History.of(twice).operations) == 2, "any order, and gaps, are fine"
     twice[2] = msgspec.structs.replace(twice[2], index=1)
-    with pytest.raises(HistoryError, match=r"index 1 stands on two lines.*leave index out"):
+    with pytest.raises(HistoryError, match=r"index 1 appears on two lines.*leave index out"):
         _ = History.of(twice).operations
 
 

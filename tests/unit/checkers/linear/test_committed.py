@@ -110,7 +110,7 @@ def test_files(tmp_path):
     path.write_bytes(encode_log([LOGGED, NOT_LOGGED]))
     assert read_log(path) == (LOGGED, NOT_LOGGED)
     path.write_text('{"op":0}\n')
-    with pytest.raises(HistoryError, match="line 1 is no request"):
+    with pytest.raises(HistoryError, match="line 1 is not a request"):
         read_log(path)
     with pytest.raises(HistoryError, match="run --with-log"):
         read_log(tmp_path / "none")

@@ -68,7 +68,7 @@ def test_what_is_told_is_a_proof():
         if "contradict each other" in text:
             continue
         assert re.search(
-            r"is impossible:\n  (it|after) |which is a circle: |nothing that can happen between", text
+            r"is impossible:\n  (it|after) |which is a cycle: |nothing that can happen between", text
         ), (
             seed,
             text,

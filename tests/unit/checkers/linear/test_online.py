@@ -209,7 +209,7 @@ def test_memory_does_not_grow():
 
 
 def test_what_does_not_fit_is_unknown():
-    """Other operations, and what is no history."""
+    """Other operations, and what is not a history."""
     for lines in (
         [Op(0, 1, 0, "invoke", "cas", None, [1, 2])],
         [Op(0, 1, 0, "ok", "read", None, 1)],

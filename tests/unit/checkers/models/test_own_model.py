@@ -193,7 +193,7 @@ def test_states_that_are_values_are_fine():
     ("model", "message"),
     [
         (Max, r"Max is a class: give an object of it, Max\(\)"),
-        (None, "None is no model: it has no name"),
+        (None, "None is not a model: it has no name"),
         (type("Nameless", (), {"initial": int, "step": max})(), "it has no name.*docs/own-model.md"),
         (type("Stuck", (), {"name": "stuck", "initial": int})(), "it has no step"),
     ],

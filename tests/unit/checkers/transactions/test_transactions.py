@@ -202,13 +202,19 @@ def test_each_sentence_of_a_cycle_is_true():
         return [line.strip() for line in check_list_append(history(rows)).evidence]
 
     lines = told("0 [10 20] a x 1; a x 2\n1 [11 21] r x 1\n2 [30 40] r x 1,2")
-    assert "T1 before T2: it read x as [1], without 2, which that appended" in lines
-    assert "T2 before T1: it appended 1 to x, which that has read" in lines
+    assert "T1 before T2: the first read key x as [1], without the 2 that the second appended" in lines
+    assert "T2 before T1: the first appended 1 to key x, which the second read" in lines
     lines = told("0 [10 20] a x 1; a x 3\n1 [11 21] a x 2\n2 [30 40] r x 1,2,3")
-    assert "T1 before T2: it appended 1 to x, and that appended 2 after it, as [4..5] read it" in lines
-    assert "T2 before T1: it appended 2 to x, and that appended 3 after it, as [4..5] read it" in lines
+    assert (
+        "T1 before T2: the first appended 1 to key x, and the second appended 2 after it, as [4..5] read it"
+        in lines
+    )
+    assert (
+        "T2 before T1: the first appended 2 to key x, and the second appended 3 after it, as [4..5] read it"
+        in lines
+    )
     lines = told("0 [10 20] a x 1\n1 [30 40] r x\n2 [50 60] r x 1")
-    assert "T2 before T1: it ended at 0.000000020 s, and that began at 0.000000030 s" in lines
+    assert "T2 before T1: the first ended at 0.000000020 s, and the second began at 0.000000030 s" in lines
 
 
 def test_what_was_read_in_a_list_that_does_not_fit_is_not_unread():
@@ -230,7 +236,7 @@ def test_a_history_that_cannot_be_judged_is_unknown():
 
 def test_what_is_no_transaction_is_one_sentence():
     lines = [Op(0, 1, 0, "invoke", "txn", value=[["x"]]), Op(1, 2, 0, "ok", "txn", value=[["x"]])]
-    with pytest.raises(HistoryError, match=r'index 0: txn of \["x"\] is no transaction: give a list of'):
+    with pytest.raises(HistoryError, match=r'index 0: txn of \["x"\] is not a transaction: give a list of'):
         check_list_append(History.of(lines))
 
 

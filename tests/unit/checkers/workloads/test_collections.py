@@ -259,9 +259,7 @@ def test_an_element_that_was_put_in_twice_comes_out_after_it_went_in():
 @pytest.mark.parametrize("kind", ["ok", "info"])
 def test_what_was_only_put_in_is_valid_and_a_note_says_so(kind):
     """Any correct queue or counter could have given it, whether or not the outcome is known."""
-    assert check("queue", (0, 10, 20, "enqueue", 1, kind)).lines()[1:] == [
-        "  note: nothing came out of a queue"
-    ]
+    assert check("queue", (0, 10, 20, "enqueue", 1, kind)).lines()[1:] == ["  note: nothing was dequeued"]
     assert check("counter", (0, 10, 20, "add", 1, kind)).lines()[1:] == ["  note: no read succeeded"]
 
 

@@ -100,7 +100,7 @@ def test_without_revisions_there_is_nothing_to_check():
     verdict = check((1, 2, "add", 1, None), (3, 4, "add", 2, 5, "fail"))
     assert (verdict.valid, verdict.cause) == (
         "unknown",
-        "no answer tells a revision: there is nothing to check",
+        "no response has a revision: there is nothing to check",
     )
 
 

@@ -81,7 +81,7 @@ def test_what_is_of_unknown_outcome_may_happen_after_what_its_process_does_later
 
 def test_the_order_of_time_is_told_by_lines_where_there_are_no_times():
     verdict = check("list-append", *done((0, "append", "x", 1, 1), (1, "read", "x", None, [])))
-    assert "    T2 before T1: it ended with [1], and that began with [2] after it" in verdict.lines()
+    assert "    T2 before T1: the first ended with [1], before the second began with [2]" in verdict.lines()
 
 
 def test_causal_a_write_of_null_cannot_be_told_from_the_initial_value():
@@ -286,7 +286,7 @@ def test_transactions_of_any_values_are_told():
         "{:process 0, :type :ok, :f :txn, :value [[:r :x {[1 2] #{3 false}}]]}",
     ]
     verdict = run_checker(CheckerCall("rw-register"), parse_history("\n".join(lines).encode()))
-    assert 'unexpected-element: nobody wrote {"[1,2]":[3,false]} to :x' in verdict.evidence
+    assert 'unexpected-element: no transaction wrote {"[1,2]":[3,false]} to :x' in verdict.evidence
     many = [*range(7), "a", True, {"b": None}]
     rows = done(*((0, "append", "x", one, one) for one in many), (1, "read", "x", None, many[:-1]))
     told = "\n".join(check("list-append", *rows).evidence)
@@ -318,8 +318,8 @@ def test_an_option_is_of_its_kind(name, options, kind):
 
 def test_set_full_is_told_by_lines_where_there_are_no_times():
     rows = done((0, "add", None, 1, 1), (1, "read", None, None, []))
-    told = "1 was known with [1]; the read [2..3] of process 1, begun after that, has it not"
-    assert check("set-full", *rows).evidence == (f"lost (1): {told}, nor have later ones",)
+    told = "1 was known with [1]; the read [2..3] of process 1, begun after that, lacks it"
+    assert check("set-full", *rows).evidence == (f"lost (1): {told}, as do later ones",)
     assert check("set-full", *rows, *done((1, "read", None, None, [1]))).evidence == (f"stale (1): {told}",)
 
 
@@ -411,4 +411,7 @@ def test_keys_of_transactions_are_those_of_their_group():
     rows += done((1, "txn", "k", [["r", "x", None]], [["r", "x", None]]))
     assert check("rw-register", *rows).valid == "valid"
     verdict = check("rw-register", *rows, *done((1, "txn", "h", [["r", "x", None]], [["r", "x", None]])))
-    assert any('it read ["h","x"] as null, and that wrote 1 over it' in line for line in verdict.evidence)
+    assert any(
+        ('the first read key ["h","x"] as null, and the second overwrote it with 1') in line
+        for line in verdict.evidence
+    )
