@@ -74,7 +74,7 @@ def test_runs_are_checked_replayed_and_shrunk(stored):
     assert list(verdicts.values()) == [0, 1]
     assert splitbrain("report", run, cwd=place).returncode == 0
     page = (run / "report.html").read_text()
-    assert "no transaction wrote" in page
+    assert "no client wrote" in page
     assert "Messages before the failure" in page
     small = splitbrain("shrink", run, "--json", cwd=place)
     assert small.returncode == 1, small.stderr
