@@ -36,7 +36,7 @@ def check_etcd(history: History, *, seconds: float = math.inf) -> Verdict:
     violations = list(timing_violations(operations))
     violations += [
         Violation(
-            "wrong revision", f"{one.call.span} changed a key at the revision of an empty store", (one,)
+            "wrong revision", f"{one.call.span} changed a key but reported the initial revision", (one,)
         )
         for one in operations
         if one.revision == FIRST_REVISION and one.changed_keys()

@@ -63,8 +63,8 @@ def check_answers(ops: Sequence[Op]) -> Check:
     if any(op.type in ("ok", "fail") for op in ops):
         return Check("stats", "valid")
     why = (
-        f"none of the {len(ops) // 2} operations was answered, so nothing was checked: call done() on what "
-        "sim.operation gives"
+        f"none of the {len(ops) // 2} operations was answered, so nothing was checked: call done() on the "
+        "object that sim.operation() returns"
         if ops
         else "sim.model is set, but no operation was recorded, so nothing was checked: use sim.operation"
     )

@@ -308,7 +308,7 @@ MEMBERSHIP = (
     ),
     Bug(
         name="config-in-force-at-commit",
-        summary="a membership counts only when it is committed",
+        summary="a node applies a membership change when it is committed, instead of when it is appended",
         breaks=("SB",),
         needs=("M", "P"),
         reference="etcd-io/raft#456",

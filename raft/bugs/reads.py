@@ -218,7 +218,7 @@ READS = (
     ),
     Bug(
         name="lease-without-promise",
-        summary="a leader reads by its lease, and voters elect another one while it lasts",
+        summary="a leader serves lease reads, but voters elect a new leader before the lease expires",
         breaks=("SR",),
         needs=("P",),
         reference="tikv/tikv#1127; thesis 6.4.1",

@@ -34,7 +34,7 @@ def test_the_headline_figures_are_those_of_the_measurements():
     checked, run = re.search(
         r"million reads and writes are checked in ([\d.]+) s.*? takes ([\d.]+) s", README
     ).groups()
-    table = (ROOT / "docs" / "models.md").read_text().partition("| values written once, 10 clients")[2]
+    table = (ROOT / "docs" / "measurements.md").read_text().partition("| values written once, 10 clients")[2]
     assert f"{float(re.search(r'1,000,000 . ([0-9.]+)', table)[1]):.1f}" == checked
     measured = (ROOT / "docs" / "measurements.md").read_text().partition("benchmarks/run_speed.py")[2]
     assert re.search(r"It takes\s([\d.]+) s", measured)[1] == run

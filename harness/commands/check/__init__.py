@@ -208,7 +208,7 @@ def _validate_outputs(args: argparse.Namespace) -> None:
         )
     if isinstance(args.report, Path) and args.report.suffix not in {".html", ".htm"}:
         raise ConfigError(
-            f"--report {args.report} is not an HTML file; give a name that ends in .html, or none"
+            f"--report {args.report} is not an HTML file; give a name that ends in .html, or omit the name"
         )
 
 

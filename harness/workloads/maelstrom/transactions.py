@@ -102,7 +102,9 @@ class TxnListAppend(_Transactions):
     """See the module."""
 
     name = "txn-list-append"
-    summary = "transactions that append to lists and read them; finds anomalies, and the cycle of each"
+    summary = (
+        "transactions that append to lists and read them; finds anomalies, and shows their dependency cycles"
+    )
     checker = "list-append"
     write = "append"
 
