@@ -25,7 +25,9 @@ from splitbrain.checkers.formats.fields import word
 from splitbrain.checkers.formats.records import READS
 from splitbrain.checkers.formats.vocabulary import (
     WRITES,
+    is_status_name,
     leaf,
+    suggests_failure,
 )
 from splitbrain.checkers.history import Op, Unused
 from splitbrain.checkers.usage import EITHER, field_options
@@ -88,7 +90,7 @@ class UnusedFields(FieldTable):
             return place, [] if place is None else [f"error={name}"]
         if (
             self.is_known_early(column)
-            or not _is_code([column[place] for place in answered])
+            or not _is_code(name, [column[place] for place in answered])
             or self._is_on_failures(column)
         ):
             return None, []
@@ -99,7 +101,7 @@ class UnusedFields(FieldTable):
             return refused, [] if refused is None else [f"outcome={name}:false=mismatch,*=ok"]
         words = {place: word(column[place]) for place in answered}
         known = {words[place]: outcome_of_code(name, column[place]) for place in answered}
-        choices = self._failure_words(words, known)
+        choices = self._failure_words(name, words, known)
         if not choices:
             return None, []
         first = next(place for place in answered if words[place] in choices[0])
@@ -126,7 +128,9 @@ class UnusedFields(FieldTable):
         reads = (p for p in self.answered() if lines[p].f in READS and lines[p].value not in EMPTY)
         return any(column[place] is not None and word(column[place]) in failed for place in reads)
 
-    def _failure_words(self, words: Mapping[int, str], known: Mapping[str, str | None]) -> list[list[str]]:
+    def _failure_words(
+        self, name: str, words: Mapping[int, str], known: Mapping[str, str | None]
+    ) -> list[list[str]]:
         """Return each set of a field's values that may mean a failure. The value of a read with an answer does not."""
         lines = self.lines
         good = {
@@ -140,12 +144,13 @@ class UnusedFields(FieldTable):
         if counts.keys() <= {"true", "false"}:
             is_constant = counts.keys() == {"true"} and not has_success_word and self._is_uniform(words)
             return [] if is_constant else [[one] for one in ("false", "true") if one in counts]
-        if self._is_uniform(words) and not any(known[one] for one in counts):
+        is_suspect = any(known[one] or suggests_failure(one) for one in counts)
+        if self._is_uniform(words) and not is_suspect and not is_status_name(name):
             return []
         if not has_success_word and self._covers_an_operation(words, good):
-            usual = next((one for one, _ in counts.most_common() if known[one] is None), "")
-            del counts[usual]
-        is_rare = 2 * counts.total() <= len(words) or any(known[one] for one in counts)
+            harmless = (one for one, _ in counts.most_common() if not (known[one] or suggests_failure(one)))
+            del counts[next(harmless, "")]
+        is_rare = 2 * counts.total() <= len(words) or is_suspect or is_status_name(name)
         return [list(counts)] if counts and is_rare else []
 
     def _is_uniform(self, words: Mapping[int, str]) -> bool:
@@ -239,11 +244,15 @@ def _could_change_answer(name: str, value: Any, op: Op) -> bool:
     if outcome is not None:
         return outcome != "ok"
     is_answer = op.f in READS and (op.value is None or leaf(name) in RESULT_NAMES)
-    is_code = op.f not in READS and isinstance(value, str | int) and leaf(name) in _CODE_NAMES
+    is_code = (
+        op.f not in READS
+        and isinstance(value, str | int)
+        and (leaf(name) in _CODE_NAMES or is_status_name(name) or suggests_failure(word(value)))
+    )
     return is_answer or is_code or (vocabulary.is_error_name(name) and value not in EMPTY)
 
 
-def _is_code(values: Sequence[Any]) -> bool:
+def _is_code(name: str, values: Sequence[Any]) -> bool:
     """Whether the values look like flags, status codes or messages, rather than measurements or identifiers."""
     if not all(isinstance(value, int | str | None) for value in values):
         return False
@@ -251,7 +260,7 @@ def _is_code(values: Sequence[Any]) -> bool:
     numbers = [value for value in distinct if type(value) is int]
     if numbers:
         return len(distinct) <= _CODES and (
-            all(-1 <= n <= 1 for n in numbers) or all(200 <= n < 600 for n in numbers)
+            is_status_name(name) or all(-1 <= n <= 1 for n in numbers) or all(200 <= n < 600 for n in numbers)
         )
     return len(distinct) <= _CODES or not distinct.isdisjoint((None, ""))
 

@@ -21,6 +21,11 @@ OPERATIONS = (
 
 _ABSENT = re.compile(r"no_?(such_?)?key|not_?found|not_?exist|^404$|^enoent$")
 _MISMATCH = re.compile(r"mismatch|precondition|^err_?version$|^412$")
+_FAILURE = re.compile(
+    r"^[45]\d\d$|^_\d+$|fail|err|abort|roll_?(?:ed_?)?back|reject|refus|den(?:y|ied)|conflict|cancel|discard|drop|"
+    r"expire|unavailable|deadline|exceeded|time_?d?_?out|^(?:no|not)_|^n[oa]c?k$"
+)
+_STATUS_NAME = re.compile(r"(?:^|_)(?:status|state|outcome|result|code|rc)(?:$|_)")
 _FLAG_PREFIX = re.compile(r"^(?:is|was|has|did|cas)_|\?$")
 _FLAG_NAMES = {"swapped": "ok", "ok": "ok", "err": "info", "timedout": "info"}
 _FOUND_NAMES = frozenset({"found", "exists", "present"})
@@ -63,6 +68,20 @@ def _outcome_of_word(text: str) -> str | None:
     if name in OUTCOMES:
         return None if name in {"true", "false", "invoke"} else OUTCOMES[name]
     return "absent" if _ABSENT.search(name) else "mismatch" if _MISMATCH.search(name) else None
+
+
+def suggests_failure(word: str) -> bool:
+    """Whether a value, spelled as in a mapping, may report a failure, although it does not say of which kind.
+
+    >>> [suggests_failure(word) for word in ("409", "rolled_back", "not_leader", "eu_west")]
+    [True, True, True, False]
+    """
+    return _FAILURE.search(word) is not None
+
+
+def is_status_name(path: str) -> bool:
+    """Whether the name suggests the status of an operation."""
+    return _STATUS_NAME.search(leaf(path)) is not None
 
 
 def flag_outcome(path: str) -> str | None:
@@ -110,4 +129,4 @@ def is_annotation(path: str) -> bool:
     has_role = (
         is_key_name(path) or is_scope_name(path) or is_error_name(path) or flag_outcome(path) is not None
     )
-    return not has_role and _ANNOTATION.search(leaf(path)) is not None
+    return not has_role and not is_status_name(path) and _ANNOTATION.search(leaf(path)) is not None

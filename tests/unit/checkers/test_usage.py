@@ -274,3 +274,21 @@ def test_online_takes_a_mapping():
     assert check_stream(data, "h", fields=["ignore=reg"]).valid == "valid"
     with pytest.raises(HistoryError, match="needs the whole history"):
         check_stream(data, "h", fields=["outcome=reg"])
+
+
+@pytest.mark.parametrize("good_writes", [0, 1, 5])
+@pytest.mark.parametrize(
+    ("name", "success", "failure"),
+    [
+        ("http", 200, 409),
+        ("phase", "committed", "rolled_back"),
+        ("grpc_code", 0, 14),
+        ("server_status", "green", "red"),
+        ("reply", "accepted", "not_leader"),
+    ],
+)
+def test_a_read_of_a_write_that_may_have_failed_is_not_valid(name, success, failure, good_writes):
+    writes = [put(n, **{name: success}) for n in range(good_writes)]
+    lines = spans(*writes, put(99, **{name: failure}), get(99, **{name: success}))
+    with pytest.raises(HistoryError, match=f"--field '?(outcome|error)={name}"):
+        check(lines)
