@@ -73,7 +73,8 @@ def compared_with_test(verdict: Verdict, test: StoredTest) -> Verdict:
         return replace(verdict, notes=(*verdict.notes, note))
     if recorded in {None, verdict.valid}:
         return verdict
-    parts = f" because of {', '.join(failed)}" if failed else ""
+    link = ", apart from its checks" if recorded == "valid" else " because of"
+    parts = f"{link} {', '.join(failed)}" if failed else ""
     sentence = f"the run's own results.edn says {recorded}{parts}"
     if verdict.valid == "valid":
         cause = (
