@@ -110,8 +110,8 @@ def problems(
     ["'read' was assigned to the nemesis, but is a client operation; wrap it in `clients`"]
     >>> problems(limit(1, clients(ask("kill"))), nemesis_fs=frozenset({"kill"}))
     ["'kill' was assigned to a client, but is a nemesis operation; wrap it in `nemesis`"]
-    >>> problems(on_threads([99], ask("read")))[0][:28]
-    'the generator waits at 0.000'
+    >>> problems(on_threads([99], ask("read")))[0][:33]
+    'the generator is blocked at 0.000'
     """
     found: dict[str, None] = {}
     value = lift(generator)

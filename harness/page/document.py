@@ -246,7 +246,9 @@ def _faults(faults: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     if not faults:
         return
     injected = sum(fault["start_s"] is not None for fault in faults)
-    skipped = f", {len(faults) - injected} more planned but not injected" if injected < len(faults) else ""
+    # An armed fault has no start time. Each time that it is triggered is a separate entry.
+    missed = sum(fault["start_s"] is None and not fault.get("set_off") for fault in faults)
+    skipped = f", {missed} more planned but not injected" if missed else ""
     yield (
         f"<section><details><summary><h2>{counted(injected, 'fault')} injected{skipped}</h2></summary>"
         '<div class="wide"><table><tr><th>from</th><th>to</th><th>kind</th><th>effect</th>'

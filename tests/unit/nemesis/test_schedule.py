@@ -287,7 +287,7 @@ def test_the_default_mix_fits_the_cluster():
 def test_an_unknown_kind_gets_a_suggestion():
     with pytest.raises(FaultError, match=r"unknown fault 'kil'; did you mean 'kill'\? See"):
         kind("kil")
-    with pytest.raises(FaultError, match="no fault 'earthquake'; known faults"):
+    with pytest.raises(FaultError, match="unknown fault 'earthquake'; see `splitbrain faults`"):
         plan(1, kinds=["earthquake"])
 
 

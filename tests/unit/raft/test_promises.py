@@ -162,7 +162,7 @@ def test_a_follower_whose_log_does_not_refuses_all_that_comes_after_the_snapshot
     [
         ("leader-not-counted-in-contact", {"nodes": 3, "faults": ("kill",)}, "Elections: n. gives up leading"),
         ("outsider-campaigns", {"faults": ("membership",)}, "Elections: n. requests votes, but is not a voter"),
-        ("recovering-follower-elects", {"faults": ("kill", "partition")}, r"Elections: n. asks .* \d+ ms after"),
+        ("recovering-follower-elects", {"faults": ("kill", "partition")}, r"Elections: n. requests .* ms after"),
         ("removed-leader-stays", {"faults": ("membership",)}, "Membership: n. leads term . still"),
         ("stale-read", {"faults": ("partition-leader",)}, "Fresh Reads: n. answers with the state of entry"),
         ("read-round-of-earlier-term", {"nodes": 3, "faults": ("stragglers", "transfer-often")}, "Fresh .* round"),

@@ -136,4 +136,7 @@ def test_report_and_page_list_the_faults_that_struck(tmp_path):
     struck = json.loads((run_dir / "results.json").read_text())["faults"]
     armed = [line for line in (run_dir / "report.txt").read_text().splitlines() if "armed" in line]
     assert armed == [f"  armed, triggered {struck} times  succession on leader"]
-    assert f"<h2>{struck} faults</h2>" in (run_dir / "report.html").read_text()
+    events = json.loads((run_dir / "results.json").read_text())["fault_events"]
+    never_triggered = sum(event.get("set_off") == 0 for event in events)
+    heading = f"<h2>{struck} faults injected, {never_triggered} more planned but not injected</h2>"
+    assert heading in (run_dir / "report.html").read_text()
