@@ -290,10 +290,10 @@ class Verifier:
             hanging = (await self._clients.ask("seen"))["hanging"]
         if answer.type != "info":
             why = (
-                f"a write to paused nodes ended with {_told(answer)}, but may still take effect; remove that "
-                "exception "
+                f"a write to paused nodes ended with {_told(answer)}, but may still take effect; "
+                "remove that exception from `refusals`"
             )
-            return Finding(what, "wrong", f"{why}out of `refusals`")
+            return Finding(what, "wrong", why)
         if hanging:
             why = (
                 f"a write still waits after {3 * TIMEOUT_S:g} s; give the driver the `timeout_s` of `connect`"

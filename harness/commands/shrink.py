@@ -80,7 +80,7 @@ def main(args: argparse.Namespace) -> int:
         if not plan.config.is_scenario:  # whose run writes its own timeline and page
             store.save(execution.run_dir, files.STORY, reduction.story)
             present(execution)
-        display.result(plan, reduction, execution)
+        display.result(plan, reduction, execution, args.tries)
         if args.json:
             sys.stdout.write(json.dumps(_summary(reduction, execution)) + "\n")
         return EXIT_CODES[report.exit_verdict(execution.result)]
@@ -112,7 +112,7 @@ class _Display:
             outcome = f"{'fails' if step.fails else 'does not fail'}: {step.stage}"
             self.print(f"  attempt {step.number:>4} {size} {plan.config.time_limit_s:>9g} s   {outcome}")
 
-    def result(self, original: Plan, reduction: Reduction, execution: Execution) -> None:
+    def result(self, original: Plan, reduction: Reduction, execution: Execution, max_tries: int) -> None:
         """Show the timeline, and how the search ended."""
         search = reduction.search
         end = (
@@ -123,7 +123,7 @@ class _Display:
         if search.is_interrupted:
             end = "interrupted; the smallest run so far is kept, and can be shrunk further"
         if reduction.execution is not None:
-            end += f". The last plan failed in try {search.tries}"
+            end += f". The last plan failed in try {search.tries} of {max_tries}"
         sizes = f"{counted(len(original.faults), 'fault')} became {len(reduction.plan.faults)}"
         if not original.config.is_scenario:
             operations = counted(len(original.ops) + len(original.final), "operation")
