@@ -82,7 +82,7 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execut
         store.save_log(run_dir, log)
     if plan.config.cluster == "sim":  # real clusters have saved what their nodes logged
         store.save_events(run_dir, record.events)
-    checks = judge.judge(components, recorder, record, confirm="all")
+    checks = judge.check_run(recorder.ops, components, recorder, record, confirm="all")
     if isinstance(live, Conductor):
         checks = (live.check(), *checks)
     return seal(plan, run_dir, recorder, record, checks, wall_s=time.monotonic() - started_s)

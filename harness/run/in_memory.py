@@ -15,7 +15,7 @@ from splitbrain.harness.record.recorder import MemoryRecorder
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.verdict.checks import Check
-from splitbrain.harness.verdict.judge import judge
+from splitbrain.harness.verdict.judge import check_run
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +29,7 @@ class MemoryRun:
 
     def checks(self) -> tuple[Check, ...]:
         """Run all checks."""
-        return judge(self.components, self.recorder, self.record)
+        return check_run(self.recorder.ops, self.components, self.recorder, self.record)
 
 
 def run_in_memory(

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from dataclasses import replace
 from typing import Any, Protocol
 
 import msgspec
@@ -33,7 +34,7 @@ from splitbrain.harness.clusters.base import (
     Recovering,
     Replicated,
 )
-from splitbrain.harness.components import Components
+from splitbrain.harness.components import Components, resolve
 from splitbrain.harness.errors import CutShort, Interrupted, NodeCrash
 from splitbrain.harness.generators.base import Event, Kind
 from splitbrain.harness.generators.simulate import GeneratorError
@@ -46,7 +47,7 @@ from splitbrain.harness.run import by_test
 from splitbrain.harness.run.by_generator import drive
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.seeds import Streams
-from splitbrain.harness.systems.base import Client, ClientOptions, LoggedClient
+from splitbrain.harness.systems.base import Client, ClientOptions, Driver, LoggedClient
 from splitbrain.nemesis.plan.schedule import quiet_at_end_ms
 
 FINAL_ATTEMPTS = 10  # in the simulator, at first without a pause: stored runs repeat themselves
@@ -70,7 +71,7 @@ class Progress(Protocol):
 def run(
     plan: Plan,
     cluster: Cluster,
-    components: Components,
+    system: Components | Driver,
     recorder: Recorder,
     progress: Progress,
     *,
@@ -78,9 +79,11 @@ def run(
 ) -> RunRecord:
     """Perform the plan; returns after everything was healed and the cluster closed, also when it was cut short.
 
+    `system` is the system under test, alone or with the other components that the caller has already resolved.
     With a generator `live`, that decides what is done until the time limit instead of the plan's operations
     (`harness.run.by_generator`). So does a `harness.run.by_test.Conductor`, with which the faults end, too.
     """
+    components = system if isinstance(system, Components) else replace(resolve(plan.config), system=system)
     runner = _Runner(plan, cluster, components, recorder, progress)
     runner.live = live
     runner.result.is_test_driven = isinstance(live, by_test.Conductor)

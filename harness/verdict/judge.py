@@ -34,7 +34,7 @@ from splitbrain.checkers import (
 from splitbrain.checkers.catalogue import CheckerCall, run_checker
 from splitbrain.checkers.linear.committed import CHECKER, LoggedRequest, check_with_log
 from splitbrain.checkers.verdict import ConfirmationScope
-from splitbrain.harness.components import Components
+from splitbrain.harness.components import Components, resolve
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.plan import liveness
@@ -51,7 +51,13 @@ from splitbrain.harness.verdict.signature import crash_anomaly
 PROBLEMS_SHOWN = 10
 
 
-def judge(
+def judge(ops: Sequence[Op], config: Config, recorder: Recorder, record: RunRecord) -> tuple[Check, ...]:
+    """Resolve the components of a configuration, and run all checks of a run."""
+    return check_run(ops, resolve(config), recorder, record)
+
+
+def check_run(
+    ops: Sequence[Op],
     components: Components,
     recorder: Recorder,
     record: RunRecord,
@@ -59,7 +65,7 @@ def judge(
     confirm: ConfirmationScope = "counterexample",
 ) -> tuple[Check, ...]:
     """Run all checks of a run; `confirm` is what the graph checker decides a second time."""
-    ops, config = recorder.ops, components.config
+    config = components.config
     spans = effect.spans_of(ops)
     checks = [
         *check_workload(ops, components, confirm=confirm),

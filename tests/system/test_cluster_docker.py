@@ -304,7 +304,7 @@ def test_a_node_forgets_its_disk_and_joins_again_and_another_dies_in_the_change(
         await change({leader, other})
         await cluster.kill(out)
         await cluster.wipe(out)
-        with pytest.raises(SetupError, match=r"no file .* with anything in it"):
+        with pytest.raises(SetupError, match="no non-empty file"):
             await cluster.damage_disk(out, Damage("truncate", 5))
         await cluster.start(out)
         await change({leader, other}, [out])

@@ -10,7 +10,6 @@ import pytest
 
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.real.http import Connection, HttpTransport
-from splitbrain.harness.components import resolve
 from splitbrain.harness.config import Config
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.run.runner import run
@@ -145,7 +144,7 @@ def test_five_times_kill_9_of_the_leader_under_load(tmp_path, capsys):
         recorder = Recorder(tmp_path / "history.jsonl", model="etcd-register", now_ns=cluster.now_ns)
         record = run(plan, cluster, system, recorder, Quiet())
         recorder.close()
-    checks = judge.judge(resolve(plan.config), recorder, record)
+    checks = judge.judge(recorder.ops, plan.config, recorder, record)
     assert [(check.name, check.valid) for check in checks if check.valid != "valid"] == [], checks
     assert len(cluster.downtimes_s) == ROUNDS
     assert sum(fault.started_ns is not None for fault in record.faults) == ROUNDS

@@ -27,7 +27,7 @@ def run(plan):
     cluster = make_cluster(plan, system)
     recorder = MemoryRecorder(cluster.now_ns)
     record = runner.run(plan, cluster, resolve(plan.config), recorder, QuietProgress())
-    return record, judge.judge(resolve(plan.config), recorder, record)
+    return record, judge.judge(recorder.ops, plan.config, recorder, record)
 
 
 class NeedsEverybody(Core):

@@ -41,6 +41,18 @@ def test_what_cannot_be_healed_does_not_keep_the_nodes_alive(monkeypatch):
     assert closed == [True]
 
 
+def test_a_system_alone_gives_the_same_history_as_resolved_components():
+    """Both releases pass the system itself."""
+    plan = plans.draw(Config(time_limit_s=1.0), seed=1)
+    histories = []
+    for system in (systems.by_name("raft"), resolve(plan.config)):
+        cluster = make_cluster(plan, systems.by_name("raft"))
+        recorder = MemoryRecorder(cluster.now_ns)
+        runner.run(plan, cluster, system=system, recorder=recorder, progress=QuietProgress())
+        histories.append(list(recorder.ops))
+    assert histories[0] == histories[1] != []
+
+
 def test_no_two_lines_have_one_time():
     """To a checker they would be concurrent, and a client could miss its own write."""
     times = iter([5, 5, 5, 6, 9])
