@@ -131,7 +131,7 @@ def test_make_docker_finds_a_stale_read_within_three_seeds(engine, tmp_path):
 
 
 def double_vote_options(directory):
-    """Options of a run in which a node that forgets its vote must vote twice in one term.
+    """Options of a run in which a node that forgets its vote nearly always votes twice in one term.
 
     All three nodes are killed four times, and each time another pair restarts. A leader needs the votes of both, so
     neither writes the new term, and the next pair elects a leader of the same term. Only the node that was also in the
@@ -159,10 +159,25 @@ def test_a_correct_store_elects_one_leader_per_term_under_the_double_vote_schedu
 
 
 def test_votes_that_are_forgotten_are_found_by_what_nodes_say_of_themselves(engine, tmp_path):
-    """Clients seldom see two leaders of one term, but each says that it leads."""
+    """Clients seldom see two leaders of one term, but each says that it leads.
+
+    Whether the bug shows depends on real timers: a node that returns while another leads does write the term, and
+    the next election is then for a new term. Only a run with one leader per term is repeated.
+    """
     options = ["--bug", "vote-not-persisted", *double_vote_options(tmp_path)]
-    done = subprocess.run(
-        command(tmp_path, *options), capture_output=True, text=True, check=False, timeout=280
+
+    def has_two_leaders_of_a_term(done):
+        run_dir = Path(json.loads(done.stdout.splitlines()[-1])["run_dir"])
+        events = map(json.loads, (run_dir / "nodes" / "events.jsonl").read_text().splitlines())
+        leaders = {(event["term"], event["node"]) for event in events if event["event"] == "leader"}
+        return len(leaders) > len({term for term, _ in leaders})
+
+    done = found_within(
+        5,
+        lambda _: subprocess.run(
+            command(tmp_path, *options), capture_output=True, text=True, check=False, timeout=170
+        ),
+        until=has_two_leaders_of_a_term,
     )
     summary = json.loads(done.stdout.splitlines()[-1])
     assert (done.returncode, summary["valid"]) == (1, False), done.stdout
