@@ -252,7 +252,7 @@ def run_checker(
 ) -> Verdict:
     """What the checker says of the history; `confirm` is as for `check_linearizable`.
 
-    `seconds` of processor time bound the search of the checkers of transactions and etcd; the others do not search.
+    `seconds` of CPU time bound the search of the checkers of transactions and etcd; the others do not search.
 
     Raises:
         CheckerCallError: there is no such checker, or it has no such option, or not of that kind.

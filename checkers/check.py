@@ -150,7 +150,7 @@ def judge(
 
 @dataclass(frozen=True, slots=True)
 class _Request:
-    """What the user asked for."""
+    """The options of one check."""
 
     model: str | Model | None
     checkers: tuple[CheckerCall, ...]

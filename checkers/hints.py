@@ -149,7 +149,7 @@ def other_initial(history: History, model: Model) -> Any:
 
 
 def _other_initial_of_transactions(history: History, calls: Sequence[Call]) -> Iterator[str]:
-    """The same for transactions on registers."""
+    """Suggest another initial value that would explain the reads of transactions on registers."""
     if not calls or not all(is_transaction(call.argument) for call in calls):
         return
     written = {pair for call in calls for pair in _written(call)}

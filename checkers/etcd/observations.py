@@ -1,4 +1,4 @@
-"""What the responses of an etcd history say about each revision, indexed for `checkers.etcd.replay`."""
+"""Observations of each revision in the responses of an etcd history, indexed for `checkers.etcd.replay`."""
 
 from __future__ import annotations
 

@@ -145,7 +145,7 @@ class Empty(_Record, frozen=True):
 
 
 class Request(_Record, frozen=True):
-    """What a client asked; `type` says which of the other fields applies."""
+    """A client's request; `type` says which of the other fields applies."""
 
     type: Literal["range", "txn", "leaseGrant", "leaseRevoke", "compact", "defragment"]
     range: Range | None = None
@@ -172,7 +172,7 @@ class TxnResult(_Record, frozen=True):
 
 
 class Response(_Record, frozen=True):
-    """What etcd answered. After `error` the outcome is unknown, and `client_error` is a definite refusal."""
+    """etcd's response. After `error` the outcome is unknown, and `client_error` is a definite refusal."""
 
     range: Result | None = None
     txn: TxnResult | None = None

@@ -22,7 +22,7 @@ class Entry(NamedTuple):
 
 
 class Change(NamedTuple):
-    """What one revision did to a key; None means that the key does not exist."""
+    """The change of a key in one revision; None means that the key does not exist."""
 
     key: str
     before: Entry | None

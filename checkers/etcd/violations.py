@@ -50,7 +50,7 @@ class Violation:
         return max(one.call.complete.index for one in self.members)
 
     def lines(self, history: History) -> Iterator[str]:
-        """Yield the sentence, and for each operation its description and where the report has it."""
+        """Yield the message, and for each operation its description and where the report has it."""
         yield f"{self.name}: {self.sentence}"
         for one in self.members:
             place = history.locate and history.locate(one.call.invoke.index, "invoke")

@@ -104,7 +104,7 @@ class _Coverage:
 
 
 class Deliveries:
-    """What well-formed watches received, by revision.
+    """The events that well-formed watches received, by revision.
 
     Attributes:
         last: the highest revision that any of them proves to exist, with that watch.

@@ -72,7 +72,7 @@ class Source:
 
 @dataclass(frozen=True, slots=True)
 class FieldMapping:
-    """What the user says about the fields of a file."""
+    """The user's mapping of the fields of a file."""
 
     sources: tuple[Source, ...] = ()
     ignored: frozenset[str] = frozenset()

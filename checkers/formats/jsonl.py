@@ -346,7 +346,7 @@ def read_json(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> R
 
 
 def _with_header(reading: Reading, header: Header) -> Reading:
-    """What the header says replaces what the format implies."""
+    """Override the format's defaults with the values in the header."""
     implied = reading.told
     told = Told(
         model=header.model or (None if header.checkers else implied.model),

@@ -1,4 +1,4 @@
-"""What the folder of a Jepsen or Maelstrom run says about its test: the workload, its options and its results.
+"""The test recorded in the folder of a Jepsen or Maelstrom run: the workload, its options and its results.
 
 The test map is taken from ``test.edn`` or from the start of ``jepsen.log``, where Jepsen prints it. Only the entries
 below are read from it: it may also hold passwords.

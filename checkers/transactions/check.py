@@ -125,7 +125,7 @@ def check_transactions(
         checker: its name.
         data: what the transactions read and write.
         allow: anomalies that are no violation, joined by ``+``.
-        seconds: processor time after which the search for an order of versions gives up.
+        seconds: CPU time after which the search for an order of versions gives up.
 
     Raises:
         HistoryError: the history is none of such transactions.

@@ -57,7 +57,7 @@ class Undecided(Exception):
 
 @dataclass(slots=True)
 class Meter:
-    """Steps that are left, and the processor time at which to stop."""
+    """Steps that are left, and the CPU time at which to stop."""
 
     left: int
     deadline_s: float = math.inf

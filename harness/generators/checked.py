@@ -29,7 +29,7 @@ class _Validate:
             raise
         except Exception as error:
             raise GeneratorError(
-                f"the generator {self._generator!r} failed at {context.time_us / 1000000.0:.3f} s while "
+                f"the generator {self._generator!r} failed at {context.time_us / 1e6:.3f} s while "
                 f"producing an operation: {type(error).__name__}: {error}"
             ) from error
         if answer is None:
@@ -45,7 +45,7 @@ class _Validate:
             after = self._generator.update(context, event)
         except Exception as error:
             raise GeneratorError(
-                f"the generator {self._generator!r} failed at {context.time_us / 1000000.0:.3f} s while "
+                f"the generator {self._generator!r} failed at {context.time_us / 1e6:.3f} s while "
                 f"handling {event}: {type(error).__name__}: {error}"
             ) from error
         return self if after is self._generator else _Validate(after)

@@ -101,7 +101,7 @@ def simulate(
                 if until_us is not None:
                     return run.events
                 raise GeneratorError(
-                    f"the generator is blocked at {run.context.time_us / 1000000.0:.3f} s with no operation in "
+                    f"the generator is blocked at {run.context.time_us / 1e6:.3f} s with no operation in "
                     "flight; does it use threads that do not exist?"
                 )
             continue
@@ -135,7 +135,7 @@ class _Run:
         context = self.context
         if not context.free >> event.thread & 1:
             raise GeneratorError(
-                f"{event.f!r} at {event.time_us / 1000000.0:.3f} s is for thread {event.thread}, which is busy "
+                f"{event.f!r} at {event.time_us / 1e6:.3f} s is for thread {event.thread}, which is busy "
                 "or does not exist"
             )
         context.time_us = max(context.time_us, event.time_us)

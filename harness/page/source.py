@@ -1,4 +1,4 @@
-"""What a page is made of, and how it is read from the directory of a run of any version."""
+"""The data of a page, and how it is read from the directory of a run of any version."""
 
 from __future__ import annotations
 

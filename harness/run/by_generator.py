@@ -77,7 +77,7 @@ class _Drive:
             if isinstance(event, Pending):
                 if not self._going_on:
                     raise GeneratorError(
-                        f"the generator is blocked at {context.time_us / 1000000.0:.3f} s with no operation in "
+                        f"the generator is blocked at {context.time_us / 1e6:.3f} s with no operation in "
                         "flight; does it use threads that do not exist, or for the nemesis, whose faults are "
                         "in the plan?"
                     )

@@ -36,7 +36,7 @@ _HOST_TIME = re.compile(r" at [\d.]+ s(?= in )")  # in a crash message; that clo
 
 @dataclass(frozen=True, slots=True)
 class ClusterTimeline:
-    """What is known of one run.
+    """The recorded data of one run.
 
     Attributes:
         violations: the timeline ends at the first.

@@ -14,7 +14,7 @@ NEMESIS = "FAULT"  # the source of the nemesis's events
 
 
 class Kind(enum.Enum):
-    """What an event is; this decides whether it gets a row of its own (`harness.timeline.text`)."""
+    """The kind of an event, which decides whether it gets a row of its own (`harness.timeline.text`)."""
 
     REPEATED_MESSAGE = enum.auto()
     MESSAGE = enum.auto()

@@ -1,4 +1,4 @@
-"""What the nodes of a cluster do: observed in the simulator, or read from the files of a real run."""
+"""The events of a cluster's nodes: observed in the simulator, or read from the files of a real run."""
 
 from __future__ import annotations
 

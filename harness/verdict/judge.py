@@ -155,7 +155,7 @@ def check_invariants(record: RunRecord) -> tuple[Check, ...]:
         return ()
     lines = [*record.violations]
     if record.stopped:
-        lines.append(f"  the run was stopped there, after {record.end_ns / 1000000000.0:.3f} s")
+        lines.append(f"  the run was stopped there, after {record.end_ns / 1e9:.3f} s")
     return (Check("invariants", "invalid" if record.violations else "valid", tuple(lines)),)
 
 

@@ -16,8 +16,7 @@ from splitbrain.harness.shrink.attempt import MemoryRecorder
 from splitbrain.harness.systems.raft import simulated
 from splitbrain.harness.verdict import judge
 from splitbrain.nemesis.plan.grudges import majority
-from splitbrain.raft.core import Core
-from splitbrain.raft.node import Node
+from tests.support.needs_everybody import NeedsEverybodyNode
 
 LIVE = Config(time_limit_s=3.0, rate_hz=40.0, recovery_s=0.5, liveness=True)
 
@@ -28,19 +27,6 @@ def run(plan):
     recorder = MemoryRecorder(cluster.now_ns)
     record = runner.run(plan, cluster, resolve(plan.config), recorder, QuietProgress())
     return record, judge.judge(recorder.ops, plan.config, recorder, record)
-
-
-class NeedsEverybody(Core):
-    """Elects and commits with the votes of all members: safe, and stuck as soon as one is gone."""
-
-    __slots__ = ()
-
-    def _election_won(self, role):
-        return len(role.granted) == len(self.voters)
-
-
-class NeedsEverybodyNode(Node):
-    core_class = NeedsEverybody
 
 
 @pytest.fixture

@@ -133,10 +133,10 @@ def test_a_run_is_the_same_without_the_faults_that_never_struck():
 def test_report_and_page_list_the_faults_that_struck(tmp_path):
     main(["run", "--fault", "succession", "--time-limit", "2", "--seed", "1", "--store", str(tmp_path)])
     run_dir = tmp_path / "latest"
-    struck = json.loads((run_dir / "results.json").read_text())["faults"]
+    injected = json.loads((run_dir / "results.json").read_text())["faults"]
     armed = [line for line in (run_dir / "report.txt").read_text().splitlines() if "armed" in line]
-    assert armed == [f"  armed, triggered {struck} times  succession on leader"]
+    assert armed == [f"  armed, triggered {injected} times  succession on leader"]
     events = json.loads((run_dir / "results.json").read_text())["fault_events"]
     never_triggered = sum(event.get("set_off") == 0 for event in events)
-    heading = f"<h2>{struck} faults injected, {never_triggered} more planned but not injected</h2>"
+    heading = f"<h2>{injected} faults injected, {never_triggered} more planned but not injected</h2>"
     assert heading in (run_dir / "report.html").read_text()

@@ -18,8 +18,8 @@ from splitbrain.harness.subjects.shrinking import timeline
 from splitbrain.harness.systems.raft import simulated
 from splitbrain.harness.verdict.violations import LIVENESS, Violation, find_violations
 from splitbrain.nemesis.plan.faults import Kill
-from splitbrain.raft.core import Core
 from splitbrain.raft.node import Node
+from tests.support.needs_everybody import NeedsEverybodyNode
 
 BUDGET = Budget(seconds=240.0, attempts=300)
 
@@ -231,15 +231,6 @@ def test_a_run_of_thousands_of_operations_becomes_small_through_a_moment_of_it(m
 
 
 def test_no_progress_shrinks_too_and_stays_a_lack_of_progress(monkeypatch):
-    class NeedsEverybody(Core):
-        __slots__ = ()
-
-        def _election_won(self, role):
-            return len(role.granted) == len(self.voters)
-
-    class NeedsEverybodyNode(Node):
-        core_class = NeedsEverybody
-
     monkeypatch.setattr(simulated, "_node_class", lambda *_: NeedsEverybodyNode)
     config = Config(time_limit_s=2.0, rate_hz=20.0, liveness=True, liveness_bound_s=3.0)
     plan = next(plan for seed in range(20) if attempt(plan := plans.draw(config, seed=seed)).violations)
