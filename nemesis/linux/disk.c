@@ -17,6 +17,9 @@
  * The process dies (SIGKILL), once, before a sync, after one, or when it renames a file below the directory, which is
  * how programs finish a snapshot that they have written aside.
  *
+ * A shim needs no privileges, can change during a run and counts its effects. strace fixes its errors at startup and stops
+ * the process at each call; a small tmpfs has no fsync; FUSE needs /dev/fuse and CAP_SYS_ADMIN.
+ *
  * Limits: programs that do not call the C library for these (static binaries, Go, io_uring) and memory-mapped
  * files see a healthy disk. Data that were never synced are not lost when the process dies, since the kernel outlives it:
  * nemesis/power.py takes them away then, by what is noted. Names are not forgotten.

@@ -167,8 +167,10 @@ def test_no_value_brings_a_checker_down(name):
                 assert verdict.lines()
 
 
-OTHERWISE = {  # why is in docs/transactions.md, under Logs
+OTHERWISE = {
+    # Jepsen's own checker allows this cycle.
     "kafka-json/g0.jsonl": "valid",
+    # A process sends to offset 3 and later to offset 1; Jepsen's test looks only at how far polls lag.
     "kafka/realtime-lag.edn": "invalid",
 }
 

@@ -25,27 +25,11 @@ PLANS = (DOCS / "fault-plans.md").read_text()
 NODES = ("n1", "n2", "n3", "n4", "n5")
 
 
-def row(kind):
-    """Return a kind's row: its name, its summary, and the clusters that cannot inject it."""
+def lacking(kind):
+    """Return the clusters that cannot inject this kind."""
     drawn = itertools.islice(kind.draw(NODES, Random(1)), 24)
     needed = {need for fault in drawn for need in needs(fault, NODES)} - set(abilities.NETWORK)
-    lacking = [cluster for cluster, can in OF_CLUSTER.items() if needed - set(can)]
-    limit = (
-        "`sim` only"
-        if len(lacking) == len(OF_CLUSTER) - 1
-        else ", ".join(f"not `{name}`" for name in lacking)
-    )
-    return f"| `{kind.name}` | {kind.summary} | {limit} |".replace("|  |", "| |")
-
-
-def fault_table():
-    rows = []
-    for category in HUES:
-        rows += [
-            f"| **{category}** | | |",
-            *(row(kind) for kind in FAULTS.values() if kind.category == category),
-        ]
-    return "\n".join(["| kind | effect | clusters |", "|---|---|---|", *rows])
+    return {cluster for cluster, can in OF_CLUSTER.items() if needed - set(can)}
 
 
 def cells(page, header):
@@ -76,7 +60,14 @@ def fields(one, without=()):
 
 def test_the_kinds_are_those_of_the_code():
     page = (DOCS / "nemesis.md").read_text()
-    assert f"\n{fault_table()}\n\n" in page, fault_table()
+    families = {family: words(examples) for family, examples in cells(page, "family | examples")}
+    assert list(families) == list(HUES)
+    assert all(FAULTS[name].category == family for family, names in families.items() for name in names)
+    simulated = words(page.partition("Only the simulator supports")[2].partition(". ")[0])
+    for name, kind in FAULTS.items():
+        on_compose = kind.category in ("network", "process") and name != "crash"
+        expected = set(OF_CLUSTER) - {"sim"} if name in simulated else set() if on_compose else {"compose"}
+        assert lacking(kind) == expected, name
     exceptions = words(page.partition("stays linearizable under every kind except")[2].partition("\n\n")[0])
     assert exceptions == [name for name, kind in FAULTS.items() if not kind.survivable]
 
@@ -105,9 +96,9 @@ def test_the_fields_of_events_are_those_of_the_code():
 
 def test_every_choice_is_on_the_page():
     """Topologies, those with a direction, aims, moments, distributions, points of a crash, changes, damage."""
-    topologies = words("".join(name for name, _ in cells(PLANS, "topology | who hears whom")))
+    topologies = words("".join(name for name, _ in cells(PLANS, "topology | result")))
     assert sorted(topologies) == sorted(get_args(Topology))
-    one_way = PLANS.partition("side of the partition. With")[2].partition("one direction may pass")[0]
+    one_way = PLANS.partition("side of the partition. With")[2].partition("can be one-way")[0]
     assert words(one_way) == list(GROUP_TOPOLOGIES)
     aims = re.search(r"^\| `aim` \| (.*)", PLANS, re.MULTILINE)
     assert sorted(words(aims[1])) == sorted(get_args(Aim))

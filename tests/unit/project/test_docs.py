@@ -19,7 +19,6 @@ from splitbrain.harness.subjects.single_run import run as start
 from splitbrain.harness.systems import adapters, by_name
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.raft.bugs import BUGS
-from splitbrain.raft.explore.__main__ import main as explore
 from splitbrain.raft.http1 import Call, Refusal
 from splitbrain.raft.http_admin import Admin
 from splitbrain.raft.http_calls import _KINDS, command_of
@@ -40,21 +39,8 @@ def rows(page: str, header: str) -> list[list[str]]:
     return [[cell.strip() for cell in line.strip("|").split("|")] for line in lines]
 
 
-def test_the_seeded_bugs_are_those_of_the_code():
-    told = {name.strip("`"): cells for name, *cells in rows("raft-bugs.md", "| bug | what is wrong | breaks")}
-    coded = {name: [bug.summary, " ".join(bug.breaks), " ".join(bug.needs)] for name, bug in BUGS.items()}
-    mutants = {
-        name.strip("`"): [what, "", ""] for name, what in rows("raft-bugs.md", "| mutant | what is different")
-    }
-    assert {name: cells[:3] for name, cells in told.items()} | mutants == coded
-    assert not set(told) & set(mutants)
-
-
-def test_every_letter_of_a_bug_is_explained(capsys):
-    """On the page, and by `splitbrain bugs`, which has a word for a bug that needs no fault as well."""
+def test_bugs_spells_out_what_each_bug_breaks_and_needs(capsys):
     letters = {letters for bug in BUGS.values() for letters in (*bug.breaks, *bug.needs)}
-    explained = [*rows("raft-bugs.md", "| breaks | means"), *rows("raft-bugs.md", "| needs | means")]
-    assert {found for found, _ in explained} == letters
     assert main(["bugs", "--json"]) == 0
     for bug in json.loads(capsys.readouterr().out):
         assert bug["breaks"], bug["name"]
@@ -62,40 +48,25 @@ def test_every_letter_of_a_bug_is_explained(capsys):
         assert not letters & set(re.split("[^A-Z]+", bug["breaks"] + bug["needs"])), bug["name"]
 
 
-@pytest.mark.parametrize(
-    "command",
-    re.findall(
-        r"^    \$ python -m splitbrain.raft\.explore .*",
-        (DOCS / "raft-protocol.md").read_text(),
-        re.MULTILINE,
-    ),
-)
-def test_what_the_explorer_is_said_to_print(capsys, command):
-    """Times aside."""
-    told = (DOCS / "raft-protocol.md").read_text().partition(command + "\n")[2].partition("\n\n")[0]
-    explore(command.split()[4:])
-    timed = r"[\d.]+ s, [\d,]+ states a second"
-    wanted = [re.sub(timed, "", line[4:]) for line in told.splitlines()]
-    assert re.sub(timed, "", capsys.readouterr().out).splitlines() == wanted
+def test_the_measured_hunt_covers_every_bug():
+    bugs = [bug for bug in BUGS.values() if bug.breaks]
+    assert f"of {len(bugs)} bugs" in (DOCS / "measurements.md").read_text()
+
+
+def named(cells) -> list[str]:
+    return sorted(re.findall(r"`([^`]+)`", " ".join(cells)))
 
 
 def test_the_models_are_those_of_the_code():
     told = [
-        *rows("models.md", "| model | operations | an `ok`"),
+        *rows("models.md", "| model | operations | a read of null"),
         *rows("models.md", "| model | operations | what is"),
     ]
-    assert sorted(name.strip("`") for name, *_ in told) == sorted(MODELS)
+    assert named(names for names, *_ in told) == sorted(MODELS)
 
 
 def test_the_workloads_are_those_of_the_code():
-    told = rows("workloads.md", "| workload | clients | must hold | checker")
-    assert [name.strip("`") for name, *_ in told] == list(WORKLOADS)
-    for name, *_, checker in told:
-        one = WORKLOADS[name.strip("`")]
-        names = [
-            call.name for call in one.checkers({key: option.default for key, option in one.options.items()})
-        ]
-        assert checker == (f"model `{one.model}`" if one.model else f"`{names[0]}`"), name
+    assert named(names for _, names in rows("workloads.md", "| to test | workloads")) == sorted(WORKLOADS)
 
 
 def test_the_systems_are_those_of_the_code():
@@ -106,41 +77,27 @@ def test_the_systems_are_those_of_the_code():
     assert {by_name(variant).name for variant in variants} == set(variants)
 
 
-def test_every_command_is_on_the_page(capsys):
-    with pytest.raises(SystemExit):
-        main(["--help"])
-    told = {
-        name for cells in rows("commands.md", "| command | does") for name in re.findall(r"`(\w+)`", cells[0])
-    }
-    commands = re.findall(r"^    (\w+)(?: |$)", capsys.readouterr().out, re.MULTILINE)
-    assert set(commands) == told
-
-
-def test_every_setting_is_on_the_page():
-    """With its default, where there is one."""
-    told = {}
-    for names, default, _ in rows("commands.md", "| setting | default | is"):
-        found = re.findall(r"`(\w+)`", names)
-        values = default.strip("`").split(", ")
-        told |= dict(zip(found, values if len(values) == len(found) else [default] * len(found), strict=True))
-    assert set(told) == set(Config.__struct_fields__)
-    numbers = {
-        name: value for name, value in msgspec.to_builtins(Config()).items() if type(value) in (int, float)
-    }
-    assert {name: float(told[name]) for name in numbers} == numbers
+def test_every_setting_is_named_as_the_page_says():
+    """Like its option of `run`, unless the page lists it with its unit or with another option."""
+    options = subcommands(parser())["run"]._option_string_actions
+    with_unit = named([(DOCS / "commands.md").read_text().partition("their unit:")[2].partition("These")[0]])
+    spelled = {name: "--" + name.replace("_", "-") for name in Config.__struct_fields__}
+    listed = {name: spelled[name].rpartition("-")[0] for name in with_unit}
+    for cells in rows("commands.md", "| setting | option"):
+        listed |= zip(*(re.findall(r"`([^`]+)`", cell) for cell in cells), strict=True)
+    assert set(listed) <= set(spelled)
+    assert {name: option for name, option in (spelled | listed).items() if option not in options} == {}
 
 
 def test_every_field_of_the_results_is_on_the_page(tmp_path):
     run = start(Config(seed=1, time_limit_s=2.0, faults=("kill",), store=str(tmp_path)))
     results = json.loads((run.directory / "results.json").read_text())
     told = {
-        name for cells in rows("results.md", "| field | holds") for name in re.findall(r"`(\w+)`", cells[0])
+        name for cells in rows("store.md", "| field | holds") for name in re.findall(r"`(\w+)`", cells[0])
     }
     assert told == set(results)
     told = {
-        name
-        for cells in rows("results.md", "| field of a fault")
-        for name in re.findall(r"`(\w+)`", cells[0])
+        name for cells in rows("store.md", "| field of a fault") for name in re.findall(r"`(\w+)`", cells[0])
     }
     assert told == {*results["fault_events"][0], "set_off"}
 

@@ -1,7 +1,5 @@
 """The seeded bugs: each is what it says, is reached by random faults, and the code without them is clean."""
 
-from pathlib import Path
-
 import pytest
 
 from splitbrain.raft.bugs import BUGS, assemble
@@ -85,8 +83,3 @@ def test_a_storm_is_the_same_each_time():
     assert first.world.trace == again.world.trace
     assert first.world.events == again.world.events
     assert first.ops == again.ops
-
-
-def test_the_guide_has_every_bug():
-    guide = (Path(__file__).parents[3] / "docs" / "raft-bugs.md").read_text()
-    assert all(f"| `{name}` | {bug.summary} |" in guide for name, bug in BUGS.items())

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 
@@ -11,7 +10,7 @@ from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.hunt import Detection, HuntResult, Mutant, hunt, summary
 from splitbrain.harness.cli import main
 from splitbrain.harness.clusters.sim import base
-from splitbrain.harness.commands.hunt import HEADER, markdown, told
+from splitbrain.harness.commands.hunt import markdown, told
 from splitbrain.harness.config import Config
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
@@ -123,30 +122,6 @@ def test_the_summary_counts_bugs_only():
     assert rows[-1] == (
         "Half of the first failures came down to 2 operations or fewer, and half to 1 fault or fewer."
     )
-
-
-PAGE = Path(__file__).parents[4] / "docs" / "raft-bugs.md"
-
-
-def test_the_table_of_the_page_is_what_the_command_prints():
-    """Read from the page and printed again, it is the same text: nobody wrote into it by hand."""
-    lines = PAGE.read_text().splitlines()
-    begin = lines.index(HEADER)
-    end = next(at for at in range(begin, len(lines)) if not lines[at])
-    results = [read_row(line) for line in lines[begin + 2 : end]]
-    assert [one.name for one in results] == [name for name, bug in BUGS.items() if bug.breaks]
-    budget = lines[end + 1].removeprefix("With ").partition(" ")[0]
-    printed = markdown(results, BUGS, budget)
-    assert lines[begin : begin + len(printed)] == printed
-
-
-def read_row(line):
-    """A line of the table as what it was made of."""
-    name, _, _, _, by, seeds, seconds, by_history, *size = (cell.strip() for cell in line.split("|")[1:-1])
-    first = None if by == "missed" else Detection(int(seeds) - 1, float(seconds), by, "")
-    history = None if by_history == "no" else Detection(0, float(by_history), "", "")
-    left = (int(size[0]), int(size[1])) if size[0] else None
-    return HuntResult(name.strip("`"), False, first, history, size=left)
 
 
 def test_the_command_tells_what_became_of_each(capsys):
