@@ -87,6 +87,9 @@ BESIDE = frozenset({"revisions"})
 #: Longer histories are not checked a second time for the sake of a note.
 RIVAL_LINES_MAX = 50_000
 _RIVAL_SECONDS = 5.0
+#: Longer histories are not searched a second time to name their anomaly.
+CLASSIFIED_LINES_MAX = 200_000
+_CLASSIFIED_KEYS = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,7 +148,22 @@ def judge(
             history,
             "no field says whose operation each is, and this check depends on that: give --field process=FIELD",
         )
-    return judged.noting(settle(history, judged.verdict(history).valid, recheck))
+    return _classified(judged.noting(settle(history, judged.verdict(history).valid, recheck)))
+
+
+def _classified(judged: Judged) -> Judged:
+    """Name the anomalies of the first keys that violate a built-in model; a user's model is not run again."""
+    model, history = judged.model, judged.history
+    first, *others = judged.verdicts
+    if model is None or history is None or (first.valid, first.checker) != ("invalid", "linearizable"):
+        return judged
+    if len(history) > CLASSIFIED_LINES_MAX or not type(model).__module__.startswith("splitbrain."):
+        return judged
+    from splitbrain.checkers.linear import anomalies  # noqa: PLC0415 - only for invalid histories
+
+    keys = first.failing_keys[:_CLASSIFIED_KEYS] if first.keys > 1 else None
+    found = anomalies.find_anomalies(history, model, configurations=anomalies.CONFIGURATIONS_MAX, keys=keys)
+    return replace(judged, verdicts=[anomalies.with_names(first, found), *others])
 
 
 @dataclass(frozen=True, slots=True)

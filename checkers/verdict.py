@@ -27,6 +27,7 @@ ConfirmationScope = Literal["none", "counterexample", "all"]
 VALIDITIES: tuple[Validity, ...] = ("valid", "unknown", "invalid")
 _JSON: dict[Validity, bool | str] = {"valid": True, "unknown": "unknown", "invalid": False}
 _KEYS_SHOWN = 8
+_ANOMALIES_SHOWN = 3
 #: Longer keys are shortened in `Verdict.failing_keys` and `Verdict.unknown_keys`.
 KEY_CHARS = 40
 
@@ -86,6 +87,7 @@ class Verdict:
         at: for ``invalid``, `Op.index` of the completion by which each finding shows, in order; what came after
             the first is not needed to see that the history is wrong.
         anomalies: how often each anomaly was found, of checkers that name them; allowed ones too.
+        anomaly_names: the anomalies that the headline names; by default those of `anomalies` that the evidence shows.
         violated: the weakest consistency models that the anomalies rule out; `also_violated` are the stronger ones.
         notes: sentences about what was left out or chosen on the user's behalf.
         parts: the verdicts that were merged into this one.
@@ -106,6 +108,7 @@ class Verdict:
     evidence: tuple[str, ...] = ()
     at: tuple[int, ...] = ()
     anomalies: Mapping[str, int] = field(default_factory=dict)
+    anomaly_names: tuple[str, ...] = field(default=(), compare=False)
     violated: tuple[str, ...] = ()
     also_violated: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
@@ -162,20 +165,52 @@ class Verdict:
         """
         return [one_line(line) for line in self._lines()]
 
-    def _lines(self) -> list[str]:
+    def summary(self) -> str:
+        """Say what was found, as in ``not linearizable (stale read)``; unless it is invalid, name the checker."""
+        if self.valid != "invalid":
+            return self.checker
         if self.parts:
-            return [f"{self.valid}: {self.checker}", *(f"  {line}" for p in self.parts for line in p.lines())]
-        words = {"valid": "", "invalid": "not ", "unknown": "perhaps "}
-        subject = f"{words[self.valid]}{self.checker}"
-        if self.model:
-            keys = f" on {self.keys} keys" if self.keys > 1 else ""
-            by = f", {self.algorithm}" if self.algorithm else ""
-            subject += f" with model {self.model}: {counted(self.operations, 'operation')}{keys}{by}"
-        else:
+            return next((part.summary() for part in self.parts if part.valid == "invalid"), self.checker)
+        shown = (
+            name
+            for line in self.evidence
+            for name in self.anomalies
+            if line.startswith((f"{name}: ", f"{name} ("))
+        )
+        names = self.anomaly_names or tuple(dict.fromkeys(shown))
+        more = ", ..." if len(names) > _ANOMALIES_SHOWN else ""
+        found = f" ({', '.join(names[:_ANOMALIES_SHOWN])}{more})" if names else ""
+        if self._is_isolation_violation:
+            return f"violates {self.model}{found}"
+        if self.model and self.checker.startswith("linearizable"):
+            return f"not {self.checker}{found}"
+        # Without evidence a failure's signature is made from this line, so its text must not change.
+        return f"{self.checker} check failed{found}" if self.evidence else self.checker
+
+    @property
+    def _is_isolation_violation(self) -> bool:
+        return bool(
+            self.valid == "invalid" and self.model and self.violated and self.checker != "linearizable"
+        )
+
+    def _headline(self) -> str:
+        subject = self.summary()
+        if self.parts:
+            return subject
+        if not self.model:
             # A verdict that the run reported, or of a history that could not be read, counts none.
             count = f", {counted(self.operations, 'operation')}" if self.operations or not self.cause else ""
-            subject = f"{self.checker}{count}"
-        out = [f"{self.valid}: {subject}"]
+            return f"{subject}{count}"
+        doubt = "perhaps " if self.valid == "unknown" else ""
+        means = f"checker {self.checker}" if self._is_isolation_violation else f"model {self.model}"
+        keys = f" on {self.keys} keys" if self.keys > 1 else ""
+        by = f", {self.algorithm}" if self.algorithm else ""
+        return f"{doubt}{subject} with {means}: {counted(self.operations, 'operation')}{keys}{by}"
+
+    def _lines(self) -> list[str]:
+        out = [f"{self.valid}: {self._headline()}"]
+        if self.parts:
+            return [*out, *(f"  {line}" for part in self.parts for line in part.lines())]
         if self.cause:
             out.append(f"  {self.cause}")
         out += [

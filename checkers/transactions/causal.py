@@ -63,6 +63,7 @@ def with_causality(verdict: Verdict, history: History) -> Verdict:
         ],
         at=(max(order.everyone[node].call.complete.index for node in members),),
         anomalies={**verdict.anomalies, _ANOMALY: 1},
+        anomaly_names=(_ANOMALY,),
         violated=(MODEL,),
         notes=(),
     )

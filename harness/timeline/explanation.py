@@ -141,7 +141,10 @@ def explain(
         name = violation.what.removeprefix(INVARIANT)
         message = next((message for message in invariants if message.startswith(name)), name)
         return INVARIANTS.get(name, f"{message}. The system relies on this invariant.")
-    is_strict = any("model strict-serializable" in line for line in evidence)
+    # Runs that earlier releases stored say "with model".
+    is_strict = any(
+        f"{words} strict-serializable" in line for line in evidence for words in ("violates", "model")
+    )
     missed_write = _stale_read(ops, violation) or (_missed_append(ops) if is_strict else "")
     return missed_write or ANOMALIES.get(violation.anomaly) or GUARANTEES.get(violation.what, LINEARIZABILITY)
 

@@ -11,12 +11,11 @@ import msgspec
 
 from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict, check_linearizable
 from splitbrain.checkers.drawing import abridged
+from splitbrain.checkers.linear.anomalies import CONFIGURATIONS_MAX, find_anomalies, with_names
 from splitbrain.checkers.verdict import ConfirmationScope
-from splitbrain.harness.verdict.anomalies import find_anomalies
 from splitbrain.harness.verdict.checks import Check
 
 CLASSIFIED_KEYS_MAX = 100
-CONFIGURATIONS_MAX = 50_000  # for each key, to classify its violation
 
 
 def details(verdict: Verdict) -> dict[str, Any]:
@@ -62,4 +61,6 @@ def check_model(
         ops, model, configurations=CONFIGURATIONS_MAX, load_end_ns=load_end_ns, keys=keys
     )
     named = {"anomaly": anomalies[0].name} if anomalies else {}
-    return Check("linearizable", "invalid", tuple(verdict.lines()), details(verdict) | named)
+    return Check(
+        "linearizable", "invalid", tuple(with_names(verdict, anomalies).lines()), details(verdict) | named
+    )

@@ -120,7 +120,7 @@ def test_nothing_is_called_out_of_date_that_may_be_right(lines):
     assert explain(ops, Violation("k", len(ops) - 1, 0, "etcd-register"), (), None) == LINEARIZABILITY
 
 
-STRICT = ("invalid: not list-append with model strict-serializable: 2 operations on 1 key, dependency graph",)
+STRICT = ("invalid: violates strict-serializable (G-single-realtime) with checker list-append: 2 operations",)
 APPENDED = [(0, "invoke", "txn", [["append", "x", 1]]), (0, "ok", "txn", [["append", "x", 1]])]
 ASKED, SAW = (1, "invoke", "txn", [["r", "x", None]]), (1, "ok", "txn", [["r", "x", None]])
 
@@ -134,7 +134,7 @@ def test_a_transaction_that_misses_what_was_confirmed_is_named():
     assert "client 1 read x and got nothing" in said
     at_once = [APPENDED[0], ASKED, APPENDED[1], SAW]
     assert reason(at_once) == GUARANTEES["list-append"]
-    weaker = ("invalid: not list-append with model serializable: 2 operations on 1 key, dependency graph",)
+    weaker = ("invalid: violates serializable (G-single) with checker list-append: 2 operations",)
     assert reason([*APPENDED, ASKED, SAW], weaker) == GUARANTEES["list-append"]
 
 

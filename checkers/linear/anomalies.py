@@ -15,13 +15,14 @@ read" is the default. Models other than registers get the name of the operation:
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from splitbrain.checkers.history import History, Op, Operation
 from splitbrain.checkers.linear.first import first_violations
 from splitbrain.checkers.models import Model, Register
 from splitbrain.checkers.values import freeze
+from splitbrain.checkers.verdict import Verdict
 
 NEVER_WRITTEN = "value never written"
 FAILED_WRITE = "read of a failed write"
@@ -29,6 +30,8 @@ LOST_WRITE = "lost write"
 STALE_READ = "stale read"
 #: A history with several anomalies is named after the first of these.
 _BY_SEVERITY = (NEVER_WRITTEN, FAILED_WRITE, LOST_WRITE, STALE_READ)
+#: The bound of the search that classifies the violation of one key.
+CONFIGURATIONS_MAX = 50_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +50,7 @@ class Anomaly:
 
 
 def find_anomalies(
-    ops: Sequence[Op],
+    ops: History | Sequence[Op],
     model: Model,
     *,
     configurations: int,
@@ -64,7 +67,7 @@ def find_anomalies(
             when it finds the initial value.
         keys: search only these keys, written as in `Verdict.failing_keys`.
     """
-    history = History.of(ops)
+    history = ops if isinstance(ops, History) else History.of(ops)
     first = first_violations(history, model, configurations=configurations, keys=keys)
     by_completion = {operation.complete_index: operation for operation in history.operations} if first else {}
     anomalies = []
@@ -76,6 +79,11 @@ def find_anomalies(
             name = f"impossible {failing.f}"
         anomalies.append(Anomaly(name, key, index))
     return sorted(anomalies, key=lambda anomaly: (_severity(anomaly.name), anomaly.index))
+
+
+def with_names(verdict: Verdict, anomalies: Sequence[Anomaly]) -> Verdict:
+    """Return the verdict with these anomalies in its headline."""
+    return replace(verdict, anomaly_names=tuple(dict.fromkeys(anomaly.name for anomaly in anomalies)))
 
 
 def _severity(name: str) -> int:
