@@ -220,7 +220,7 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             needs=("range",),
         ),
         "multi-register": CheckerEntry(
-            "reads and writes of several registers at once are linearizable, each key a group of its own",
+            "reads and writes of several registers at once are linearizable, with each key as an independent group",
             check_multi_register,
             {},
             ("txn",),
@@ -350,4 +350,6 @@ def _not_known(checker: str, entry: CheckerEntry, history: History) -> str:
 def _not_empty(checker: str, history: History) -> str:
     if checker not in _BEGIN_EMPTY or history.initial in (None, [], ()):
         return ""
-    return f"the history begins with {show(freeze(history.initial), 40)}, and objects of this checker begin empty"
+    return (
+        f"the history begins with {show(freeze(history.initial), 40)}, but this checker needs empty objects"
+    )

@@ -75,7 +75,7 @@ def check(
     if initial is not None:
         if not isinstance(model, str | None):
             raise ValueError(
-                "initial is for models that are named: a model of your own has its own initial()"
+                "initial applies only to built-in models; a user-defined model has its own initial()"
             )
         read = copy.copy(read)
         read.initial = initial
@@ -146,7 +146,7 @@ def judge(
     if not history.names_processes and _needs_processes(judged):
         raise refusal(
             history,
-            "no field says whose operation each is, and this check depends on that: give --field process=FIELD",
+            "no field identifies the process of an operation, which this check needs: give --field process=FIELD",
         )
     return _classified(judged.noting(settle(history, judged.verdict(history).valid, recheck)))
 
@@ -458,7 +458,7 @@ def as_known(verdict: Verdict, history: History) -> Verdict:
         cause = "the history is truncated; the part before that is valid"
         return replace(verdict, valid="unknown", cause=cause)
     if lacks_real_time(verdict, history):
-        cause = "nothing contradicts it, but a stale answer would not show: write the invocation of each operation"
+        cause = "no violation was found, but stale reads cannot be detected without invocations: record them"
         return replace(verdict, valid="unknown", cause=cause)
     if not history.has_answer():
         return replace(verdict, valid="unknown", cause=NOTHING_ANSWERED)

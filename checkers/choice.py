@@ -300,14 +300,14 @@ class _Shape:
     def _register(self, model: str) -> Choice:
         """Knossos takes a read of nil for one that says nothing; other recorders mean an absent key."""
         if self.history.format not in {"edn", "jepsen-log"}:
-            lenient = Rival(model, "if a read of null and a refused cas say nothing")
+            lenient = Rival(model, "if a read of null and a failed cas prove nothing")
             return self._plain("etcd-register", "; a read of null means that the key is absent", lenient)
         rivals = []
         if self._has_late_null_read():
             meaning = "if a read of null means that the key is absent"
             rivals.append(Rival("etcd-register", meaning, "valid", is_decisive=True))
         elif any(op.type == "fail" and is_mismatch(op, bare=True) for op in self.history.lines):
-            rivals.append(Rival("etcd-register", "if a refused cas means that the value differed", "valid"))
+            rivals.append(Rival("etcd-register", "if a failed cas means that the value differed", "valid"))
         return self._plain(model, "; an ok read of null matches any value", *rivals)
 
     def _has_late_null_read(self) -> bool:
@@ -427,7 +427,7 @@ def _by_test(test: StoredTest, shape: _Shape, choice: Choice) -> Choice | None:
     if call is None:
         return None
     kind = option_of(call).removeprefix("--")
-    return Choice(call, f"{kind}: the stored test {test.name} was checked so; --checker chooses another")
+    return Choice(call, f"{kind}: the stored test {test.name} used it; --checker chooses another")
 
 
 def _isolation_of(test: StoredTest, checker: str) -> CheckerCall | None:

@@ -106,8 +106,8 @@ def _why_not(writer: Call, bare: bool) -> str:  # noqa: FBT001 - as `is_mismatch
         return "that was rejected: did it take effect anyway, or was it retried?"
     error = f" ({writer.complete.error})" if writer.complete.error else ""
     return (
-        f"that is recorded as fail{error}: fail says that it never happened; record as info what may have happened, "
-        "such as a timeout"
+        f"that is recorded as fail{error}: fail means that it had no effect; record timeouts and other unknown "
+        "outcomes as info"
     )
 
 

@@ -38,7 +38,7 @@ def given_checker(checker: Any) -> GivenChecker:
     """
     if isinstance(checker, type):
         name = checker.__name__
-        raise CheckerCallError(f"the checker {name} is a class: give an object of it, {name}()")
+        raise CheckerCallError(f"the checker {name} is a class: pass an instance, {name}()")
     name = getattr(checker, "__name__", type(checker).__name__)
     return GivenChecker(name, check=_check_of(checker, f"the checker {name}"))
 

@@ -126,9 +126,7 @@ class Txn(msgspec.Struct, frozen=True, array_like=True, tag="txn"):
         """Refuses what no replica could apply, before it is in anybody's log."""
         for kind, _, _ in self.ops:
             if kind not in ("r", "w", "append"):
-                raise ValueError(
-                    f'{kind!r} is not an operation of a transaction; there are "r", "w" and "append"'
-                )
+                raise ValueError(f'{kind!r} is not an operation of a transaction; use "r", "w" and "append"')
 
 
 class Compare(msgspec.Struct, frozen=True, array_like=True):
@@ -149,12 +147,12 @@ class Compare(msgspec.Struct, frozen=True, array_like=True):
     def __post_init__(self) -> None:
         """Refuses what no replica could decide."""
         if self.target not in _TARGETS:
-            raise ValueError(f"{self.target!r} is nothing of a key; there are {', '.join(_TARGETS)}")
+            raise ValueError(f"{self.target!r} is not a field of a key; use {', '.join(_TARGETS)}")
         if self.target in ("value", "lease"):
             if self.relation not in ("=", "!="):
-                raise ValueError(f"{self.relation!r} says nothing of a {self.target}; there are = and !=")
+                raise ValueError(f"{self.relation!r} cannot compare a {self.target}; use = or !=")
         elif self.relation not in _RELATIONS:
-            raise ValueError(f"{self.relation!r} is no relation; there are {', '.join(_RELATIONS)}")
+            raise ValueError(f"{self.relation!r} is not a relation; use {', '.join(_RELATIONS)}")
         elif type(self.operand) is not int:
             raise ValueError(f"a {self.target} is compared with a whole number, not {self.operand!r}")
 
@@ -174,7 +172,7 @@ class If(msgspec.Struct, frozen=True, array_like=True, tag="if"):
     def __post_init__(self) -> None:
         """Refuses conditions in conditions in conditions without end."""
         if self.depth > _DEPTH_MAX:
-            raise ValueError(f"conditions are nested {self.depth} deep; at most {_DEPTH_MAX} are taken")
+            raise ValueError(f"conditions are nested {self.depth} deep; at most {_DEPTH_MAX} are allowed")
 
     @property
     def depth(self) -> int:

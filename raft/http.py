@@ -123,11 +123,11 @@ class HttpFront:
             headers = (("WWW-Authenticate", "Bearer"),) if refusal.status == 401 else ()
             respond(Answer(refusal.status, error(refusal.status, str(refusal)).body, headers))
         except (msgspec.DecodeError, UnicodeDecodeError, ValueError) as cause:
-            respond(error(400, f"the call is not what it should be: {cause}"))
+            respond(error(400, f"invalid request: {cause}"))
         except Exception as cause:  # noqa: BLE001 - a client is told, and its connection lives on
             what = f"{type(cause).__name__}: {cause}"
             logs.log.error("a call failed", exc_info=cause, extra={"fields": {"path": call.path}})
-            respond(error(500, f"this server failed at the call: {what}"))
+            respond(error(500, f"internal server error: {what}"))
         return None
 
     def _authorize(self, call: Call) -> None:
@@ -189,7 +189,7 @@ class HttpFront:
             return Request(f"{self._anonymous}-{number % 64}", number, command)
         if not (seq.isascii() and seq.isdigit()) or len(seq) > 18:
             raise Refusal(
-                400, f"Seq is {seq[:30]!r}; with Client it must be a number that grows with every request"
+                400, f"Seq is {seq[:30]!r}; with Client it must be a number that increases with every request"
             )
         return Request(client, int(seq), command)
 
@@ -236,7 +236,7 @@ class HttpFront:
     def _pass_on(self, leader: str | None, call: Call, respond: Respond) -> None:
         member = self._server.member(leader)
         if member is None or leader == self._server.settings.name:
-            respond(error(503, "this server is not the leader, and knows of none now"))
+            respond(error(503, "this server is not the leader, and no leader is known"))
             return
 
         async def forward() -> None:

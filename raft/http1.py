@@ -293,7 +293,7 @@ class Connection(asyncio.Protocol):
         first, *lines = buffer[:end].decode("latin-1").split("\r\n")
         parts = first.split(" ")
         if len(parts) != 3 or not parts[2].startswith("HTTP/1.") or _CONTROL.search(first):
-            raise Refusal(400, f"{first[:100]!r} is no HTTP/1.1 request")
+            raise Refusal(400, f"{first[:100]!r} is not an HTTP/1.1 request")
         headers = _headers_of(lines)
         length = _body_length(headers)
         start, stop = end + 4, end + 4 + length
@@ -329,7 +329,9 @@ class Connection(asyncio.Protocol):
     def _on_timer(self) -> None:
         self._timer = None
         self._keep = False
-        self._write(self._http1.refuse(Refusal(408, f"half a call after {_HALF_CALL_S_MAX:.0f} s")))
+        self._write(
+            self._http1.refuse(Refusal(408, f"the request is incomplete after {_HALF_CALL_S_MAX:.0f} s"))
+        )
 
     # -- answers -----------------------------------------------------------------------------------
 
@@ -431,26 +433,26 @@ def _headers_of(lines: list[str]) -> dict[str, str]:
     for a proxy before us (RFC 9112, sections 5.1, 5.2 and 6.3).
     """
     if len(lines) > HEADERS_MAX:
-        raise Refusal(413, f"the request has {len(lines)} headers; at most {HEADERS_MAX} are taken")
+        raise Refusal(413, f"the request has {len(lines)} headers; at most {HEADERS_MAX} are allowed")
     headers: dict[str, str] = {}
     for line in lines:
         name, colon, value = line.partition(":")
         if not colon or not name or " " in name or "\t" in name or _CONTROL.search(line):
-            raise Refusal(400, f"{line[:100]!r} is no header")
+            raise Refusal(400, f"{line[:100]!r} is not a header")
         name = name.lower()
         if name in headers and name in ("content-length", "transfer-encoding", "host"):
-            raise Refusal(400, f"{name} is there twice")
+            raise Refusal(400, f"{name} appears twice")
         headers[name] = value.strip()
     return headers
 
 
 def _body_length(headers: dict[str, str]) -> int:
     if "transfer-encoding" in headers:
-        raise Refusal(400, "a body needs Content-Length; chunks are not taken")
+        raise Refusal(400, "a body needs Content-Length; chunked encoding is not supported")
     text = headers.get("content-length", "0")
     digits = text.lstrip("0") or "0"
     if not (text.isascii() and text.isdigit()) or len(digits) > 18 or int(digits) > BODY_BYTES_MAX:
-        raise Refusal(413, f"a body of {text[:20]} bytes; at most {BODY_BYTES_MAX} are taken")
+        raise Refusal(413, f"a body of {text[:20]} bytes; at most {BODY_BYTES_MAX} are allowed")
     return int(digits)
 
 

@@ -177,14 +177,14 @@ class Admin:
         """The membership that is asked for, or what is wrong with the question."""
         changes = [one for one in (wanted.add, wanted.promote, wanted.remove) if one is not None]
         if len(changes) + (wanted.voters is not None) != 1:
-            return "say one of voters (with learners), add, promote or remove"
+            return "give one of voters (with learners), add, promote or remove"
         config = self._server.node.core.config
         voters, learners = list(config.voters), list(config.learners)
         if wanted.voters is not None:
             voters, learners = wanted.voters, wanted.learners
         elif wanted.remove is not None:
             if wanted.remove not in (*voters, *learners):
-                return f"{wanted.remove!r} is no member"
+                return f"{wanted.remove!r} is not a member"
             voters = [name for name in voters if name != wanted.remove]
             learners = [name for name in learners if name != wanted.remove]
         else:
@@ -195,14 +195,14 @@ class Admin:
         if wanted.add is not None and wanted.address is not None:
             found = parse_member(f"{wanted.add}={wanted.address}")
             if not (found.peers.port and found.clients.port):
-                return f"address {wanted.address!r} has the port 0, where nobody can be reached"
+                return f"address {wanted.address!r} has the port 0, which cannot be connected to"
             addresses.append((wanted.add, wanted.address))
         told = {name for name, _ in addresses}
         strangers = sorted(name for name in {*voters, *learners} - told if self._server.member(name) is None)
         if strangers:
             return (
-                f"nobody has told this server where {', '.join(strangers)} is: say it as address "
-                '"host:port,host:port" (peers, then clients), or give it as a --member'
+                f"the address of {', '.join(strangers)} is unknown: give it as address "
+                '"host:port,host:port" (peers, then clients), or as a --member flag'
             )
         return voters, learners, addresses
 
@@ -214,7 +214,7 @@ class Admin:
             learners.append(wanted.add)
         elif wanted.promote is not None:
             if wanted.promote not in learners:
-                return f"{wanted.promote!r} is no learner"
+                return f"{wanted.promote!r} is not a learner"
             learners.remove(wanted.promote)
             voters.append(wanted.promote)
         return None
@@ -227,7 +227,9 @@ class Admin:
             return redirect(self._server, node.core.leader, call)
         if not node.transfer(target):
             goal = (
-                "anybody: there is no other voter" if target is None else f"{target!r}: it is no other voter"
+                "any node: there is no other voter"
+                if target is None
+                else f"{target!r}: it is not another voter"
             )
             return error(409, f"leadership cannot go to {goal}")
         return as_json(202, {"to": target})

@@ -318,7 +318,7 @@ def answer_of(kind: type[Command], key: str, response: Response) -> Answer:
         case Mismatch(current, mod_revision, revision):
             return as_json(409, {"current": current, "mod_revision": mod_revision, "revision": revision})
         case Expired(what, name):
-            return error(404, f"there is no {what} {name!r}: it has ended, or never was")
+            return error(404, f"there is no {what} {name!r}: it has ended, or never existed")
         case Compacted(revision):
             return as_json(410, {"compacted": revision})
         case _:

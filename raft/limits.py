@@ -62,7 +62,7 @@ def oversized(request: Request) -> str | None:
     """Return the error message for a request that is too large whatever the state is, or None."""
     command = request.command
     if (count := operation_count(command)) > OPERATIONS_MAX:
-        return f"a transaction of {count} conditions and operations; at most {OPERATIONS_MAX} are taken"
+        return f"a transaction of {count} conditions and operations; at most {OPERATIONS_MAX} are allowed"
     if abs(request.seq) > SEQ_MAX:
         return f"the sequence number is above {SEQ_MAX}; use a new client name and start again at 1"
     names = [("client name", request.client, NAME_BYTES_MAX)]

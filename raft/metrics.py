@@ -65,10 +65,10 @@ def _gauges(server: Server, connections: int) -> list[str]:
         "raft_store_revision": (machine.keys.revision, "Changes of the store since its beginning."),
         "raft_store_keys": (len(machine.keys.records), "Keys in the store."),
         "raft_leases": (len(machine.leases.leases), "Leases that are alive."),
-        "raft_watches": (len(node.watches), "Clients that wait for a change."),
+        "raft_watches": (len(node.watches), "Waiting watches."),
         "raft_peer_connections": (
             len(server.guests),
-            "Connections that other servers have dialled.",
+            "Inbound connections from other servers.",
         ),
         "raft_connections": (connections, "Connections of clients."),
         "process_max_resident_memory_bytes": (
@@ -82,10 +82,10 @@ def _gauges(server: Server, connections: int) -> list[str]:
 def _counters(server: Server) -> list[str]:
     values = {
         "raft_syncs_total": (server.storage.syncs, "Syncs of the log."),
-        "raft_sync_seconds_total": (server.storage.sync_seconds, "Time they took."),
+        "raft_sync_seconds_total": (server.storage.sync_seconds, "Time spent in syncs of the log."),
         "raft_messages_received_total": (server.received, "Messages of other servers."),
         "raft_leader_changes_total": (server.leader_changes, "How often another leader was seen."),
-        "raft_elections_total": (server.elections, "Elections that this server has called."),
+        "raft_elections_total": (server.elections, "Elections that this server has started."),
     }
     return [line for name, (value, text) in values.items() for line in _metric(name, "counter", text, value)]
 

@@ -206,7 +206,7 @@ def _messages(body: bytes) -> list[Message]:
     if len(body) > _QUEUE_MESSAGES_MAX:
         count_bytes = {0xDC: 2, 0xDD: 4}.get(body[0], 0)  # the heads of long lists in msgpack
         if (count := int.from_bytes(body[1 : 1 + count_bytes])) > _QUEUE_MESSAGES_MAX:
-            raise BadFrame(f"a frame of {count} messages; at most {_QUEUE_MESSAGES_MAX} are taken")
+            raise BadFrame(f"a frame of {count} messages; at most {_QUEUE_MESSAGES_MAX} are allowed")
     return _decode(body)
 
 

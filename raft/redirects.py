@@ -25,6 +25,6 @@ def redirect(server: Server, leader: str | None, call: Call) -> Answer:
     """Names the leader, for a client that follows."""
     url = url_of(server, leader)
     if url is None:
-        return error(503, "this server is not the leader, and knows of none now")
+        return error(503, "this server is not the leader, and no leader is known")
     target = f"{call.path}?{call.query}" if call.query else call.path
     return Answer(307, encode({"leader": leader}), (("Location", url + target),))

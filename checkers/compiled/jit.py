@@ -119,7 +119,7 @@ def prepare(part: str) -> None:
         raise
     except Exception:  # noqa: BLE001  (whatever pickle says of a file that a crash or a full disk cut off)
         # Code that is kept and cannot be read would fail for ever; if that was not it, this fails again.
-        announce(f"the compiled check ({part}) that was kept cannot be used: compiling it again")
+        announce(f"the cached compiled check ({part}) cannot be used: compiling it again")
         _forget_all()
         _use(part)
     _used.add(part)

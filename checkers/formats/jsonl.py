@@ -382,7 +382,7 @@ def _blank(text: str, at: int) -> int:
 def _no_number(word: str) -> None:
     """``NaN``, which stands where a table has no value; of an infinite one nobody can say what is meant."""
     if word != "NaN":
-        raise ValueError(f"{word} is no value")
+        raise ValueError(f"{word} is not a value")
 
 
 _TOLERANT: dict[str, Any] = {"parse_constant": _no_number, "parse_float": number, "parse_int": number}

@@ -15,7 +15,7 @@ import msgspec
 
 from splitbrain.checkers.history import Op
 
-KEYED = "all values are pairs of a key and a value, as in Jepsen's independent tests: each key is an object of its own"
+KEYED = "all values are pairs of a key and a value, as in Jepsen's independent tests: each key is checked separately"
 _READS = frozenset({"read", "get"})
 _WITHOUT_ARGUMENT = frozenset({"acquire", "release", "lock", "unlock", "dequeue", "pop", "drain", "generate"})
 

@@ -77,7 +77,7 @@ def in_order(
     told = [] if order == "index" else _with_notes(lines, times())
     known = [time for time in told if time is not None]
     if order == "index" or (order == "time" and len(known) < len(lines)):
-        raise HistoryError(f"{source}: not each line has its own {order}: choose another --order")
+        raise HistoryError(f"{source}: not every line has a unique {order}: choose another --order")
     if not known:
         return Ordered(lines)
     if len(known) < len(lines):
@@ -122,8 +122,8 @@ def _by_lines(
     missing = sum(time is None for time in times)
     return Ordered(
         lines,
-        note=f"{source}: {missing} of {len(lines)} lines have no time ({without} is the first), so that the order of "
-        "the lines counts",
+        note=f"{source}: {missing} of {len(lines)} lines have no time ({without} is the first), so line order is used"
+        "",
     )
 
 
@@ -164,7 +164,7 @@ def _note(keys: Sequence[int], name: str, source: str) -> str:
     place = next(n for n, (one, other) in enumerate(itertools.pairwise(keys), 1) if one > other)
     return (
         f"{source}: the lines are not in the order of events ({name} {keys[place - 1]} stands before "
-        f"{keys[place]}), and were put in that of their {name}; --order lines keeps the order of the file"
+        f"{keys[place]}), and were sorted by their {name}; --order lines keeps the order of the file"
     )
 
 

@@ -75,11 +75,11 @@ _WHOLE = ("index", "time_ns", "revision")
 #: The process of an operation of which nobody said whose it is, until `with_processes` has looked at all of them.
 _NOBODY = ""
 ALONE = (
-    "there are only completions: each operation may have begun at any time after the last one of its process, so that "
-    "real time says little"
+    "there are only completions: each operation may have begun at any time after the last one of its process, so "
+    "real-time order can hardly be checked"
 )
 
-TRANSACTIONS_ALONE = f"{ALONE}: transactions are checked as far as that goes"
+TRANSACTIONS_ALONE = f"{ALONE}: transactions are checked with that limitation"
 READS, _WRITES = frozenset({"read", "get"}), frozenset({"write", "put"})
 _SINGLE = frozenset({"r", "read", "w", "write", "append"})
 
@@ -233,8 +233,8 @@ def complete(history: History) -> tuple[Sequence[Op], tuple[str, ...]]:
     )
     if nameless and len(nameless) < len(clients):
         raise HistoryError(
-            f"{history.where(nameless[0].index, nameless[0].type)} has no process, and others have: say on each line "
-            "whose operation it is"
+            f"{history.where(nameless[0].index, nameless[0].type)} has no process, but other lines do: give each "
+            "line its process"
         )
     if alone:
         only = all(is_transaction(op.value) for op in clients)
@@ -322,7 +322,7 @@ def _matched(history: History) -> list[Op]:
             if len(fits) != 1:
                 what = "more than one operation is" if fits else "nothing is"
                 raise HistoryError(
-                    f"{history.where(op.index, op.type)}: no line says whose it is, and {what} open that index "
+                    f"{history.where(op.index, op.type)}: no line has a process, and {what} open that index "
                     f"{op.index} ({op.f}) can complete: give each line its process"
                 )
             process = fits[0]

@@ -60,7 +60,7 @@ _ERROR_PATHS = _paths(_RESPONSES, _ERRORS)
 _ENDS = (True, False)  # whether it is the call
 #: A return from that time on (the largest number of 64 bits) never came.
 _NEVER = (1 << 63) - 1
-NUMBERED = "Op 0, 1 and 2 are taken for get, put and append, as in Porcupine's key-value model; write words to be sure"
+NUMBERED = "Op 0, 1 and 2 are read as get, put and append, as in Porcupine's key-value model; names are safer"
 
 
 class Span(NamedTuple):
@@ -269,7 +269,7 @@ def _operation(fields: dict[str, Any], where: Position, notes: dict[str, None]) 
             else f" ({show(freeze(f), 60)}; name it with --field f=FIELD:{show(freeze(f), 20)}=put,...)"
         )
         raise HistoryError(
-            f"{where} does not say what was asked{given}: give f, or Input with Op, Key and Value "
+            f"{where} does not name its operation{given}: give f, or Input with Op, Key and Value "
             "(Go writes only fields whose names begin with a capital)"
         )
     f = f.strip().removeprefix(":").lower()
@@ -321,7 +321,7 @@ def _state(fields: dict[str, Any], where: Position) -> str:
         if word and name != "type":  # which may say what was asked
             raise HistoryError(
                 f"{where} has the {name} {show(freeze(told), 40)}, which is not a known outcome: write ok, fail "
-                "(it certainly did not happen) or info (unknown), or say which it is: "
+                "(it definitely had no effect) or info (unknown), or say which it is: "
                 f"{field_options([f'outcome={name}:{word}=info'])}"
             )
     return ""

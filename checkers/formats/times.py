@@ -231,10 +231,10 @@ def _expect_one_kind(read: Mapping[int, _Time], times: Sequence[Any]) -> None:
     """Times of different kinds cannot be compared, nor those of zones of which only the name is known."""
     zones = {one.zone for one in read.values()}
     told: list[tuple[str, dict[int, Any]]] = [
-        ("is written in another way than", {place: one.kind for place, one in read.items()})
+        ("has a different format from", {place: one.kind for place, one in read.items()})
     ]
     if len(zones) > 1 and not all(type(zone) is int for zone in zones):
-        told.append(("is of another time zone than", {place: one.zone for place, one in read.items()}))
+        told.append(("has a different time zone from", {place: one.zone for place, one in read.items()}))
     for what, said in told:
         usual = Counter(said.values()).most_common(1)[0][0]
         odd = next((place for place, one in said.items() if one != usual), None)
@@ -254,9 +254,7 @@ def _in_one_way(read: Mapping[int, _Time], times: Sequence[Any]) -> dict[int, An
     if not possible:
         best = max(ways, key=lambda found: sum(one is not None for one in found.values()))
         odd = next(place for place, one in best.items() if one is None)
-        raise NoTimeError(
-            odd, f"has the time {_shown(times[odd])}, which is written in another way than others"
-        )
+        raise NoTimeError(odd, f"has the time {_shown(times[odd])}, which has a different format from others")
     orders = [sorted(found, key=lambda place, found=found: found[place]) for found in possible]  # type: ignore[misc]
     if any(order != orders[0] for order in orders):
         odd = next(place for place, one in read.items() if len(set(one.readings) - {None}) > 1)

@@ -379,8 +379,8 @@ def _by_lines(head: bytes) -> bool:
 
 def _long_line(source: str) -> HistoryError:
     return HistoryError(
-        f"{source}: has a line of more than {LINE_BYTES_MAX >> 20} MiB: a history has one operation a line, and none "
-        "is that long; store long values by a name or a digest"
+        f"{source}: has a line of more than {LINE_BYTES_MAX >> 20} MiB: write one operation per line, and store "
+        "long values as a name or a digest"
     )
 
 
@@ -388,7 +388,7 @@ def long_text(source: str) -> HistoryError:
     """Build the error for a history beyond `TEXT_BYTES_MAX`."""
     return HistoryError(
         f"{source}: is longer than {TEXT_BYTES_MAX >> 30} GiB, unpacked: check it with --online, or in parts, since "
-        "each key is an object of its own"
+        "keys are checked separately"
     )
 
 

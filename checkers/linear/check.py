@@ -140,7 +140,7 @@ class Check:
     def run(self) -> Verdict:
         """The verdict."""
         if not self.count:
-            self.notes.append("every operation failed, so that nothing was there to contradict the model")
+            self.notes.append("every operation failed, so nothing could contradict the model")
         left = self.keys
         if self.columns is not None and self.algorithm in {"auto", "zones"}:
             left = self._by_zones()
@@ -434,7 +434,7 @@ class Check:
         except (ImpureError, ProcessUsedError):  # then the verdict does not stand either
             raise
         except (Exception, Endless) as error:  # noqa: BLE001  (the verdict stands, even if it cannot be explained)
-            return Explanation((f"the counterexample could not be made: {type(error).__name__}: {error}",))
+            return Explanation((f"the counterexample could not be built: {type(error).__name__}: {error}",))
 
     def _blocked(self, key: Hashable, name: Hashable) -> Explanation:
         """Explain a verdict of the graph checker: by a minimal counterexample, else by the completion that fails."""

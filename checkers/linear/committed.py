@@ -188,8 +188,8 @@ def check_with_log(
     if verdict.has_disagreement:
         return replace(verdict, checker=CHECKER)
     contradictions = (
-        *_contradiction(narrower.lost, "were answered ok and are not in the committed log"),
-        *_contradiction(narrower.denied, "were answered fail and are in the committed log"),
+        *_contradiction(narrower.lost, "completed as ok but are not in the committed log"),
+        *_contradiction(narrower.denied, "completed as fail but are in the committed log"),
     )
     return replace(
         verdict,

@@ -307,8 +307,8 @@ class _Stream:
             return
         if is_cut(line):
             raise HistoryError(
-                f"{self.source}: line {number} is cut off (its writer was stopped): check it without --online to judge "
-                "what stands before it"
+                f"{self.source}: line {number} is cut off (its writer was stopped): check it without --online to "
+                "check the lines before it"
             )
         op, has_time = self.reader.read(number, line)
         if type(op.process) is int:

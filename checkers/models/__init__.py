@@ -229,7 +229,7 @@ def _step_cas(state: State, code: RegisterCode) -> State | Inconsistent:
 def _step_differs(state: State, code: RegisterCode) -> State | Inconsistent:
     if state != code[1]:
         return state
-    return Inconsistent(f"was refused though the value was {show(state)} as expected")
+    return Inconsistent(f"failed although the value was {show(state)} as expected")
 
 
 _REGISTER_STEPS: dict[str, Callable[[State, RegisterCode], State | Inconsistent]] = {

@@ -230,7 +230,7 @@ def _holding_lease(*, after: bool) -> Step:
         if not isinstance(argument, int) or (
             token != argument and not (token == _LEASE_LOST and argument > highest)
         ):
-            holder = {_LEASE_FREE: "nobody held it", _LEASE_LOST: "it was held with a newer one"}
+            holder = {_LEASE_FREE: "it was not held", _LEASE_LOST: "it was held with a newer one"}
             there = holder.get(token, f"it was held with {token}")
             return Inconsistent(f"accepted the token {show(argument, _SHOWN)} while {there}")
         return (max(highest, argument), argument if after else _LEASE_FREE)

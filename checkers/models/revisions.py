@@ -74,7 +74,7 @@ class RevisionRegister:
         value = state[0]
         told = None if operation.status == "info" else operation.revision
         if code[0] == "differs" and value == code[1]:
-            return Inconsistent(f"was refused though the value was {show(value, _SHOWN)} as expected")
+            return Inconsistent(f"failed although the value was {show(value, _SHOWN)} as expected")
         if code[0] in {"read", "cas"} and value != code[1]:
             did = "read" if code[0] == "read" else "expected"
             return Inconsistent(f"{did} {show(code[1], _SHOWN)} while the value was {show(value, _SHOWN)}")
@@ -232,7 +232,7 @@ def _on_cas(store: _Store, operation: Operation) -> str | None:
     old, new = cast("tuple[Hashable, Hashable]", operation.argument)
     held = store.value(operation.key)
     if operation.status == "mismatch":
-        return f"was refused though the value was {show(held, _SHOWN)} as expected" if held == old else None
+        return f"failed although the value was {show(held, _SHOWN)} as expected" if held == old else None
     if held != old:
         return f"expected {show(old, _SHOWN)} while the value was {show(held, _SHOWN)}"
     store.put(operation.key, new)
@@ -293,7 +293,7 @@ def _bad_txn(txn: Hashable) -> str | None:
             return f"a condition is [key, target, relation, operand], not {show(compare)}"
     for command in (*parts.get("then", ()), *parts.get("else", ())):
         if len(command) != _LENGTHS.get(command[0] if command else ""):
-            return f"a command is get, put, delete or txn with what belongs to it, not {show(command)}"
+            return f"a command is get, put, delete or txn with its arguments, not {show(command)}"
         inner = _bad_txn(command[1]) if command[0] == "txn" else None
         if inner is not None:
             return inner
@@ -303,7 +303,7 @@ def _bad_txn(txn: Hashable) -> str | None:
 def _kv(initial: Any) -> RevisionKv:
     if initial is not None and not isinstance(initial, Mapping):
         raise ValueError(
-            f"initial value {show(freeze(initial))} of revision-kv is no object: give values by key"
+            f"initial value {show(freeze(initial))} of revision-kv is not an object: give values by key"
         )
     return RevisionKv(cast("Map", freeze(dict(initial or {}))))
 

@@ -65,9 +65,7 @@ class VersionedKv:
             )
         if operation.result is FALSE:
             return (
-                Inconsistent(f"was refused though the version was {version}")
-                if version == state[1]
-                else state
+                Inconsistent(f"failed although the version was {version}") if version == state[1] else state
             )
         if version == state[1]:
             return (value, version + 1)

@@ -53,7 +53,7 @@ def vetted(model: Any) -> Model:
     """
     if isinstance(model, type):
         name = model.__name__
-        raise TypeError(f"{name} is a class: give an object of it, {name}()")
+        raise TypeError(f"{name} is a class: pass an instance, {name}()")
     missing = next((needed for needed in _NEEDED if not hasattr(model, needed)), None)
     if missing is not None:
         raise TypeError(
@@ -138,7 +138,7 @@ class OwnModel:
             if self._says(operation) is Effect.OVERWRITE:
                 raise ModelError(
                     f"effect of the model {self.name} says OVERWRITE, which is possible in every state, but step is "
-                    f"not {at}: say GENERAL"
+                    f"not {at}: return GENERAL"
                 )
             self._sample.add((state, operation, after))
             return after
@@ -150,7 +150,7 @@ class OwnModel:
         if after != again:
             changed = "" if self._kept is None else " and ".join(self._kept.changed())
             raise ImpureError(
-                f"step of the model {self.name} is not pure: {at} it answered {_text(after)}, then "
+                f"step of the model {self.name} is not pure: {at} it returned {_text(after)}, then "
                 f"{_text(again)}; it must be deterministic{changed and f', and {changed} changed'}"
             )
         self._look_at_kind(after, at)
@@ -183,7 +183,7 @@ class OwnModel:
         if is_reason(self._model, state, operation, after, asked):
             raise ModelError(
                 f"step of the model {self.name} returned {_text(after)} {_At(state, operation)}, as for any wrong "
-                f"answer: return Inconsistent({'reason' if after is None else _text(after)}) there"
+                f"result: return Inconsistent({'reason' if after is None else _text(after)}) there"
             )
         self._no_reasons[operation.f] = looks + 1
         if isinstance(after, str) and " " in after and not is_said(state, operation, after):
@@ -208,10 +208,11 @@ class OwnModel:
         if found is None:
             return
         state, operation, names = found
-        on = " and ".join(names) or "something else than the state and the operation"
+        on = " and ".join(names) or "something other than the state and the operation"
         raise ImpureError(
-            f"step of the model {self.name} is not pure: its answer {_At(state, operation)} depends on {on}"
-            f"{(names and ', which changed during the check') or ''}; keep in the state all that answers depend on"
+            f"step of the model {self.name} is not pure: its result {_At(state, operation)} depends on "
+            f"{on}{(names and ', which changed during the check') or ''}; keep everything that results depend on in "
+            "the state"
         )
 
     def _saying_effects(self, say: Callable[[Operation], Effect]) -> Callable[[Operation], Effect]:
@@ -221,7 +222,7 @@ class OwnModel:
                 return said
             raise ModelError(
                 f"effect of the model {self.name} says {_text(said)} of {operation.f} "
-                f"(index {operation.invoke_index}): say one of splitbrain.Effect, GENERAL where you are not sure"
+                f"(index {operation.invoke_index}): return a splitbrain.Effect, or GENERAL if in doubt"
             )
 
         return effect
@@ -248,7 +249,7 @@ class OwnModel:
             wrong += _text(after)
         else:
             return
-        raise ModelError(f"effect of the model {self.name} says {wrong} {at}: say GENERAL")
+        raise ModelError(f"effect of the model {self.name} says {wrong} {at}: return GENERAL")
 
     def _look_at(self, state: State, at: _At | None) -> None:
         """Whether it is a value that can be remembered."""

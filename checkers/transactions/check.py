@@ -110,7 +110,7 @@ class Data(Protocol):
     def look_at_keys(self) -> None:
         """Note what is wrong with a key as a whole."""
 
-    def reason(self, edge: Edge) -> str:
+    def reason(self, edge: Edge, earlier: str, later: str) -> str:
         """Why one transaction comes before another."""
 
 
@@ -135,7 +135,9 @@ def check_transactions(
     bases = [causal.BASE if name == causal.MODEL else name for name in names]
     allowed = anomalies_named(filter(None, allow.split("+")))
     if allowed and causal.MODEL in names:
-        raise CheckerCallError("the option allow does not go with the model causal: remove one of them")
+        raise CheckerCallError(
+            "the option allow cannot be combined with the model causal: remove one of them"
+        )
     has_real_time = history.format != "plume"
     if not has_real_time and causal.MODEL not in names and all(map(is_model, names)):
         verdict = _decide_without_real_time(history, names, checker, data)
@@ -417,9 +419,7 @@ class _Check:
 
     def _cause(self, undecided: NotDecided) -> str:
         if time.process_time() > self.meter.deadline_s:
-            return (
-                "the search for an order of versions ran out of its budget of time: raise it with --seconds"
-            )
+            return "the search for an order of versions ran out of time: raise it with --seconds"
         spans = [self.everyone[place].call.span for place in undecided.members[:3]]
         more = ", ..." if len(undecided.members) > 3 else ""
         return (

@@ -11,7 +11,8 @@ from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import PROCESS, REALTIME, RW, WR, WW
 from splitbrain.checkers.transactions.parts import Step
 
-Reason = Callable[[Edge], str]
+#: Explains a dependency, given the names of its two transactions.
+Reason = Callable[[Edge, str, str], str]
 
 _ARROWS = {REALTIME: "real time", PROCESS: "real time", WR: "saw", WW: "wrote over", RW: "missed"}
 _MEMBERS_MAX = 12
@@ -38,7 +39,9 @@ def told(name: str, proof: Sequence[Step], everyone: Sequence[Transaction], reas
     known: set[Edge] = set()
     for edge in main[:_MEMBERS_MAX]:
         known.add(edge)
-        lines.append(f"{names[edge.first]} before {names[edge.second]}: {_why(edge, everyone, reason)}")
+        lines.append(
+            f"{names[edge.first]} before {names[edge.second]}: {_why(edge, names, everyone, reason)}"
+        )
     settled = [step for step in proof[:-1] if step.choice is not None]
     for step in settled[::-1][:_OTHERS_MAX]:
         lines += _settled(step, names, known, everyone, reason)
@@ -75,28 +78,28 @@ def _settled(
     for edge in step.circle:
         if edge not in known and edge.kind not in (WW, RW):
             known.add(edge)
-            lines.append(f"{names[edge.first]} before {names[edge.second]}: {_why(edge, everyone, reason)}")
+            lines.append(
+                f"{names[edge.first]} before {names[edge.second]}: {_why(edge, names, everyone, reason)}"
+            )
     return lines
 
 
-def _why(edge: Edge, everyone: Sequence[Transaction], reason: Reason) -> str:
+def _why(edge: Edge, names: dict[int, str], everyone: Sequence[Transaction], reason: Reason) -> str:
     first, second = everyone[edge.first], everyone[edge.second]
     if edge.kind == REALTIME:
-        return _in_time(first.call, second.call)
+        return _in_time(first.call, second.call, names[edge.first], names[edge.second])
     if edge.kind in (WW, WR, RW):
-        return reason(edge)
+        return reason(edge, names[edge.first], names[edge.second])
     return f"process {first.call.process} ran them in this order"
 
 
-def _in_time(first: Call, second: Call) -> str:
+def _in_time(first: Call, second: Call, earlier: str, later: str) -> str:
     """That one ended before the other began, by times if these tell: a history may have none, or of several clocks."""
     ended, began = first.complete, second.invoke
     if ended.time_ns < began.time_ns:
         digits = 3 if began.time_ns // 1_000_000 > ended.time_ns // 1_000_000 else 9
-        return (
-            f"the first ended at {seconds(ended, digits)}, and the second began at {seconds(began, digits)}"
-        )
-    return f"the first ended with [{ended.index}], before the second began with [{began.index}]"
+        return f"{earlier} ended at {seconds(ended, digits)}, and {later} began at {seconds(began, digits)}"
+    return f"{earlier} ended with [{ended.index}], before {later} began with [{began.index}]"
 
 
 def _figure(
@@ -117,7 +120,7 @@ def _figure(
             everyone[edge.first].call.invoke.index,
             everyone[edge.second].call.invoke.index,
             _ARROWS[edge.kind],
-            _why(edge, everyone, reason),
+            _why(edge, names, everyone, reason),
             in_circle=True,
         )
         for edge in circle

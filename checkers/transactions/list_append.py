@@ -201,7 +201,7 @@ class Lists:
 
     # -- words ------------------------------------------------------------------------------------------------
 
-    def reason(self, edge: Edge) -> str:
+    def reason(self, edge: Edge, earlier: str, later: str) -> str:
         """Why one transaction comes before another, by elements of which it is true."""
         first, second = self.everyone[edge.first], self.everyone[edge.second]
         key = self.versions.columns.keys[edge.why]
@@ -209,14 +209,14 @@ class Lists:
         if edge.kind == WW:
             one, other = self._neighbours(edge, wrote, writes)
             told = (
-                f"the first appended {show_value(one)} to key {key}, and the second appended "
+                f"{earlier} appended {show_value(one)} to key {key}, and {later} appended "
                 f"{show_value(other)} after it"
             )
             return f"{told}{self._how_known(edge, other)}"
         if edge.kind == WR:
             seen = set().union(*_reads(second, key))
             last = next(value for element, value in reversed(wrote.items()) if element in seen)
-            return f"the first appended {show_value(last)} to key {key}, which the second read"
+            return f"{earlier} appended {show_value(last)} to key {key}, which {later} read"
         read, missing = next(
             (read, value)
             for read in _reads(first, key)
@@ -224,7 +224,7 @@ class Lists:
             if element not in read
         )
         return (
-            f"the first read key {key} as {show_value(read)}, without the {show_value(missing)} that the second "
+            f"{earlier} read key {key} as {show_value(read)}, without the {show_value(missing)} that {later} "
             "appended"
         )
 
@@ -235,7 +235,7 @@ class Lists:
         place, order = self.longest(edge.why)
         key, span = self.versions.columns.keys[edge.why], self.everyone[place].call.span
         if later not in order:
-            return f": {span} read {key} without that"
+            return f": {span} read {key} without {show_value(later)}"
         return "" if place in (edge.first, edge.second) else f", as {span} read it"
 
     def _neighbours(self, edge: Edge, wrote: Mapping[Any, Any], writes: Mapping[Any, Any]) -> tuple[Any, Any]:

@@ -66,7 +66,7 @@ class Registers:
             value, key = reads.pop(0), c.keys[number]
             if number in had and had[number] != version:
                 due = had[number]
-                expected = "what nobody wrote" if due == NOBODY else show_value(self.value(due))
+                expected = "a value never written" if due == NOBODY else show_value(self.value(due))
                 told = f"{key} was read as {show_value(value)}, by its own operations it is {expected}"
                 self._note("internal", one, told)
             had[number] = version
@@ -103,18 +103,16 @@ class Registers:
 
     # -- words ------------------------------------------------------------------------------------------------
 
-    def reason(self, edge: Edge) -> str:
+    def reason(self, edge: Edge, earlier: str, later: str) -> str:
         """Why one transaction comes before another."""
         v = self.versions
         key = v.columns.keys[edge.why]
         if edge.kind == WR:
-            return (
-                f"the first wrote {self._written(edge.first, edge.why)} to key {key}, which the second read"
-            )
+            return f"{earlier} wrote {self._written(edge.first, edge.why)} to key {key}, which {later} read"
         writes = self._written(edge.second, edge.why)
         if edge.kind == WW:
             return (
-                f"the first wrote {self._written(edge.first, edge.why)} to key {key}, and the second overwrote "
+                f"{earlier} wrote {self._written(edge.first, edge.why)} to key {key}, and {later} overwrote "
                 f"it with {writes}"
             )
         read = next(
@@ -123,7 +121,7 @@ class Registers:
             if v.of[version] == edge.why
         )
         return (
-            f"the first read key {key} as {show_value(self.value(read))}, and the second overwrote it with "
+            f"{earlier} read key {key} as {show_value(self.value(read))}, and {later} overwrote it with "
             f"{writes}"
         )
 

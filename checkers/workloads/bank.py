@@ -78,7 +78,7 @@ def _judge(call: Call, findings: Findings, total: int, accounts: int, *, negativ
     if not all(isinstance(pair, list | tuple) and len(pair) == 2 for pair in pairs):
         what = some([hashable(value)])
         findings.add(
-            "malformed", call.complete.index, f"{call.span} of process {call.process} was answered {what}"
+            "malformed", call.complete.index, f"{call.span} of process {call.process} returned {what}"
         )
         return
     balances: dict[str, Any] = {str(name): hashable(n) for name, n in pairs}

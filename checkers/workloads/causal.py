@@ -110,7 +110,7 @@ class _Causes:
                 self._writer[name] = node
                 self._writes.setdefault((process, name[0]), []).append((position, node))
         if len(numbers) * len(self.calls) > WORK_MAX:
-            return f"{len(self.calls)} operations of {len(numbers)} processes are too many to judge"
+            return f"{len(self.calls)} operations of {len(numbers)} processes are too many to check"
         reads = [node for node, call in enumerate(self.calls) if call.f == "read"]
         for node in reads:
             self._draw_read(node, aborted)
@@ -126,7 +126,7 @@ class _Causes:
             self._effects[writer].append(node)
             return
         what = "aborted-read" if name in aborted else "thin-air-read"
-        whose = "whose write failed" if name in aborted else "which nobody wrote"
+        whose = "whose write failed" if name in aborted else "which no client wrote"
         sentence = f"{self._named(node)} read {some([name[1]])} of {some([name[0]])}, {whose}"
         self._findings.add(what, call.complete.index, sentence)
 

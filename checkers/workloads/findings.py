@@ -56,7 +56,7 @@ class Findings:
         if isinstance(call.result, list | tuple | set | frozenset):
             return list(call.result)
         sentence = (
-            f"{call.span} of process {call.process} was answered {show(hashable(call.result), 40)}, no list"
+            f"{call.span} of process {call.process} returned {show(hashable(call.result), 40)}, not a list"
         )
         self.add("malformed", call.complete.index, sentence)
         return None

@@ -69,7 +69,7 @@ def check_queue(history: History, *, fifo: bool = False) -> Verdict:
                 inside[element] -= 1
                 if inside[element] < 0:
                     of = f" from {some([key])}" if key is not None else ""
-                    sentence = f"{some([element])} came out{of} in {call.span}, and was not in"
+                    sentence = f"{some([element])} was dequeued{of} in {call.span}, but was not in the queue"
                     findings.add("not-in-queue", call.complete.index, sentence)
         if fifo:
             _orders(calls, findings)
@@ -105,9 +105,7 @@ def _orders(calls: Sequence[Call], findings: Findings) -> None:
             continue
         leaves, other = lasting.longest(call.call)
         if leaves > taken.ret:
-            sentence = (
-                f"{some([other])} went in before {some([element])}, which came out first, in {taken.span}"
-            )
+            sentence = f"{some([other])} was enqueued before {some([element])}, but dequeued after it, in {taken.span}"
             findings.add("order", taken.complete.index, sentence)
     _never_empty(takes, inside, findings)
 
@@ -141,7 +139,7 @@ def _never_empty(takes: Sequence[Call], inside: Sequence[_Inside], findings: Fin
         if place >= 0 and stretches[place][1] > (call.ret or _NEVER):
             what = some(stretches[place][2])
             sentence = (
-                f"{call.span} of process {call.process} found nothing, while there was always one in: {what}"
+                f"{call.span} of process {call.process} found nothing, but the queue was never empty: {what}"
             )
             findings.add("not-empty", call.complete.index, sentence)
 
@@ -211,7 +209,7 @@ def _total(key: Any, calls: Sequence[Call], findings: Findings) -> str:
         for call in calls
         if call.f == "enqueue" and call.status == "ok" and hashable(call.argument) in missing
     ]
-    by = f"put in by {', '.join(call.span for call in puts[:3])}{' and others' if len(puts) > 3 else ''}"
+    by = f"enqueued by {', '.join(call.span for call in puts[:3])}{' and others' if len(puts) > 3 else ''}"
     findings.several(
         "lost",
         list(missing),

@@ -151,7 +151,7 @@ def _removes(calls: Sequence[Call]) -> bool:
 
 
 def _unjudged(checker: str, calls: Sequence[Call]) -> Verdict:
-    cause = "the history removes elements, and this checker looks for those that are gone; --model set knows remove"
+    cause = "the history removes elements, which this checker would report as lost; use --model set"
     return Verdict(valid="unknown", checker=checker, operations=len(calls), cause=cause)
 
 

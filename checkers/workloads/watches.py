@@ -90,7 +90,7 @@ def _answer(call: Call, findings: Findings) -> _Watch | None:
     findings.add(
         "malformed",
         call.complete.index,
-        f"the watch {call.span} of process {call.process} was answered {what}",
+        f"the watch {call.span} of process {call.process} returned {what}",
     )
     return None
 

@@ -54,7 +54,7 @@ def pack(run_dir: Path) -> int:
                 saved += size - _pack(file)
     except OSError as error:
         raise SetupError(
-            f"run {run_dir}: cannot be compressed ({error.strerror}); free some space, or the directory writable"
+            f"run {run_dir}: cannot be compressed ({error.strerror}); free some space, or make the directory writable"
         ) from None
     return saved
 

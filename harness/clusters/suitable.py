@@ -52,7 +52,7 @@ def check(plan: Plan, system: ExternalDriver) -> None:
         (config.via == "lb", "a load balancer", "give --via nodes or --via leader"),
         (config.with_log, "an export of its log", "leave out --with-log"),
         (config.bug is not None, "seeded bugs", "leave out --bug"),
-        (config.session_ttl_ms > 0, "sessions that splitbrain knows", "leave out --session-ttl"),
+        (config.session_ttl_ms > 0, "client sessions", "leave out --session-ttl"),
     ):
         if is_asked:
             raise ConfigError(f"the system {system.name} is tested without {what}; {remedy}")

@@ -10,12 +10,12 @@ from splitbrain.harness.clusters.docker import images
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The one action, and its options."""
-    parser.add_argument("action", choices=("build",), metavar="ACTION", help="build: make the images")
+    parser.add_argument("action", choices=("build",), metavar="ACTION", help="build: build the images")
     parser.add_argument(
         "--base",
         metavar="IMAGE",
-        help=f"image with Python {images.IMAGE_PYTHON} to build on (default: {images.BASE} where docker/make-base "
-        f"made it, else {images.REGISTRY_BASE}, else what docker/make-base makes now)",
+        help=f"image with Python {images.IMAGE_PYTHON} to build on (default: {images.BASE} if it exists, else"
+        f" {images.REGISTRY_BASE}, else a new one from docker/make-base)",
     )
 
 

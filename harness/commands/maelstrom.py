@@ -170,7 +170,7 @@ def _take_words(parser: argparse.ArgumentParser) -> None:
 def main(args: argparse.Namespace) -> int:
     """Run seeds until one is not valid."""
     if args.test_count < 1:
-        raise ConfigError(f"test count is {args.test_count}; give a number from 1 on")
+        raise ConfigError(f"test count is {args.test_count}; give a number of at least 1")
     config = config_of(args)
     Journal.shows_sent, Journal.shows_arrived = args.log_net_send, args.log_net_recv
     first = config.seed if config.seed is not None else fresh_seed()

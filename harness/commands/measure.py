@@ -180,9 +180,8 @@ def table(
             say(f"{Path(cell.workload).name} {Path(cell.bug).name}: {cell.text}")
     how = (
         f"Measured on `{base.cluster}` with {base.nodes} nodes, {base.concurrency} clients, {base.rate_hz:g} "
-        f"operations per second for {base.time_limit_s:g} s, faults {', '.join(base.faults) or 'none'}, seeds 0 "
-        f"to {seeds - 1}. In bold the first seed whose history the workload's own checkers found invalid; · "
-        "where none of them was."
+        f"operations per second for {base.time_limit_s:g} s, faults {', '.join(base.faults) or 'none'}, seeds 0 to "
+        f"{seeds - 1}. Bold numbers are the first seed that the workload's own checkers found invalid; · means none."
     )
     heads = " | ".join(f"`{Path(bug).name}`" if bug != NONE else "no bug" for bug in columns)
     lines = [how, "", f"| workload | {heads} |", "|---" * (len(columns) + 1) + "|"]

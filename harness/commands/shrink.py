@@ -33,13 +33,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("run_dir", type=Path, metavar="RUN_DIR", help="directory of a failing run or of a saved failure")
     add(
         "--budget-s", type=durations.in_seconds, metavar="TIME",
-        help=f"seconds to search (default {SHRINK_S:g}; {SHRINK_REAL_S:g} where nodes are real)",
+        help=f"seconds to search (default {SHRINK_S:g}; {SHRINK_REAL_S:g} on real nodes)",
     )  # fmt: skip
     add(
         "--tries", type=int, default=3, metavar="N",
-        help="on real nodes, where runs do not repeat exactly: how often each plan is run (default 3)",
+        help="attempts for each candidate on real nodes, where timing varies (default 3)",
     )  # fmt: skip
-    add("--store", metavar="DIR", help="where the shrunk run is stored (default: beside the old one)")
+    add("--store", metavar="DIR", help="where the shrunk run is stored (default: next to the original run)")
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
@@ -48,7 +48,7 @@ def main(args: argparse.Namespace) -> int:
     if args.budget_s is not None and not args.budget_s > 0:
         raise ConfigError(f"budget is {args.budget_s:g}; give a number of seconds above 0")
     if args.tries < 1:
-        raise ConfigError(f"tries is {args.tries}; give a number from 1 on")
+        raise ConfigError(f"tries is {args.tries}; give a number of at least 1")
     plan = _read_plan(args.run_dir)
     run_dir = args.run_dir.resolve()  # `store/latest` changes during the search
     is_saved_failure = (run_dir / files.FAILURE).exists()  # a corpus holds no runs

@@ -170,7 +170,7 @@ def _validate(args: argparse.Namespace) -> None:
     if not 0 <= args.budget <= SCENARIO_S_MAX:
         raise ConfigError(f"budget is {args.budget:g}; give a number of seconds from 0 to {SCENARIO_S_MAX:g}")
     if args.seed is not None and args.seed < 0:
-        raise ConfigError(f"seed is {args.seed}; give a number from 0 on")
+        raise ConfigError(f"seed is {args.seed}; give a number of at least 0")
 
 
 def _config_of(args: argparse.Namespace) -> Config:

@@ -57,7 +57,7 @@ def _add_list(parser: argparse.ArgumentParser) -> None:
 
 def _list(args: argparse.Namespace) -> int:
     if args.limit < 0:
-        raise ConfigError(f"--limit is {args.limit}; give a number from 1 on, or 0 for all")
+        raise ConfigError(f"--limit is {args.limit}; give a number of at least 1, or 0 for all")
     rows = listing.rows(listing.folder_of(args.store))
     found = listing.matching(rows, args.words, args.state or ())
     shown = found[: args.limit or None]
@@ -65,7 +65,7 @@ def _list(args: argparse.Namespace) -> int:
         sys.stdout.writelines(msgspec.json.encode(to_json(row)).decode() + "\n" for row in shown)
         return EXIT_VALID
     if not found:
-        _print("no run" + (" is like that" if rows else f" in {args.store}"))
+        _print("no run" + (" matches" if rows else f" in {args.store}"))
         return EXIT_VALID
     wide = max(len(row.name) for row in shown)
     _print(f"{'state':<10} {'run':<{wide}} {'operations':>10} {'faults':>6} {'size':>7}  what failed")
@@ -219,7 +219,7 @@ def _verify(args: argparse.Namespace) -> int:
         found = faults(run_dir)
         damaged += bool(found)
         _print(*[f"{run_dir}: {fault}" for fault in found])
-    _print(f"{counted(len(runs), 'run')}: {len(runs) - damaged} whole, {damaged} damaged or unfinished")
+    _print(f"{counted(len(runs), 'run')}: {len(runs) - damaged} intact, {damaged} damaged or unfinished")
     return EXIT_BAD_INPUT if damaged else EXIT_VALID
 
 

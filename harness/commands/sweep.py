@@ -109,7 +109,7 @@ def main(args: argparse.Namespace) -> int:
             ]
             if args.resume is not None and args.until is not None:  # which the file does not have
                 again += ["--until", args.until]
-            lines.insert(0, f"interrupted; go on with: {shell_command(*again)}")
+            lines.insert(0, f"interrupted; resume with: {shell_command(*again)}")
         for line in (*lines, one_line(f"results in {file.path}")):
             console.print(line, highlight=False, markup=False, soft_wrap=True)
         if args.json:

@@ -46,6 +46,9 @@ _STATES = {
     "not-reproduced": "Not reproduced, but not yet shown to be fixed",
     "unclear": "Saved failures without a verdict", "fixed": "Fixed since the last nightly run", "passes": "Stay fixed",
 }  # fmt: skip
+#: Of a timeline; the second of each is in saved failures of earlier releases.
+_EVIDENCE_HEADINGS = ("Failed checks:", "Where it went wrong")
+_EXPLANATION_HEADINGS = ("Explanation:", "Why no correct system")
 _REASONS = ("no order is possible for:", "because")
 _EVENT = re.compile(r"^\s*-?[\d.]+\s+(client|FAULT)\b|becomes leader|went wrong$|<== violation$")
 _NO_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
@@ -183,12 +186,8 @@ def in_short(story: Sequence[str]) -> list[str]:
     """What clients saw, the faults and the leaders, and why that is impossible; the rest is in the file."""
     if len(story) <= STORY_LINES:
         return list(story)
-    end = next(
-        (place for place, line in enumerate(story) if line.startswith("Where it went wrong")), len(story)
-    )
-    reason = next(
-        (place for place, line in enumerate(story) if line.startswith("Why no correct system")), None
-    )
+    end = next((place for place, line in enumerate(story) if line.startswith(_EVIDENCE_HEADINGS)), len(story))
+    reason = next((place for place, line in enumerate(story) if line.startswith(_EXPLANATION_HEADINGS)), None)
     why = [line for line in story[(end if reason is None else reason) + 1 :] if line.strip()]
     begin = next((place for place, line in enumerate(why) if line.strip() in _REASONS), 0)
     why = why[begin : begin + STORY_LINES // 2]

@@ -182,7 +182,7 @@ def read(
         )
     if told.runs is not None and told.runs < 1:
         raise ConfigError(
-            f"{file}: runs is {told.runs}; give a number from 1 on, or remove it{line_of(file, 'runs')}"
+            f"{file}: runs is {told.runs}; give a number of at least 1, or remove it{line_of(file, 'runs')}"
         )
     where = file.resolve().parent
     artifacts, failures = (where / told.artifacts).resolve(), (where / told.failures).resolve()

@@ -307,7 +307,7 @@ def _number(request: Request, name: str, least: int) -> int:
     try:
         return max(least, int(request.query_params.get(name, least)))
     except ValueError:
-        raise HTTPException(400, f"{name} is no number") from None
+        raise HTTPException(400, f"{name} is not a number") from None
 
 
 def _chunks(file: Path) -> Any:

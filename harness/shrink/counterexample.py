@@ -52,16 +52,19 @@ def candidates(
 
     chosen = set(map(id, named))
     yield (
-        "the operations that contradict each other",
+        "keep only the counterexample",
         edits.writes_for_cas(keeping(near, lambda op: id(op) in chosen)),
     )
     yield (
-        "those of their clients and keys",
+        "keep the counterexample's clients and keys",
         keeping(near, lambda op: op.worker in workers and bool(keys & keys_of(op))),
     )
-    yield "those of their keys", keeping(near, lambda op: bool(keys & keys_of(op)))
+    yield "keep the counterexample's keys", keeping(near, lambda op: bool(keys & keys_of(op)))
     if near != plan:
-        yield "those of their keys, and all faults", keeping(plan, lambda op: bool(keys & keys_of(op)))
+        yield (
+            "keep the counterexample's keys, and all faults",
+            keeping(plan, lambda op: bool(keys & keys_of(op))),
+        )
 
 
 def planned_by_index(plan: Plan, lines: Sequence[Op]) -> dict[int, PlannedOp]:

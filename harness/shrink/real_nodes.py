@@ -114,7 +114,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         if self._counterexample() or self._end():
             return True
         if self.best_run.execution is None:
-            self.stage = "the whole plan"
+            self.stage = "original plan"
             return self.consider(self.best)
         passes = (self._faults, self._operations, self._final_reads, self._start, self._gaps, self._simplify)
         return sum(shrink_pass() for shrink_pass in passes) > 0
@@ -128,30 +128,30 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         return False
 
     def _end(self) -> bool:
-        self.stage = "without the end"
+        self.stage = "truncate after the violation"
         limit_ms = round(self.best_run.violation.time_ns / 1_000_000 * SLACK_FACTOR) + SLACK_MS
         earlier = edits.keep_ops(self.best, lambda op: op.at_us < limit_ms * edits.US_PER_MS)
         return limit_ms < edits.limit_ms(self.best) and self.consider(edits.clipped(earlier, limit_ms))
 
     def _start(self) -> bool:
-        self.stage = "without the start"
+        self.stage = "remove the start of the run"
         cuts_ms = (self.best_run.violation.time_ns // 1_000_000 - window for window in START_WINDOWS_MS)
         return self.consider_first(edits.cut_off_start(self.best, cut) for cut in cuts_ms if cut > SLACK_MS)
 
     def _faults(self) -> bool:
-        self.stage = "fewer faults"
+        self.stage = "remove faults"
         return self.minimize(self.best.faults, lambda kept: replace(self.best, faults=tuple(kept)))
 
     def _operations(self) -> bool:
-        self.stage = "fewer operations"
+        self.stage = "remove operations"
         return self.minimize(self.best.ops, lambda kept: replace(self.best, ops=tuple(kept)))
 
     def _final_reads(self) -> bool:
-        self.stage = "fewer final operations"
+        self.stage = "remove final operations"
         return self.minimize(self.best.final, lambda kept: replace(self.best, final=tuple(kept)))
 
     def _gaps(self) -> bool:
-        self.stage = "a shorter wait"
+        self.stage = "shorten idle time"
         return self.consider_first(
             edits.shorten_gap(self.best, gap.start_ms, gap.length_ms // 2)
             for gap in sorted(edits.gaps(self.best), reverse=True)
@@ -159,6 +159,6 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         )
 
     def _simplify(self) -> bool:
-        self.stage = "simpler operations"
+        self.stage = "simplify operations"
         simpler = edits.pack_workers(edits.writes_for_cas(self.best), keep_homes=True)
         return simpler != self.best and self.consider(simpler)

@@ -163,9 +163,9 @@ def _store_failure(plan: Plan, verdict: Valid) -> tuple[str | None, tuple[str, .
             store.discard(run_dir)
             return None, ("the run is not stored: it was interrupted",)
         if execution.result["valid"] != JSON_VALID[verdict]:
-            raise InternalError(f"run {run_dir}: it was {verdict}, and is not when it is run again")
+            raise InternalError(f"run {run_dir}: it was {verdict}, but not when it was run again")
         try:
             present(execution)
         except SetupError as error:
-            return str(run_dir), (f"the run has no page: {error}",)
+            return str(run_dir), (f"the HTML report was not written: {error}",)
         return str(run_dir), ()

@@ -62,11 +62,11 @@ class ClusterTimeline:
             *(self.liveness.lines() if self.liveness is not None else ()),
             *self._crashes(),
         ]
-        lines = [*self._summary(), "", *render(self.events()), "", "Where it went wrong:"]
+        lines = [*self._summary(), "", *render(self.events()), "", "Failed checks:"]
         lines += [f"  {line}" for line in evidence]
         if self.violations:
             reason = explain(self.ops, self.violations[0], self._broken_invariants(), self.liveness, evidence)
-            lines += ["", "Why no correct system could have done this:", *_wrap(reason, "  ")]
+            lines += ["", "Explanation:", *_wrap(reason, "  ")]
         return "\n".join(lines) + "\n"
 
     def events(self) -> list[Event]:

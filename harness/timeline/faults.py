@@ -36,22 +36,22 @@ _PHRASES: Mapping[str, tuple[str, str]] = {
         "{nodes} may start again",
     ),
     "pause": ("{nodes}{leads} {are} paused", "{nodes} {are} resumed"),
-    "slow": ("{nodes}{leads} {are} slow:{more}", "{nodes} {are} as fast as before"),
-    "crash": ("{nodes}{leads} {are} to die{more}", "{nodes} may start again"),
-    "latency": ("messages of {nodes} are late:{more}", "messages of {nodes} are in time again"),
+    "slow": ("{nodes}{leads} {are} slow:{more}", "{nodes} {are} back to normal speed"),
+    "crash": ("{nodes}{leads} {are} set to crash{more}", "{nodes} may start again"),
+    "latency": ("messages of {nodes} are delayed:{more}", "messages of {nodes} are no longer delayed"),
     "loss": ("messages of {nodes} are lost:{more}", "messages of {nodes} arrive again"),
-    "duplicate": ("messages of {nodes} arrive twice:{more}", "messages of {nodes} arrive once again"),
+    "duplicate": ("messages of {nodes} arrive twice:{more}", "messages of {nodes} are no longer duplicated"),
     "reorder": (
-        "messages of {nodes} overtake each other:{more}",
-        "messages of {nodes} keep their order again",
+        "messages of {nodes} are reordered:{more}",
+        "messages of {nodes} are no longer reordered",
     ),
     "disk": ("the disk of {nodes}{leads} has a fault:{more}", "the disk of {nodes} works again"),
-    "membership remove": ("{nodes} {are} taken out of the cluster", "{nodes} {are} taken back"),
+    "membership remove": ("{nodes} {are} removed from the cluster", "{nodes} {are} added back"),
     "membership replace": (
-        "{nodes} {are} taken out of the cluster, and all data there is removed",
-        "{nodes} {are} taken back, with an empty disk",
+        "{nodes} {are} removed from the cluster, and wiped",
+        "{nodes} {are} added back, with an empty disk",
     ),
-    "membership transfer": ("{nodes} {are} asked to take over as leader", "that is over"),
+    "membership transfer": ("{nodes} {are} asked to take over as leader", "the transfer request ends"),
 }
 
 
@@ -97,7 +97,7 @@ def _targets(description: str) -> set[str]:
 def _describe(description: str, phase: int) -> str:
     kind, colon, targets = description.partition(": ")
     if kind.startswith("partition"):
-        return "the network is whole again" if phase else _partition(kind.partition(" ")[2], targets)
+        return "the partition ends" if phase else _partition(kind.partition(" ")[2], targets)
     name, _, aim = kind.partition(" ")
     phrases = _PHRASES.get(kind.removesuffix(" hastily")) or _PHRASES.get(name)
     match = _NODES.match(targets)
@@ -128,7 +128,9 @@ def _partition(topology: str, targets: str) -> str:
     if topology == "bridge" and len(parts) == 3:
         return f"{parts[0]} and {parts[2]} cannot reach each other, {parts[1]} reaches both"
     if len(parts) == 1:
-        return targets if "hear" in targets else f"in the ring {targets} each hears only its neighbours"
+        return (
+            targets if "hear" in targets else f"in the ring {targets} each node reaches only its neighbours"
+        )
     return f" {'are' if ' ' in parts[0] else 'is'} cut off from ".join(
         part.replace(" ", ", ") for part in parts
     )

@@ -31,7 +31,7 @@ PHRASES: Mapping[str, str] = {
     "leader": "becomes leader of term {term}",
     "truncated": "removes entry {index} and all later ones from its log",
     "snapshot": "has a snapshot of all entries up to {index}",
-    "restored": "takes over a snapshot of all entries up to {index}",
+    "restored": "installs a snapshot of all entries up to {index}",
     "stopped": "stops: {reason}",
 }
 LOG_PHRASES: Mapping[str, str] = {

@@ -37,7 +37,7 @@ class LogWorkload:
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
-        "txn_length": Option(3, "the most sends and polls of a transaction", 1, 20)
+        "txn_length": Option(3, "maximum number of sends and polls in a transaction", 1, 20)
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
@@ -111,9 +111,7 @@ class LockSetWorkload:
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
         "fencing": Option(default=True, help="whether writes are rejected once the lease has ended"),
-        "ttl_ms": Option(
-            150, "how long a lease lasts, in ms; below the time that an operation may take", 1, 60_000
-        ),
+        "ttl_ms": Option(150, "how long a lease lasts, in ms; less than the operation timeout", 1, 60_000),
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:

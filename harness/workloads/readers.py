@@ -68,9 +68,7 @@ class CausalWorkload:
     """See the module."""
 
     name = "causal"
-    summary = (
-        "reads and writes of unique values; finds reads of a value that a write they depend on had replaced"
-    )
+    summary = "reads and writes of unique values; finds reads that miss a causally earlier write"
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {

@@ -133,7 +133,7 @@ class VettedWorkload:
         except Exception as error:
             said = f"{type(error).__name__}: {error}"
             if place := line_of(error, _files_of(type(self._workload))):
-                raise self._wrong(f"{fault}, since {place} raises {said}", "mend that line") from error
+                raise self._wrong(f"{fault}, since {place} raises {said}", "fix that line") from error
             raise self._wrong(f"{fault} ({said})", remedy) from error
 
 

@@ -93,6 +93,6 @@ def require_number(what: str, name: str, value: float) -> None:
     """Refuses what is no number, or more than a clock can be off by: nanoseconds are 64 bits."""
     if not abs(value) <= CENTURY_MS:
         raise FaultError(
-            f"{what}: {name} is {value:g}; it must be a number of milliseconds, either way at most {CENTURY_MS}, "
-            "a century"
+            f"{what}: {name} is {value:g}; it must be a number of milliseconds, positive or negative, at most "
+            f"{CENTURY_MS}, a century"
         )

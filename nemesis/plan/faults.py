@@ -90,7 +90,7 @@ class Partition(AnyFault, frozen=True, kw_only=True, tag_field="fault", tag="par
     def __post_init__(self) -> None:
         if (self.topology == "custom") != (self.grudge is not None):
             raise FaultError(
-                f"partition {self.topology}: a grudge goes with the topology 'custom' and with no other; "
+                f"partition {self.topology}: a grudge is required for the topology 'custom', and allowed only there; "
                 "set topology to 'custom' or remove the grudge"
             )
         for node, lost in (self.grudge or {}).items():
@@ -300,7 +300,7 @@ class ClockDrift(ClockFault, frozen=True, kw_only=True, tag_field="fault", tag="
         if not -1_000_000 < self.drift_ppm <= DRIFT_PPM_MAX:
             raise FaultError(
                 f"clock-drift: drift_ppm is {self.drift_ppm:g}; it must be a number above -1000000, where the clock "
-                f"would stand still, and at most {DRIFT_PPM_MAX}, a thousand times its pace"
+                f"would stand still, and at most {DRIFT_PPM_MAX}, a thousand times its speed"
             )
 
     def rule(self) -> ClockRule:

@@ -55,9 +55,9 @@ class Membership(Snapshots):
         if not isinstance(role, Leader):
             return "this node is not the leader"
         if not new.voters or set(new.voters) & set(new.learners):
-            return "a cluster needs voters, and nobody is voter and learner at once"
+            return "a cluster needs voters, and no node can be both voter and learner"
         if self.config.outgoing or self._configs[-1][0] > self.commit_index:
-            return "another change of membership is under way"
+            return "another membership change is in progress"
         if not self._may_change_config():
             return "the leader has not committed an entry of its own term yet"
         for name in new.voters:

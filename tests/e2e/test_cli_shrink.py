@@ -51,7 +51,7 @@ def test_a_failing_run_becomes_a_small_one_that_replays_with_its_story(failing):
     assert 0 <= shrunk["faults"] <= 5
     assert shrunk["seconds"] > 0
     assert shrunk["run_dir"] != run["run_dir"]
-    assert "Where it went wrong" in (cwd / shrunk["run_dir"] / "story.txt").read_text()
+    assert "Failed checks" in (cwd / shrunk["run_dir"] / "story.txt").read_text()
     replay = splitbrain("replay", shrunk["run_dir"], "--json", cwd=cwd)
     assert replay.returncode == 1
     assert last_json(replay)["identical"] is True
@@ -116,5 +116,5 @@ def test_the_folder_of_a_saved_failure_is_shrunk_into_the_store(failing, monkeyp
     monkeypatch.chdir(cwd)
     assert cli.main(["shrink", "failures/one", "--budget-s", "0.01"]) == 1
     assert read_run(cwd / "store" / "latest").signature == run["signature"]
-    assert "Where it went wrong" in (cwd / "store" / "latest" / "story.txt").read_text()
+    assert "Failed checks" in (cwd / "store" / "latest" / "story.txt").read_text()
     assert list((cwd / "failures").iterdir()) == [folder]

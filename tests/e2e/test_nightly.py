@@ -183,7 +183,7 @@ def test_a_damaged_saved_failure_is_told_and_ends_nothing(night, tmp_path):
         ("[suites.a]\nshare = -1", "suite 'a': share is -1; give a number above 0"),
         ("[suites.a]\nseed = 1", "suite 'a': a nightly run draws new seeds"),
         ('[suites."a b"]', "suite 'a b': a name has 1 to 60 ASCII letters"),
-        ("runs = 0\n[suites.a]", "runs is 0; give a number from 1 on"),
+        ("runs = 0\n[suites.a]", "runs is 0; give a number of at least 1"),
         ('artifacts = "."\n[suites.a]', "artifacts is '.', which holds other files"),
         ('artifacts = "failures"\n[suites.a]', "artifacts is 'failures', which holds other files"),
         ('[suites.a]\nstore = "mine"', "suite 'a': nightly runs are stored in the artifacts folder"),

@@ -155,7 +155,7 @@ def test_a_sweep_keeps_what_went_wrong_and_shrink_runs_it_again(tmp_path):
     assert re.search(r"The last plan failed in try [1-3] of 3", done.stdout), done.stdout
     (small,) = (path for path in (tmp_path / "small").iterdir() if not path.is_symlink())
     assert json.loads((small / "results.json").read_text())["valid"] is False
-    assert "Where it went wrong" in (small / "story.txt").read_text()
+    assert "Failed checks" in (small / "story.txt").read_text()
     plans = [json.loads((run / "plan.json").read_text()) for run in (runs[0], small)]
     # How far it comes in that time is luck; at worst only the whole plan failed again.
     assert len(plans[1]["ops"]) < len(plans[0]["ops"]) or "fails: all of it" in done.stdout

@@ -188,7 +188,7 @@ def _summary(
         late, new = operations[forced[0].before], operations[forced[0].after]
         if late.f in _READS and new.ret is not None and new.ret < late.call:
             return stale_summary(late, new)
-    return "each of these operations must come before the next one, in a cycle: there is no order of them all"
+    return "each of these operations must come before the next one, in a cycle: no order satisfies them all"
 
 
 def seen_value(operation: Operation) -> Hashable:
@@ -287,7 +287,7 @@ def explain_part(
     if values:
         named = ", ".join(show(value, _VALUE_CHARS) for value in values[:_VALUES_SHOWN])
         more = f" and {len(values) - _VALUES_SHOWN} more" if len(values) > _VALUES_SHOWN else ""
-        first += f", with no regard to values other than {named}{more}"
+        first += f", ignoring values other than {named}{more}"
     rest = (line for line in explanation.lines[1:] if not line.startswith("no order is possible"))
     figure = explanation.figure and replace(explanation.figure, title=first)
     return Explanation((first, *rest), figure)

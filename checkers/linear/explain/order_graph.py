@@ -166,7 +166,7 @@ def _saturate(facts: _Facts) -> bool:
         if other in reach.get(writer, ()):
             text = (
                 f"[{reader}] comes before [{other}]: it saw {_value_of(writer)}, "
-                f"and [{other}], which comes after {_name(writer)}, replaces that"
+                f"and [{other}], which comes after {_name(writer)}, overwrites it"
             )
             found |= facts.edge(reader, other, "forced", text, facts.path(writer, other))
     for reader, writer, other in [] if found else pairs:

@@ -101,7 +101,7 @@ def _look_at_messages(book: Book, findings: Findings) -> None:
             what = f"{turn} polled {some([message])} from {key}"
             at = turn.call.complete.index
             if sender is None:
-                findings.add("unexpected", at, f"{what}, which nobody sent")
+                findings.add("unexpected", at, f"{what}, which no client sent")
             elif sender is turn:
                 findings.add("precommitted-read", at, f"{what}, which it sent itself and had not committed")
             elif sender.call.status == "fail":
@@ -212,7 +212,7 @@ def _look_at_ends(book: Book, findings: Findings) -> str:
                     for message, since in known.get(key, ())
                     if since < turn.call.call and (key, message) not in seen
                 ]
-                what = f"sent for certain, and not in the poll {turn} of the whole log"
+                what = f"acknowledged, but not in the poll {turn} of the whole log"
                 findings.several("unseen", missing, key, turn.call.complete.index, what)
     unread = sorted(known.keys() - read)
     return f"no client polled all of {some(unread)}, so losses there cannot be detected" if unread else ""

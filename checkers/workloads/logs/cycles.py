@@ -155,7 +155,7 @@ def _told(events: Sequence[_Event]) -> str:
             links.append(f"{second.span} came after {first.span} in process {second.process}")
         last, mark = event, None
     more = f"; and {len(links) - _SHOWN} more" if len(links) > _SHOWN else ""
-    return f"these operations are in no order: {'; '.join(links[:_SHOWN])}{more}"
+    return f"these operations form a cycle: {'; '.join(links[:_SHOWN])}{more}"
 
 
 def _sends_told(first: _Event, second: _Event) -> str:

@@ -99,7 +99,8 @@ def turns_of(history: History, findings: Findings) -> list[Turn]:
     strange = next((c for c in calls if c.f == "txn" and c.argument and not _steps(c, c.argument)), None)
     if strange is not None:
         raise HistoryError(
-            f"{history.where(strange.invoke.index)}: txn of {show(hashable(strange.argument), _SHOWN)} is no list of "
+            f"{history.where(strange.invoke.index)}: txn of {show(hashable(strange.argument), _SHOWN)} is not a "
+            "list of "
             '["send", key, value] and ["poll"]: choose another checker'
         )
     return [_assignment(call) if call.f in _ASSIGN else _turn(call, findings) for call in calls]
@@ -138,7 +139,7 @@ def _turn(call: Call, findings: Findings) -> Turn:
             steps.append(done)
         elif call.status == "ok":
             what = show(hashable(call.result), _SHOWN)
-            sentence = f"the {call.f} {call.span} of process {call.process} was answered {what}"
+            sentence = f"the {call.f} {call.span} of process {call.process} returned {what}"
             findings.add("malformed", call.complete.index, sentence)
             break
         else:

@@ -213,7 +213,7 @@ def why_not_started(name: str, command: Sequence[str], error: OSError) -> str:
         return f"{what}: its #! line names {interpreter}, which does not exist; fix the line or install it"
     return (
         f"{what}: the system cannot run it ({error.strerror}); a script needs a first line such as "
-        "#!/usr/bin/env python3, and a compiled program must be one for this machine"
+        "#!/usr/bin/env python3, and a compiled program must be built for this machine"
     )
 
 

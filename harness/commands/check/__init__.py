@@ -35,7 +35,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=Path,
         nargs="*",
         metavar="PATH",
-        help="further histories or directories, each checked by itself",
+        help="further histories or directories, each checked separately",
     )
     add_reading_options(parser)
     add(
@@ -61,7 +61,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         nargs="?",
         const=True,
         metavar="FILE",
-        help="write the history's page (default: NAME.report.html next to a file, report.html in a directory)",
+        help="write an HTML report (default: NAME.report.html next to a file, report.html in a directory)",
     )
     add(
         "--online",
@@ -109,7 +109,7 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         "--order",
         choices=ORDERS,
         default="auto",
-        help="order events by their index, by their time, or as the lines stand (default: the first of these that the "
+        help="order events by their index, by their time, or by line order (default: the first of these that the "
         "file has)",
     )
     add(
@@ -179,7 +179,7 @@ def _check_path(args: argparse.Namespace, path: Path) -> int:
     _validate_outputs(args)
     if args.expect is not None:
         raise ConfigError(
-            f"--expect is for a directory, and {task.path} is none; remove it, or give the directory"
+            f"--expect is for a directory, and {task.path} is not one; remove it, or give the directory"
         )
     checked = one.check(args, task)
     one.tell(checked, to_stderr=args.json)

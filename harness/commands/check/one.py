@@ -170,7 +170,7 @@ def _judged(args: argparse.Namespace, task: Task, history: History, budget: Budg
     if initial is not None:
         if args.checker is None and is_place(named or history.model or ""):
             raise ConfigError(
-                f"--initial is for models of splitbrain; {named or history.model} has its own initial()"
+                f"--initial applies only to built-in models; {named or history.model} has its own initial()"
             )
         history.initial = json_value(initial)
     try:
@@ -190,7 +190,7 @@ def _with_log(args: argparse.Namespace, history: History, model: Model | None, b
     from splitbrain.checkers.linear.committed import check_with_log, read_log  # noqa: PLC0415 - most have no log
 
     if model is None or (args.model is None and history.model is None):
-        raise ConfigError("--with-log bounds what a model allows; name one with --model, without --checker")
+        raise ConfigError("--with-log needs a model; name one with --model, without --checker")
     return check_with_log(history, model, read_log(Path(history.source).with_name(_RUN_LOG)), budget=budget)
 
 

@@ -32,7 +32,7 @@ def check_online(args: argparse.Namespace, path: Path) -> int:
     given = ", ".join(option for option, there in other.items() if there)
     if given:
         raise ConfigError(
-            f"--online goes with --model, --initial, --field and --json only, not with {given}; remove one of "
+            f"--online works with --model, --initial, --field and --json only, not with {given}; remove one of "
             "them"
         )
     try:

@@ -30,7 +30,7 @@ class LinMutex(Workload):
     own_options: Mapping[str, Option] = {
         "hold_ms": Option(
             default=100.0,
-            help="how long a client keeps the lock, with the time that it waits for it, in ms",
+            help="how long a client keeps the lock, including the wait for it, in ms",
             high=60_000,
         )
     }

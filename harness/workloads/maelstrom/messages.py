@@ -94,8 +94,8 @@ def decode(line: bytes, node: str) -> Message:
     except (msgspec.DecodeError, UnicodeDecodeError):
         if _holds_several(line):
             raise MistakeError(
-                f"printed {shown(line)}, which is more than one message on a line; end each with a line feed, and "
-                "where several threads print, hold a lock while you do"
+                f"printed {shown(line)}, which is more than one message on a line; end each with a newline, and "
+                "hold a lock if several threads print"
             ) from None
         raise MistakeError(
             f"printed {shown(line)} to standard output, where each line must be a message in JSON; print everything "

@@ -31,7 +31,9 @@ class _Transactions(Workload):
         "min_txn_length": Option(
             default=1, help="minimum number of operations in a transaction", low=1, high=100
         ),
-        "max_txn_length": Option(default=4, help="and at most", low=1, high=100),
+        "max_txn_length": Option(
+            default=4, help="maximum number of operations in a transaction", low=1, high=100
+        ),
         "max_writes_per_key": Option(default=16, help="writes before a key is replaced", low=1, high=10_000),
         "consistency_models": Option(
             default="strict-serializable", help="the consistency models to check, separated by commas"

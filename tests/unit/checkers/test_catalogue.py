@@ -142,7 +142,7 @@ def test_names_to_ignore_are_words():
 
 def test_steps_that_a_log_does_not_know_are_refused():
     with pytest.raises(
-        HistoryError, match=r'index 1: txn of \[\["w","x",1\]\] is no list of \["send", key, value\]'
+        HistoryError, match=r'index 1: txn of \[\["w","x",1\]\] is not a list of \["send", key, value\]'
     ):
         run_checker(CheckerCall("log"), RIGHT["rw-register"])
 

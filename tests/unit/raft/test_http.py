@@ -97,7 +97,7 @@ def test_leases(call):
     assert call("PUT", "/v1/keys/leased?lease=l", 1)[0] == 200
     assert call("PUT", "/v1/keys/leased?lease=gone", 1) == (
         404,
-        {"error": "there is no lease 'gone': it has ended, or never was"},
+        {"error": "there is no lease 'gone': it has ended, or never existed"},
     )
     _, body = call("GET", "/v1/leases/l")
     assert body["keys"] == ["leased"]
@@ -200,7 +200,7 @@ def test_what_operators_see(call):
         ("DELETE", "/health", None, 405, "there is no DELETE /health"),
         ("PATCH", "/v1/keys/x", None, 405, "there is no PATCH"),
         ("DELETE", "/v1/keys", None, 405, "without naming one"),
-        ("POST", "/v1/request", {"not": "one"}, 400, "not what it should be"),
+        ("POST", "/v1/request", {"not": "one"}, 400, "invalid request"),
         ("POST", "/v1/leases", {"ttl_ms": 0}, 400, "it must be from 1 to"),
         ("POST", "/v1/leases", {"ttl": 5}, 400, "unknown field"),
         (
@@ -208,7 +208,7 @@ def test_what_operators_see(call):
             "/v1/txn",
             {"compare": [{"key": "x", "target": "size", "operand": 1}]},
             400,
-            "'size' is nothing",
+            "'size' is not a field",
         ),
         ("POST", "/v1/txn", {"then": [{}]}, 400, "is one of put, get"),
         ("POST", "/v1/txn", {"ops": [["increment", "x", 1]]}, 400, "is not an operation"),
@@ -230,17 +230,23 @@ def test_what_operators_see(call):
             413,
             "of 12000 conditions and operations; at most 10000",
         ),
-        ("POST", "/v1/request", ["c", 1, ["txn", [["w", "x", 1]] * 10_001]], 413, "at most 10000 are taken"),
+        (
+            "POST",
+            "/v1/request",
+            ["c", 1, ["txn", [["w", "x", 1]] * 10_001]],
+            413,
+            "at most 10000 are allowed",
+        ),
         ("POST", "/members", {"voters": []}, 409, "a cluster needs voters"),
         ("POST", "/members", {"add": "n9", "address": "a:0,b:1"}, 400, "has the port 0"),
         ("POST", "/members", {"add": "n\n9", "address": "a:1,b:1"}, 400, "cannot be printed"),
-        ("POST", "/members", {"add": "n9"}, 400, "where n9 is"),
+        ("POST", "/members", {"add": "n9"}, 400, "the address of n9 is unknown"),
         ("POST", "/members", {"add": "n1"}, 400, "is a member already"),
-        ("POST", "/members", {"promote": "n1"}, 400, "is no learner"),
-        ("POST", "/members", {"remove": "n9"}, 400, "is no member"),
-        ("POST", "/members", {}, 400, "say one of"),
-        ("POST", "/transfer", {"to": "nobody"}, 409, "cannot go to 'nobody': it is no other voter"),
-        ("POST", "/transfer", {}, 409, "cannot go to anybody: there is no other voter"),
+        ("POST", "/members", {"promote": "n1"}, 400, "is not a learner"),
+        ("POST", "/members", {"remove": "n9"}, 400, "is not a member"),
+        ("POST", "/members", {}, 400, "give one of"),
+        ("POST", "/transfer", {"to": "nobody"}, 409, "cannot go to 'nobody': it is not another voter"),
+        ("POST", "/transfer", {}, 409, "cannot go to any node: there is no other voter"),
     ],
 )
 def test_what_cannot_be_is_said(call, method, path, body, status, why):

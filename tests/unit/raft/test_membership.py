@@ -165,7 +165,7 @@ def test_learners_get_the_log_and_count_for_nothing():
     ("voters", "learners", "why"),
     [
         ([], [], "a cluster needs voters"),
-        (["a"], ["a"], "nobody is voter and learner at once"),
+        (["a"], ["a"], "no node can be both voter and learner"),
     ],
 )
 def test_impossible_configurations_are_refused(voters, learners, why):
@@ -181,7 +181,7 @@ def test_one_change_at_a_time_by_a_leader_that_has_committed_in_its_term():
     assert "an entry of its own term" in core.change_config(["a"], now_us=core.now_us)
     core = leader()
     core.change_config(["a", "b"], now_us=core.now_us)
-    assert "under way" in core.change_config(["a", "b", "c"], now_us=core.now_us)
+    assert "in progress" in core.change_config(["a", "b", "c"], now_us=core.now_us)
 
 
 def test_a_learner_that_lags_is_not_promoted():

@@ -166,9 +166,9 @@ def test_a_lease_that_is_not_there_undoes_the_whole(store, client):
 @pytest.mark.parametrize(
     ("bad", "sentence"),
     [
-        (["x", "size", "=", 1], "'size' is nothing of a key"),
-        (["x", "value", "<", 1], "'<' says nothing of a value"),
-        (["x", "mod", "~", 1], "'~' is no relation"),
+        (["x", "size", "=", 1], "'size' is not a field of a key"),
+        (["x", "value", "<", 1], "'<' cannot compare a value"),
+        (["x", "mod", "~", 1], "'~' is not a relation"),
         (["x", "mod", "=", "1"], "a mod is compared with a whole number, not '1'"),
     ],
 )

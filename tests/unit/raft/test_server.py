@@ -143,7 +143,7 @@ def test_a_member_that_no_setting_names_joins_by_its_address(tmp_path):
         cluster.clients["n4"] = int(address.rpartition(":")[2])
         cluster.start("n4", "--join", "--member", f"n4={address}")
         refused = at_leader(cluster, "POST", "/members", {"add": "n4"}, status=400)
-        assert refused.body["error"].startswith("nobody has told this server where n4 is")
+        assert refused.body["error"].startswith("the address of n4 is unknown")
         at_leader(cluster, "POST", "/members", {"add": "n4", "address": "nowhere"}, status=400)
         at_leader(cluster, "POST", "/members", {"add": "n4", "address": address}, status=202)
         at_leader(cluster, "POST", "/members", {"promote": "n4"}, status=202)

@@ -71,7 +71,7 @@ def test_one_checker_is_as_good_as_a_list_of_one(checkers):
 @pytest.mark.parametrize(
     ("checkers", "says"),
     [
-        ([NoThree], r"NoThree is a class: give an object of it, NoThree\(\)"),
+        ([NoThree], r"NoThree is a class: pass an instance, NoThree\(\)"),
         (5, "has no method check"),
         ([None], "has no method check"),
         (type("Empty", (), {"check": lambda self: []})(), r"write check\(self, history\)"),

@@ -213,7 +213,7 @@ def test_times_of_several_clocks():
     text = as_lines([row | {"time": time} for row, time in zip(rows, times, strict=True)]).encode()
     assert [one[:6] for one in told(parse_history(text))] == [one[:6] for one in EXPECTED]
     assert [op.time_ns for op in parse_history(text, order="time").lines] == sorted(times)
-    with pytest.raises(HistoryError, match="not each line has its own index"):
+    with pytest.raises(HistoryError, match="not every line has a unique index"):
         parse_history(text, order="index")
 
 
@@ -325,7 +325,7 @@ def test_processes_that_were_left_out():
         parse_history(as_lines([lines[0], lines[0], lines[4]]).encode())
     with pytest.raises(HistoryError, match="nothing is open that index 1"):
         parse_history(as_lines([lines[0], lines[3]]).encode())
-    with pytest.raises(HistoryError, match="has no process, and others have"):
+    with pytest.raises(HistoryError, match="has no process, but other lines do"):
         parse_history(as_lines([lines[0] | {"process": 1}, *lines[1:]]).encode())
 
 

@@ -74,7 +74,7 @@ def test_answers_that_the_log_contradicts():
     assert both(refused, LOGGED) == ("valid", "invalid")
     said = check_with_log(done, REGISTER, [NOT_LOGGED]).lines()
     assert said[1].strip() == (
-        "operations that were answered ok and are not in the committed log: 1, invoked at index 0"
+        "operations that completed as ok but are not in the committed log: 1, invoked at index 0"
     )
 
 

@@ -114,7 +114,7 @@ def test_a_set_is_told_by_the_values_that_matter():
         [Op(n, n + 1, 0, kind, f, None, value) for n, (kind, f, value) in enumerate(rows)], "set"
     )
     text = "\n".join(verdict.evidence)
-    assert "with no regard to values other than 4" in text
+    assert "ignoring values other than 4" in text
     assert "it got [4] while there was []" in text
 
 

@@ -61,7 +61,7 @@ def test_a_stale_read_is_told_in_a_circle():
     assert "0.004000 s .. 0.005000 s" in text
     assert "[0] comes before [2]: it returned before [2] was called" in text
     assert (
-        "[4] comes before [2]: it saw the value of [0], and [2], which comes after [0], replaces that" in text
+        "[4] comes before [2]: it saw the value of [0], and [2], which comes after [0], overwrites it" in text
     )
     assert len(verdict.evidence) <= 20
 
@@ -263,7 +263,7 @@ def test_a_history_without_clients_is_no_pass():
     assert check_linearizable(refused, "etcd-register").valid == "valid", "it says what was not there"
     verdict = check_linearizable(refused, "cas-register")
     assert verdict.valid == "valid", "as Knossos has it"
-    assert verdict.notes == ("every operation failed, so that nothing was there to contradict the model",)
+    assert verdict.notes == ("every operation failed, so nothing could contradict the model",)
 
 
 def test_a_kind_that_never_succeeded_is_no_pass():

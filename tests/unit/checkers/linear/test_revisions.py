@@ -328,5 +328,5 @@ def test_what_is_no_transaction():
     for body in ({"then": [["put", "x"]]}, {"compare": [["x", "size", "=", 1]]}, [1], {"when": []}):
         with pytest.raises(HistoryError, match=r"txn needs|a condition is|a command is"):
             store_run(("txn", None, body, None, 1))
-    with pytest.raises(ValueError, match="no object"):
+    with pytest.raises(ValueError, match="not an object"):
         model_by_name("revision-kv", 3)

@@ -58,7 +58,7 @@ def test_a_right_and_a_wrong_answer(model, start, right, wrong):
     assert check_linearizable(in_a_row([*start, right]), model, confirm="all").valid == "valid"
     verdict = check_linearizable(in_a_row([*start, wrong]), model, confirm="all")
     assert (verdict.valid, verdict.has_disagreement) == ("invalid", False)
-    assert "could not be made" not in str(verdict.evidence)
+    assert "could not be built" not in str(verdict.evidence)
 
 
 @pytest.mark.parametrize(

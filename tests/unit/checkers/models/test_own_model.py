@@ -108,7 +108,7 @@ MISTAKES = {
     "a counter": (
         int,
         lambda _self, _state, _operation: next(calls),
-        r"not pure: at write 1 .*answered 0, then 1",
+        r"not pure: at write 1 .*returned 0, then 1",
     ),
     "identity": (
         lambda: Plain(0),
@@ -161,7 +161,7 @@ def test_an_effect_that_is_none_is_said(said):
     """It is the model's fault, with what to mend."""
     made = type("Said", (Max,), {"effect": lambda _self, _operation: said})()
     cause = check_linearizable(FINE, made).cause or ""
-    assert "(index 0): say one of splitbrain.Effect" in cause
+    assert "(index 0): return a splitbrain.Effect" in cause
 
 
 def test_a_step_that_forgets_to_return_is_noted():
@@ -192,7 +192,7 @@ def test_states_that_are_values_are_fine():
 @pytest.mark.parametrize(
     ("model", "message"),
     [
-        (Max, r"Max is a class: give an object of it, Max\(\)"),
+        (Max, r"Max is a class: pass an instance, Max\(\)"),
         (None, "None is not a model: it has no name"),
         (type("Nameless", (), {"initial": int, "step": max})(), "it has no name.*docs/own-model.md"),
         (type("Stuck", (), {"name": "stuck", "initial": int})(), "it has no step"),
@@ -517,7 +517,7 @@ def test_a_reason_is_no_state(model, rows):
     """It was taken for one, and the wrong answer for a right one."""
     verdict = check_linearizable(asked(*rows), model)
     assert verdict.valid == "unknown"
-    assert "as for any wrong answer: return Inconsistent(" in verdict.cause
+    assert "as for any wrong result: return Inconsistent(" in verdict.cause
 
 
 def correct(state, operation):

@@ -202,19 +202,13 @@ def test_each_sentence_of_a_cycle_is_true():
         return [line.strip() for line in check_list_append(history(rows)).evidence]
 
     lines = told("0 [10 20] a x 1; a x 2\n1 [11 21] r x 1\n2 [30 40] r x 1,2")
-    assert "T1 before T2: the first read key x as [1], without the 2 that the second appended" in lines
-    assert "T2 before T1: the first appended 1 to key x, which the second read" in lines
+    assert "T1 before T2: T1 read key x as [1], without the 2 that T2 appended" in lines
+    assert "T2 before T1: T2 appended 1 to key x, which T1 read" in lines
     lines = told("0 [10 20] a x 1; a x 3\n1 [11 21] a x 2\n2 [30 40] r x 1,2,3")
-    assert (
-        "T1 before T2: the first appended 1 to key x, and the second appended 2 after it, as [4..5] read it"
-        in lines
-    )
-    assert (
-        "T2 before T1: the first appended 2 to key x, and the second appended 3 after it, as [4..5] read it"
-        in lines
-    )
+    assert "T1 before T2: T1 appended 1 to key x, and T2 appended 2 after it, as [4..5] read it" in lines
+    assert "T2 before T1: T2 appended 2 to key x, and T1 appended 3 after it, as [4..5] read it" in lines
     lines = told("0 [10 20] a x 1\n1 [30 40] r x\n2 [50 60] r x 1")
-    assert "T2 before T1: the first ended at 0.000000020 s, and the second began at 0.000000030 s" in lines
+    assert "T2 before T1: T2 ended at 0.000000020 s, and T1 began at 0.000000030 s" in lines
 
 
 def test_what_was_read_in_a_list_that_does_not_fit_is_not_unread():

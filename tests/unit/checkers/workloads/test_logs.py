@@ -373,7 +373,7 @@ def test_a_message_that_is_sent_twice_cannot_be_judged_but_may_be_tried_again():
 def test_an_answer_that_is_none_is_told(answer):
     verdict = judged(*both(0, "txn", [["poll"]], answer))
     assert verdict.anomalies == {"malformed": 1}
-    assert "the txn [0..1] of process 0 was answered" in verdict.evidence[0]
+    assert "the txn [0..1] of process 0 returned" in verdict.evidence[0]
 
 
 def test_an_acknowledgement_of_another_message_is_told():
@@ -390,7 +390,7 @@ def test_the_order_of_operations_that_have_none_is_told():
     verdict = judged(first[0], second[0], first[1], second[1])
     (evidence,) = verdict.evidence
     assert evidence == (
-        "G1c (1): these operations are in no order: [1..3] polled x up to offset 0, so [0..2] had ended; "
+        "G1c (1): these operations form a cycle: [1..3] polled x up to offset 0, so [0..2] had ended; "
         "[0..2] sent to offset 2 of y after [1..3] had sent to offset 1"
     )
 

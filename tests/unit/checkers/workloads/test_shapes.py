@@ -81,7 +81,7 @@ def test_what_is_of_unknown_outcome_may_happen_after_what_its_process_does_later
 
 def test_the_order_of_time_is_told_by_lines_where_there_are_no_times():
     verdict = check("list-append", *done((0, "append", "x", 1, 1), (1, "read", "x", None, [])))
-    assert "    T2 before T1: the first ended with [1], before the second began with [2]" in verdict.lines()
+    assert "    T2 before T1: T2 ended with [1], before T1 began with [2]" in verdict.lines()
 
 
 def test_causal_a_write_of_null_cannot_be_told_from_the_initial_value():
@@ -412,6 +412,5 @@ def test_keys_of_transactions_are_those_of_their_group():
     assert check("rw-register", *rows).valid == "valid"
     verdict = check("rw-register", *rows, *done((1, "txn", "h", [["r", "x", None]], [["r", "x", None]])))
     assert any(
-        ('the first read key ["h","x"] as null, and the second overwrote it with 1') in line
-        for line in verdict.evidence
+        ('T1 read key ["h","x"] as null, and T2 overwrote it with 1') in line for line in verdict.evidence
     )

@@ -220,7 +220,7 @@ def test_who_asks_a_service_before_it_is_ready_is_answered(node, tmp_path):
     [
         (
             (READY, "    else: print(json.dumps(m) * 2)\n"),
-            "more than one message on a line; end each with a line feed, and where several threads print, hold a lock",
+            "more than one message on a line; end each with a newline, and hold a lock if several threads print",
         ),
         (
             (READY, '    else: print("hello")\n'),

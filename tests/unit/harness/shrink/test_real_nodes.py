@@ -67,7 +67,7 @@ def test_what_never_fails_again_is_tried_so_often_and_no_more(failing, tmp_path,
 
     shrunk, steps = search(failing, tmp_path, monkeypatch, tries=2, run=healthy)
     assert (shrunk.cases, shrunk.is_complete) == ((), False)
-    assert sum(step.stage == "the whole plan" for step in steps) == 2
+    assert sum(step.stage == "original plan" for step in steps) == 2
     assert list(tmp_path.iterdir()) == []
 
 
@@ -101,7 +101,7 @@ def test_a_crash_is_shrunk_to_a_run_with_the_same_crash(tmp_path, monkeypatch):
 def test_the_first_guess_is_what_the_report_names_with_the_first_operation_of_its_clients(failing):
     plan, run = failing
     (what, small), *_ = counterexample.candidates(plan, run.ops, run.results, run.violation)
-    assert "contradict each other" in what
+    assert "only the counterexample" in what
     named = counterexample.contradicting(run.results)
     done = counterexample.planned_by_index(plan, run.ops)
     assert named

@@ -149,7 +149,7 @@ def test_ctrl_c_gives_the_best_so_far_and_is_passed_on_before_there_is_any(stale
 def test_the_story_names_leader_fault_operations_and_what_is_wrong(stale):
     _, shrunk = stale
     text = timeline(shrunk.case)
-    for part in ("becomes leader of term", "FAULT      inject: ", "invoke: ", "Where it went wrong"):
+    for part in ("becomes leader of term", "FAULT      inject: ", "invoke: ", "Failed checks"):
         assert part in text
     assert len(text.splitlines()) < 110
     times = [

@@ -30,7 +30,7 @@ from splitbrain.nemesis.plan.impacts import Now, resolve
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.raft.node import Node
 
-WHOLE = "the network is whole again"
+WHOLE = "the partition ends"
 NODES = ("n1", "n2", "n3", "n4", "n5")
 
 
@@ -42,7 +42,7 @@ NODES = ("n1", "n2", "n3", "n4", "n5")
         (Partition(topology="one", nodes=("n1",), hearing="mute"), "nothing from n1 reaches n2 n3 n4 n5", WHOLE),
         (Kill(aim="leader", nodes=("n2",)), "n2, which leads, is killed", "n2 may start again"),
         (Pause(aim="one", nodes=("n3", "n4")), "n3 n4 are paused", "n3 n4 are resumed"),
-        (Membership(change="remove", aim="one", nodes=("n3",)), "n3 is taken out of the cluster", "n3 is taken back"),
+        (Membership(change="remove", aim="one", nodes=("n3",)), "n3 is removed from the cluster", "n3 is added back"),
     ],
 )  # fmt: skip
 def test_a_fault_is_told_in_words_that_need_no_manual(fault, begins, heals):
@@ -163,7 +163,7 @@ def test_a_story_names_the_bug_the_settings_and_the_members_and_leaves_out_who_w
     text = timeline(msgspec.structs.replace(plan, faults=(gone,)))
     assert "the bug: the leader answers reads from its memory" in text
     assert "settings: snapshot_entries 3 (default 500)" in text
-    assert "is taken out of the cluster" in text
+    assert "is removed from the cluster" in text
     assert "now has the members n" in text
     assert "NotLeader" not in text
     assert "rejected" not in text
@@ -191,7 +191,7 @@ def test_a_run_in_which_a_node_died_by_itself_is_stored_and_becomes_one_operatio
     assert json.loads(said.out.splitlines()[-1])["operations"] == 1
     assert "CRASH" in said.err
     assert "died of ValueError('what is this?') in on_request" in said.err
-    assert "Why no correct system could have done this:" in said.err
+    assert "Explanation:" in said.err
 
 
 def test_of_fewer_nodes_a_majority_must_still_be_healthy_where_progress_is_missing():
