@@ -13,6 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from tests import manual
+
 pytestmark = pytest.mark.system
 
 ROOT = Path(__file__).parents[2]
@@ -145,3 +147,19 @@ def test_the_main_job_in_an_empty_environment(wheel, tmp_path, source, which):
     assert call(python, "-c", PROGRAM, cwd=tmp_path) == "valid True\n"
     call(python, "-m", "pip", "uninstall", "-q", "-y", "splitbrain", cwd=tmp_path)
     assert call(python, "-c", "import raft", cwd=tmp_path) == ""
+
+
+@pytest.fixture(scope="module")
+def scripts(wheel, tmp_path_factory):
+    """The folder of commands of an environment that has only the wheel, without extras."""
+    place = tmp_path_factory.mktemp("env")
+    call(sys.executable, "-m", "venv", place, cwd=place)
+    call(place / "bin/python", "-m", "pip", "install", "-q", wheel, cwd=place)
+    return place / "bin"
+
+
+@pytest.mark.parametrize("page", [page for page in manual.PAGES if manual.commands(page)])
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_the_commands_of_the_manual_run_from_the_wheel(scripts, tmp_path, page):
+    assert manual.run_page(page, tmp_path, scripts) == []

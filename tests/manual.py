@@ -1,0 +1,101 @@
+"""Run the `splitbrain` commands of a page of the manual, in an empty directory with the files that the page shows."""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+ROOT = Path(__file__).parents[1]
+PAGES = (
+    "README.md",
+    *(
+        f"docs/{name}.md"
+        for name in (
+            "tutorial", "first-system", "maelstrom", "history-format", "nightly", "sweeps", "shrinking", "own-workload",
+            "own-model", "own-system", "docker", "workloads", "transactions", "nemesis", "fault-plans", "store",
+        )
+    ),
+)  # fmt: skip
+#: These need a real cluster, a scheduler or the reader's own database; `tests/system` covers their features.
+NOT_RUN = re.compile(r"--cluster |--dask |splitbrain (verify|images) ")
+#: Options that are appended to keep a command short; the last occurrence of an option wins.
+SHORTER = {
+    "sweep --until": "--until 2s --jobs 1",
+    "sweep --": "--seeds 0:2 --time-limit 20 --jobs 1",
+    "nightly": "--budget 10s --jobs 1",
+    "--test-count": "--test-count 1 --time-limit 20",
+}
+#: The commands that end with exit code 1; all others must end with 0.
+INVALID = re.compile(r"--bug |splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log")
+TRANSACTION = "{{:process 0, :type :{}, :f :txn, :value [[:append 1 1]]}}\n"
+STALE_READ = (("write", 1, 1), ("write", 2, 2), ("read", "nil", 1))
+
+
+def blocks(page, language):
+    return re.findall(rf"^```{language}\n(.*?)^```", (ROOT / page).read_text(), re.MULTILINE | re.DOTALL)
+
+
+def commands(page):
+    """Return the page's command lines that can run without a real cluster."""
+    text = re.sub(r"\\\n\s*", "", (ROOT / page).read_text())
+    found = re.findall(r"^(?:\$ |    )(splitbrain .*?)(?: +#.*)?$", text, re.MULTILINE)
+    return [command for command in found if not NOT_RUN.search(command)]
+
+
+def files(page):
+    """Return the files that the page tells its reader to write, or assumes that the reader has."""
+    python, name = blocks(page, "python"), Path(page).stem
+    write = {"process": 0, "f": "write", "value": 1}
+    found = {
+        "history.jsonl": "".join(json.dumps(write | {"type": kind}) + "\n" for kind in ("invoke", "ok")),
+        "history.edn": TRANSACTION.format("invoke") + TRANSACTION.format("ok"),
+        "etcd.log": "".join(
+            f"0\t:invoke\t:{f}\t{given}\n0\t:ok\t:{f}\t{got}\n" for f, given, got in STALE_READ
+        ),
+        "splitbrain.toml": blocks("docs/nightly.md", "toml")[0],
+    }
+    match name:
+        case "first-system":
+            found |= {"echo.py": python[0], "broadcast.py": python[1]}
+        case "history-format":
+            found["history.jsonl"] = blocks(page, "json")[0]
+        case "own-workload":
+            found["mine.py"] = "\n".join(python)
+        case "own-model":
+            found["my_models.py"] = python[0]
+        case "fault-plans":
+            found["faults.json"] = blocks(page, "json")[0]
+        case "workloads":
+            steps = (("invoke", "add", 1), ("ok", "add", 1), ("invoke", "read", "nil"), ("ok", "read", "[1]"))
+            found["history.edn"] = "".join(
+                "{{:process 0, :type :{}, :f :{}, :value {}}}\n".format(*s) for s in steps
+            )
+    return found
+
+
+def run_page(page, cwd, scripts):
+    """Run the commands with the `splitbrain` of the folder `scripts`, and return those that end wrongly."""
+    for name, text in files(page).items():
+        (cwd / name).write_text(text)
+        (cwd / name).chmod(0o755)
+    examples = shutil.copytree(ROOT / "examples/maelstrom", cwd / "examples")
+    environment = os.environ | {"PATH": f"{scripts}{os.pathsep}{os.environ['PATH']}"}
+    (cwd / "store").mkdir()
+    wrong = []
+    for command in commands(page):
+        (cwd / "node").unlink(missing_ok=True)
+        (cwd / "node").symlink_to(examples / ("lin_kv.py" if "lin-kv" in command else "broadcast.py"))
+        shorter = next((options for words, options in SHORTER.items() if words in command), "")
+        done = subprocess.run(
+            ["sh", "-c", f"{command} {shorter}"],
+            cwd=cwd,
+            env=environment,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        if done.returncode != bool(INVALID.search(command)):
+            wrong.append(f"{command}: exit code {done.returncode}\n{(done.stdout + done.stderr)[-1500:]}")
+    return wrong
