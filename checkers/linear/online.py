@@ -32,7 +32,7 @@ Theory of operation
 ...     online.add(op)
 >>> print(*online.verdict().lines(), sep="\n")
 invalid: not linearizable with model register: 3 operations, zones-online
-  with the completion at index 5 each of 1 and 2 was there before the other one was: no order is possible
+  with the completion at index 5 each of 1 and 2 must have been written before the other: no order is possible
 """
 
 from __future__ import annotations
@@ -233,7 +233,7 @@ class Online:
             if clash and other is not block:
                 self.evidence = (
                     f"with the completion at index {op.index} each of {show(value, _SHOWN)} and "
-                    f"{show(other.value, _SHOWN)} was there before the other one was: no order is possible"
+                    f"{show(other.value, _SHOWN)} must have been written before the other: no order is possible"
                 )
                 return
 

@@ -80,7 +80,7 @@ class Machine:
 
 def _saw(result: Hashable, there: Hashable) -> Inconsistent:
     got, held = show_apart(result, there, _SHOWN)
-    return Inconsistent(f"got {got} while there was {held}")
+    return Inconsistent(f"got {got} instead of {held}")
 
 
 @dataclass(frozen=True, slots=True)

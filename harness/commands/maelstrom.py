@@ -17,6 +17,7 @@ from typing import Any
 import msgspec
 from rich.markup import escape
 
+from splitbrain.checkers.words import counted
 from splitbrain.harness import clusters
 from splitbrain.harness import config as configs
 from splitbrain.harness.campaign.loop import Campaign
@@ -181,7 +182,7 @@ def main(args: argparse.Namespace) -> int:
         clusters.check(plan)
         with new_run(Path(config.store), plan) as run_dir:
             console.print(
-                f"[bold]seed {seed}[/]: {config.nodes} nodes of {escape(Path(args.bin).name)}, "
+                f"[bold]seed {seed}[/]: {counted(config.nodes, 'node')} of {escape(Path(args.bin).name)}, "
                 f"workload {args.workload}",
                 highlight=False, soft_wrap=True,
             )  # fmt: skip

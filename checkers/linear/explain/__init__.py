@@ -283,7 +283,7 @@ def explain_part(
         )
     explanation = explain(part, model, key, outcome)
     where = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
-    first = f"{where}these of its {count} operations alone are impossible (model {model.name})"
+    first = f"{where}of {count} operations, these alone have no valid order (model {model.name})"
     if values:
         named = ", ".join(show(value, _VALUE_CHARS) for value in values[:_VALUES_SHOWN])
         more = f" and {len(values) - _VALUES_SHOWN} more" if len(values) > _VALUES_SHOWN else ""

@@ -33,7 +33,7 @@ def told_part(operations, evidence, model):
     """What the evidence says is impossible: the shown ones, firm; all others optional, or left out."""
     rows = rows_of(evidence)
     shown = [operation for operation in operations if operation.invoke_index in rows]
-    if "alone are impossible" not in evidence[0]:
+    if "alone have no valid order" not in evidence[0]:
         others = [
             weaken(operation, model)
             for operation in operations
@@ -92,19 +92,19 @@ def test_what_leads_to_a_dead_end_is_told(monkeypatch):
     lines = [Op(n, n + 1, process, kind, f, None, value) for n, (process, kind, f, value) in enumerate(rows)]
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
     assert evidence[-3:] == (
-        "  it got 8 while there was null",
-        "  after [0] push 0: it got 8 while there was 0",
-        "  after [1] push 1: it got 8 while there was 1",
+        "  it got 8 instead of null",
+        "  after [0] push 0: it got 8 instead of 0",
+        "  after [1] push 1: it got 8 instead of 1",
     )
     monkeypatch.setattr(explain, "_STEPS_SHOWN", 1)
     rows[3:3] = [(0, "ok", "push", 0), (3, "invoke", "push", 0), (1, "ok", "push", 1), (3, "ok", "push", 0)]
     monkeypatch.setattr(explain, "_minimal", lambda window, *_: window.operations)
     lines = [Op(n, n + 1, process, kind, f, None, value) for n, (process, kind, f, value) in enumerate(rows)]
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
-    assert "  after ..., [1] push 1: it got 8 while there was 1" in evidence
+    assert "  after ..., [1] push 1: it got 8 instead of 1" in evidence
     monkeypatch.setattr(explain, "_LINE_CHARS", 40)
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
-    assert "  it got 8 while there was 1" in evidence, "where there is no room for the path"
+    assert "  it got 8 instead of 1" in evidence, "where there is no room for the path"
 
 
 def test_a_set_is_told_by_the_values_that_matter():
@@ -115,7 +115,7 @@ def test_a_set_is_told_by_the_values_that_matter():
     )
     text = "\n".join(verdict.evidence)
     assert "ignoring values other than 4" in text
-    assert "it got [4] while there was []" in text
+    assert "it got [4] instead of []" in text
 
 
 def test_what_was_answered_later_is_not_forgotten():
@@ -130,7 +130,7 @@ def test_what_was_answered_later_is_not_forgotten():
     assert verdict.valid == "invalid"
     text = "\n".join(verdict.evidence)
     assert "push 7" in text
-    assert "it got null while there was 7" in text
+    assert "it got null instead of 7" in text
 
 
 def test_rows_give_way_to_reasons(monkeypatch):
