@@ -1,6 +1,7 @@
 """The checks of a scenario's run.
 
 test           the test returned: it neither raised an exception nor hung
+nodes          no node raised an exception that is unexpected (`harness.scenario.crashes`)
 property       every `splitbrain.always` held
 harness        the simulator supported all that the programs did, and injected all faults
 linearizable   the recorded operations fit `Sim.model`, if one is set
@@ -23,26 +24,41 @@ from splitbrain.harness.verdict.signature import normalize
 
 
 def check_test(error: BaseException | None) -> Check:
-    """Judge what the test raised.
-
-    The anomaly is the exception and the user's source line, which stay the same when values change or lines move. The
-    message of an assertion is left out, because pytest rewrites it.
-    """
+    """Judge what the test raised."""
     if error is None:
         return Check("test", "valid")
-    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if is_user_file(frame.filename)]
-    source = (frames[-1].line or "") if frames else ""
-    is_assertion = isinstance(error, AssertionError)
-    message = str(error) or (source if is_assertion else "")
-    detail = f": {message}" if message else ""
     if is_pytest_outcome(error):
-        return Check("test", "unknown", (f"the test did not run to its end: {type(error).__name__}{detail}",))
+        return Check("test", "unknown", (f"the test did not run to its end: {summary_of(error)}",))
     if isinstance(error, InternalError) and not isinstance(error, SimDeadlock):
-        return Check("test", "unknown", (f"the run was aborted{detail}",))
-    name = type(error).__name__
-    anomaly = name if is_assertion and source else f"{name}{normalize(detail)}"
-    anomaly += f" at `{source}`" if source else ""
-    return Check("test", "invalid", (f"the test failed: {name}{detail}",), {"anomaly": anomaly})
+        return Check("test", "unknown", (f"the run was aborted{_detail(error)}",))
+    return Check(
+        "test", "invalid", (f"the test failed: {summary_of(error)}",), {"anomaly": anomaly_of(error)}
+    )
+
+
+def summary_of(error: BaseException) -> str:
+    """Return the class and the message of an exception."""
+    return f"{type(error).__name__}{_detail(error)}"
+
+
+def anomaly_of(error: BaseException) -> str:
+    """Return the exception and the user's source line, which stay the same when values change or lines move.
+
+    The message of an assertion is left out, because pytest rewrites it.
+    """
+    name, source = type(error).__name__, _source_line(error)
+    anomaly = name if isinstance(error, AssertionError) and source else f"{name}{normalize(_detail(error))}"
+    return anomaly + (f" at `{source}`" if source else "")
+
+
+def _source_line(error: BaseException) -> str:
+    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if is_user_file(frame.filename)]
+    return (frames[-1].line or "") if frames else ""
+
+
+def _detail(error: BaseException) -> str:
+    message = str(error) or (_source_line(error) if isinstance(error, AssertionError) else "")
+    return f": {message}" if message else ""
 
 
 def is_pytest_outcome(error: BaseException | None) -> bool:

@@ -6,13 +6,13 @@ import asyncio
 import contextlib
 import copy
 import heapq
-import importlib
 import inspect
 import math
+import os
 import random
 import sys
 import types
-from collections.abc import Callable, Collection, Coroutine, Iterator, Sequence
+from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -20,8 +20,11 @@ import msgspec
 from splitbrain.checkers.history import Op, is_transaction
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.scenario.assertions import Assertions
+from splitbrain.harness.scenario.capture import Capture
+from splitbrain.harness.scenario.crashes import ExpectedCrash
+from splitbrain.harness.scenario.programs import check_spec, run_program
 from splitbrain.harness.scenario.variables import location_of_function
-from splitbrain.harness.sim.isolation.modules import rebind
+from splitbrain.harness.sim.isolation.modules import Switch
 from splitbrain.harness.sim.world import World
 from splitbrain.harness.sim.world.host import Host
 
@@ -51,6 +54,8 @@ class Sim:
         model: the name of the model that recorded operations must fit; None checks only the test itself.
         ops: the history so far.
         claims: the outcome of the assertions.
+        capture: routes what the processes print and log.
+        expected_crashes: the arguments of `expect_crash`.
     """
 
     def __init__(self, world: World, arg: str | None = None) -> None:
@@ -59,28 +64,66 @@ class Sim:
         self.model: str | None = None
         self.ops: list[Op] = []
         self.claims = Assertions(world)
+        self.capture = Capture(world, None)
+        self.expected_crashes: list[ExpectedCrash] = []
         self._free: list[int] = []
         self._processes = 0
 
-    def node(self, name: str, program: Callable[[Host], Coroutine[Any, Any, Any]] | str) -> Host:
-        """Add a host that runs `program(host)` at each start, or `main()` of ``"package.module:main"``.
+    def node(
+        self, name: str, program: Callable[[Host], Coroutine[Any, Any, Any]] | str, *, args: Sequence[str] = (),
+        env: Mapping[str, str] | None = None,
+    ) -> Host:  # fmt: skip
+        """Add a host that runs a program at each start.
 
-        The latter is a program as it is started in production: a plain function that calls `asyncio.run`, or async.
+        Args:
+            name: its host name.
+            program: an async function of the host, or a program as it is started in production:
+                ``"package.module:main"``, ``"package.module"`` (as with ``python -m``) or ``"script.py"``.
+            args: its command line, `sys.argv[1:]`.
+            env: environment variables in addition to the test's.
         """
         if isinstance(program, str):
-            spec = program
-            if not all(spec.partition(":")[::2]):
-                raise ConfigError(f"the program of node {name!r} is {spec!r}; give MODULE:FUNCTION")
-            return self.world.host(name, lambda: _main_of(spec))
-        if not callable(program):
+            check_spec(name, program)
+        elif not callable(program):
             raise ConfigError(
                 f"the program of node {name!r} is {program!r}; give an async function of one host, or MODULE:FUNCTION"
             )
-        host = self.world.host(name, lambda: rebind(program)(host))
+        variables = dict(env or {})
+        if isinstance(args, str) or not all(
+            isinstance(word, str) for word in (*args, *variables, *variables.values())
+        ):
+            raise ConfigError(
+                f"node {name!r} has args={args!r} and env={env!r}; give a list and a dict of strings"
+            )
+
+        def start() -> Coroutine[Any, Any, Any]:
+            sys.argv = [program.partition(":")[0] if isinstance(program, str) else name, *args]
+            os.environ.update(variables)
+            self.capture.open_streams()
+            if isinstance(program, str):
+                return run_program(self.world, program, args)
+            self.world.prepare_process()
+            return self._switch.own_version(program)(host)
+
+        host = self.world.host(name, start)
         return host
 
+    def expect_crash(self, *errors: type[BaseException], node: str | None = None) -> None:
+        """Let nodes raise these exceptions without failing the test.
+
+        Args:
+            errors: classes of exceptions; `SystemExit` stands for an exit code other than 0.
+            node: the one node that may; by default all.
+        """
+        given: tuple[Any, ...] = errors
+        if not given or not all(
+            isinstance(error, type) and issubclass(error, BaseException) for error in given
+        ):
+            raise ConfigError(f"sim.expect_crash{errors!r}: give one or more classes of exceptions")
+        self.expected_crashes.append(ExpectedCrash(errors, node))
+
     def isolate(self, *packages: str) -> None:
-        """Let each life of each host have these installed packages to itself, as it has the program's own modules.
+        """Have each process of each node import these packages again, with classes of its own.
 
         Raises:
             ConfigError: one of them is not loaded.
@@ -90,8 +133,12 @@ class Sim:
                 raise ConfigError(
                     f"sim.isolate({package!r}): no such package is imported; import it in the scenario"
                 )
+        self._switch.isolate(packages)
+
+    @property
+    def _switch(self) -> Switch:
         assert self.world.switch is not None, "set before the factory is called"
-        self.world.switch.isolate(packages)
+        return self.world.switch
 
     def stream(self, name: str) -> random.Random:
         """A random stream of this seed for the test's own choices."""
@@ -106,6 +153,7 @@ class Sim:
         """
         links = self._links("partition", groups, one_way=one_way)
         self.world.network.control.cut.update(links)
+        self.world.has_had_fault = True
         self._emit("partition", groups)
 
     def heal(self) -> None:
@@ -116,6 +164,7 @@ class Sim:
     def hold(self, *groups: str | Collection[str], one_way: bool = False) -> None:
         """Let all messages between hosts wait until `release`; arguments as for `partition`."""
         self.world.network.control.hold(self._links("hold", groups, one_way=one_way))
+        self.world.has_had_fault = True
         self._emit("hold", groups)
 
     def release(self, *groups: str | Collection[str]) -> None:
@@ -270,12 +319,3 @@ def _check_numbers(part: Any) -> None:
             _check_numbers(inner)
     elif isinstance(part, dict):
         _check_numbers(list(part.values()))
-
-
-async def _main_of(spec: str) -> Any:
-    """Import a program and run it, as `python -m` would; its own thread lets it call `asyncio.run`."""
-    module, _, name = spec.partition(":")
-    main = getattr(importlib.import_module(module), name)
-    if inspect.iscoroutinefunction(main):
-        return await main()
-    return await asyncio.to_thread(main)

@@ -1,7 +1,7 @@
 """One seed of a scenario, run and judged by `harness.scenario.checks`.
 
-An exception in a node's program ends that process, and is noted in the report. If a program used something that is not
-simulated, it would have behaved differently on a real machine, so its failure is unknown rather than invalid.
+If a program used something that is not simulated, it would have behaved differently on a real machine, so its failure
+is unknown rather than invalid.
 """
 
 from __future__ import annotations
@@ -19,8 +19,10 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.checkers.history import Op
 from splitbrain.harness.errors import ConfigError, InternalError, Interrupted, SplitbrainError, Valid
 from splitbrain.harness.interrupts import interruptible
+from splitbrain.harness.scenario.capture import Capture
 from splitbrain.harness.scenario.checks import check_answers, check_faults, check_properties, check_test
 from splitbrain.harness.scenario.context import Scenario, Sim, Test
+from splitbrain.harness.scenario.crashes import check_nodes, first_unexpected
 from splitbrain.harness.scenario.faults import (
     LIMIT_S,
     FaultInjector,
@@ -31,9 +33,9 @@ from splitbrain.harness.scenario.faults import (
     fit_faults,
 )
 from splitbrain.harness.scenario.observer import ScenarioObserver
+from splitbrain.harness.scenario.setup import TRIAL, Setup, fixtures_of, needs_trials, run_trials
 from splitbrain.harness.scenario.variables import Location
 from splitbrain.harness.sim.isolation.memory import expect_rerun
-from splitbrain.harness.sim.isolation.modules import rebind
 from splitbrain.harness.sim.isolation.usage import Tripwire
 from splitbrain.harness.sim.kernel.delay_bounding import DelaySchedule
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
@@ -64,7 +66,8 @@ class ScenarioResult:
         notes: abnormal exits of programs, uncaught exceptions of their tasks, and warnings.
         trace: a digest of all callbacks that ran.
         events: the planned faults.
-        error: what the test raised.
+        error: what a node raised unexpectedly, or else what the test raised.
+        crashed_at_us: when the node did.
         model: the model of the history.
         reached: for each `splitbrain.sometimes` that the program reached, whether it ever held.
         broken_at: where the first `splitbrain.always` failed.
@@ -93,6 +96,7 @@ class ScenarioResult:
     injections: tuple[Injection, ...] = field(default=(), repr=False, compare=False)
     late: tuple[int, ...] = ()
     orders: int = 1
+    crashed_at_us: int | None = field(default=None, repr=False, compare=False)
 
     def with_checks(self, checks: Sequence[Check]) -> ScenarioResult:
         """Return this run with the verdict and the lines of these checks."""
@@ -152,17 +156,16 @@ def run(  # noqa: PLR0913 - a released signature
         result = _run_isolated(scenario, Sim(world, arg), injector, timeout_s, watcher)
         if result is not None:
             return _with_faults(result, kinds, require_effect=require_effect) if kinds else result
-        if watcher is None:  # its output was shown
+        if watcher is None and TRIAL not in world.hosts:  # its output was shown
             sys.stderr.write(
-                "note: hosts shared global state of an installed package; rerunning the seed with that state "
-                "isolated\n"
+                "note: hosts shared global state of a module; rerunning the seed with that state isolated\n"
             )
         for one in (watcher, lateness):
             if one is not None:
                 one.forget()
         expect_rerun()
     raise InternalError(
-        f"in each of {ATTEMPTS_MAX} runs of seed {seed}, hosts shared more global state of installed packages"
+        f"in each of {ATTEMPTS_MAX} runs of seed {seed}, hosts shared more global state of modules"
     )
 
 
@@ -183,15 +186,25 @@ def _with_faults(result: ScenarioResult, kinds: Sequence[str], *, require_effect
 def _run_isolated(
     scenario: Scenario, sim: Sim, injector: FaultInjector, timeout_s: float, watcher: ScenarioObserver | None
 ) -> ScenarioResult | None:
-    """Run the scenario; return None if it must be repeated because its hosts shared global state."""
+    """Run the scenario; return None if it must be repeated because more global state must be isolated."""
     world = sim.world
-    result = None
+    result, fixtures = None, fixtures_of(scenario)
+    sim.capture = Capture(world, watcher)
     try:
         with (
             watcher.observing(world) if watcher is not None else contextlib.nullcontext(),
-            world.isolated(scenario),
+            sim.capture.installed(),
+            world.isolated(scenario, fixtures.shared),
         ):
-            result = _run(scenario, sim, injector, timeout_s)
+            if needs_trials(world):
+                run_trials(world)
+                return None
+            setup = Setup(world, fixtures)
+            with setup.done():
+                result = _run(scenario, sim, injector, timeout_s, setup)
+            if not setup.is_complete():
+                return None
+            setup.check_patches()
     except (NotSimulated, ConfigError):
         if world.memory is None or not world.memory.needs_rerun:
             raise
@@ -213,20 +226,29 @@ def length(scenario: Scenario, arg: str | None = None) -> float:
     return max(LENGTH_S_MIN, float(f"{result.sim_seconds:.2g}"))
 
 
-def _run(scenario: Scenario, sim: Sim, injector: FaultInjector, timeout_s: float) -> ScenarioResult:
+def _run(
+    scenario: Scenario, sim: Sim, injector: FaultInjector, timeout_s: float, setup: Setup
+) -> ScenarioResult:
     world, claims = sim.world, sim.claims
     with world.patched():
-        test = _test_of(rebind(scenario), sim)
+        test = _test_of(scenario, sim)
+    setup.note_test(scenario if inspect.iscoroutinefunction(scenario) else test)
+
+    async def main() -> None:
+        async with fixtures_of(scenario).around_test():
+            await injector.run_test(test)
+
     failure: BaseException | None = None
     try:
         # An exception in the midst of a program could be caught by it.
         with interruptible(world.loop.interrupt), claims.listening():
-            world.run(lambda: injector.run_test(test), limit_s=timeout_s)
+            world.run(main, limit_s=timeout_s)
     except (NotSimulated, ConfigError, Interrupted, KeyboardInterrupt):
         raise
     except BaseException as error:  # noqa: BLE001 - whatever the test raises is its verdict, `sys.exit` too
         failure = _unwrap(error)
-    checks = [check_test(failure), check_properties(claims.broken)]
+    crash = first_unexpected(world.crashes, sim.expected_crashes)
+    checks = [check_nodes(crash), check_test(failure), check_properties(claims.broken)]
     unsupported = [
         f"{host} caught the error of an unsupported call and continued: {what}"
         for host, what in world.unsupported
@@ -252,7 +274,8 @@ def _run(scenario: Scenario, sim: Sim, injector: FaultInjector, timeout_s: float
         notes=(*_notes(world), *_model_warnings(sim)),
         trace=world.loop.trace_sha256,
         events=injector.events,
-        error=failure,
+        error=failure if crash is None else crash.error,
+        crashed_at_us=None if crash is None else crash.time_us,
         model=sim.model,
         reached=claims.reached,
         broken_at=claims.location,

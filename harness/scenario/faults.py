@@ -112,6 +112,7 @@ class FaultInjector:
     async def run_test(self, test: Test) -> None:
         """Run the test to its end."""
         faults = asyncio.ensure_future(self._inject())
+        self._world.loop.hide(faults)
         made = test()
         try:
             if not inspect.isawaitable(made):

@@ -25,6 +25,9 @@ def events_of(
         observed = [event for event in observed if event.time_ns <= violation.time_ns]
         same_key = (op for op in run.ops[: violation.index + 1] if op.key == violation.key)
         operations = operation_events(same_key, {violation.index})
+    elif run.crashed_at_us is not None:
+        observed = [event for event in observed if event.time_ns <= run.crashed_at_us * 1000]
+        operations = operation_events(op for op in run.ops if op.time_ns <= run.crashed_at_us * 1000)
     elif run.error is None:
         failed = (index for index, event in enumerate(observed) if event.text.startswith(ASSERTION_FAILED))
         del observed[next(failed, len(observed)) + 1 :]

@@ -1,4 +1,4 @@
-"""pytest's side of `splitbrain.simulate`: options, the file of seeds that failed, the story in the report.
+"""pytest's side of `splitbrain.simulate`: options, fixtures, the file of seeds that failed, the story in the report.
 
 Rules of this module
     1. pytest loads it wherever splitbrain is installed. It imports nothing but pytest until a simulated test runs, and
@@ -50,6 +50,27 @@ def pytest_configure(config: Any) -> None:
             raise pytest.UsageError(f"--splitbrain-{name} is {value}; give a number from {least} on")
 
 
+@pytest.hookimpl(tryfirst=True)  # type: ignore[untyped-decorator, unused-ignore]
+def pytest_runtest_setup(item: Any) -> None:
+    """Leave the function-scoped fixtures of a simulated test to its runs."""
+    declaration: Any = getattr(getattr(item, "function", None), "declaration", None)
+    is_simulated = (
+        type(declaration).__module__.startswith("splitbrain.") and "system" not in declaration.settings
+    )
+    if is_simulated and type(item).setup is pytest.Function.setup:
+        from splitbrain.harness.testing.fixtures import PytestFixtures  # noqa: PLC0415 - see rule 1
+
+        item.splitbrain_fixtures = PytestFixtures(item)
+        item.setup = item.splitbrain_fixtures.set_up_wider_scopes
+
+
+@pytest.hookimpl(tryfirst=True)  # type: ignore[untyped-decorator, unused-ignore]
+def pytest_fixture_setup(fixturedef: Any, request: Any) -> Any:
+    """Take over the async fixtures of a simulated test."""
+    fixtures = getattr(request.node, "splitbrain_fixtures", None)
+    return fixtures.postpone(fixturedef, request) if fixtures is not None and fixtures.is_setting_up else None
+
+
 @pytest.hookimpl(hookwrapper=True)  # type: ignore[untyped-decorator, unused-ignore]
 def pytest_runtest_call(item: Any) -> Iterator[None]:
     """Tell the test which seeds to run."""
@@ -62,6 +83,7 @@ def pytest_runtest_call(item: Any) -> Iterator[None]:
         seed=item.config.getoption("--splitbrain-seed"),
         seeds=item.config.getoption("--splitbrain-seeds"),
         first=_saved(item),
+        fixtures=getattr(item, "splitbrain_fixtures", None),
         store=Path(str(item.config.rootdir)) / "store",
         on_progress=_Progress(item).show,
         make_error=lambda message: pytest.fail.Exception(message, pytrace=False),

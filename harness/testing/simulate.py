@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
+import sys
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -26,7 +27,8 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, Interrupted, SetupError, SplitbrainError
 from splitbrain.harness.scenario.checks import is_pytest_outcome
 from splitbrain.harness.scenario.failure import SHRINK_S
-from splitbrain.harness.sim.isolation.modules import is_user_file, rebind
+from splitbrain.harness.sim.isolation.import_effects import remember_imports
+from splitbrain.harness.sim.isolation.modules import is_user_file
 from splitbrain.harness.sim.isolation.usage import Tripwire
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.scenario import ScenarioSubject
@@ -34,6 +36,7 @@ from splitbrain.harness.subjects.settings import Declaration, configure
 
 if TYPE_CHECKING:
     from splitbrain.harness.systems.contract import System
+    from splitbrain.harness.testing.fixtures import PytestFixtures
 
 SEEDS = 100
 SEARCH_S = 60.0  # of CPU time
@@ -55,6 +58,7 @@ class Session:
         first: seeds that failed before.
         watch: variables whose values the timeline shows.
         store: where a failure of a scenario gets its run directory; None for nowhere.
+        fixtures: sets up the test's fixtures for each run; None if they are set up once.
         failed: the seed that failed.
         story: the lines to report about it.
         on_progress: called with the number of seeds that have run, and their total.
@@ -66,6 +70,7 @@ class Session:
     first: Sequence[int] = ()
     watch: tuple[str, ...] = ()
     store: Path | None = None
+    fixtures: PytestFixtures | None = None
     failed: int | None = None
     story: list[str] | None = None
     on_progress: Callable[[int, int], None] = lambda _done, _total: None
@@ -136,6 +141,7 @@ def _decorate(test: AsyncTest, *, seeds: int, settings: Mapping[str, Any]) -> Ca
     if "sim" not in signature.parameters:
         raise ConfigError(f"splitbrain.simulate: {test.__name__} has no argument `sim`; add it")
     others = [parameter for name, parameter in signature.parameters.items() if name != "sim"]
+    remember_imports(test.__module__)
 
     @functools.wraps(test)
     def run_test(*args: Any, **kwargs: Any) -> None:
@@ -145,7 +151,7 @@ def _decorate(test: AsyncTest, *, seeds: int, settings: Mapping[str, Any]) -> Ca
                 f"{test.__name__} runs its own event loop, but was called inside a running one; call it from a "
                 "plain function"
             )
-        scenario = functools.partial(_body, test, args, tuple(kwargs.items()))
+        scenario = _TestCall(test, args, kwargs, (session.get() or Session()).fixtures)
         try:
             config = _configure(test, settings, has_arguments=bool(others))
             error = (_run_scenario if config.is_scenario else _run_on_cluster)(scenario, config, seeds)
@@ -166,15 +172,37 @@ def _decorate(test: AsyncTest, *, seeds: int, settings: Mapping[str, Any]) -> Ca
 
 
 def _configure(test: AsyncTest, settings: Mapping[str, Any], *, has_arguments: bool) -> Config:
-    config = configure(f"{Path(test.__code__.co_filename).absolute()}:{test.__qualname__}", settings)
+    config = configure(
+        f"{Path(inspect.unwrap(test).__code__.co_filename).absolute()}:{test.__qualname__}", settings
+    )
     needs_pytest = has_arguments or "." in test.__qualname__ or "." in test.__module__
     if needs_pytest and not config.is_scenario:  # a replay then repeats the operations that the test made
         return replace(config, scenario=None)
     return config
 
 
-def _body(test: AsyncTest, args: Sequence[Any], kwargs: Sequence[tuple[str, Any]], sim: Any) -> Any:
-    return functools.partial(rebind(test), *args, sim=sim, **dict(kwargs))
+@dataclass(frozen=True, slots=True, eq=False)
+class _TestCall:
+    """A test with the arguments of its call, as a scenario."""
+
+    test: AsyncTest
+    args: tuple[Any, ...]
+    kwargs: dict[str, Any]
+    fixtures: PytestFixtures | None
+
+    def __call__(self, sim: Any) -> Any:
+        @functools.wraps(self.test)
+        def start() -> Any:
+            args, kwargs = self.args, self.kwargs
+            if (mock := sys.modules.get("unittest.mock")) is not None:
+                for value in (*args, *kwargs.values()):
+                    if isinstance(value, mock.NonCallableMock):  # from a decorator around all runs
+                        value.reset_mock()
+            if self.fixtures is not None:
+                args, kwargs = self.fixtures.arguments(args, kwargs)
+            return self.test(*args, sim=sim, **kwargs)
+
+        return start
 
 
 def _run_campaign(config: Config, seeds: int, work: Work) -> Campaign:
@@ -208,14 +236,17 @@ def _run_scenario(scenario: Any, config: Config, seeds: int) -> BaseException | 
     config = campaign.task.config
     failure = subject.explain(config, ran, shrink_s=SHRINK_S)
     lines = [*failure.story, *filter(None, [failure.note]), *failure.ran.notes]
+    if failure.ran.crashed_at_us is not None:  # the traceback does not name the node
+        lines = [*failure.ran.lines, *lines]
     if asked.store is not None:
         try:
             lines.append(f"stored in {subject.store(replace(config, store=str(asked.store)), failure)}")
         except SetupError as error:
             lines.append(f"the run is not stored: {error}")
-    return _explained(
-        failure.ran.error or _error("\n".join([*failure.ran.lines, *failure.place])), ran.seed, lines
-    )
+    raised = failure.ran.error
+    if raised is None or (failure.ran.crashed_at_us is not None and not isinstance(raised, Exception)):
+        raised = _error("\n".join([*failure.ran.lines, *failure.place]))
+    return _explained(raised, ran.seed, lines)
 
 
 def _run_on_cluster(scenario: Any, config: Config, seeds: int) -> BaseException | None:

@@ -347,10 +347,11 @@ def test_a_program_cannot_catch_the_end_of_the_command(tmp_path, number):
     assert (run.returncode, err) == (2, "splitbrain: interrupted\n")
 
 
-def test_what_nobody_caught_is_told(tmp_path):
+def test_an_exception_in_a_connection_handler_fails_the_run(tmp_path):
     (tmp_path / "mistakes.py").write_text(MISTAKES)
     result = splitbrain("sim", "run", "mistakes:notes", "--seeds", "1", cwd=tmp_path)
-    assert result.returncode == 0, result.stderr
+    assert result.returncode == 1, result.stderr
+    assert "node n1 did not handle an exception: KeyError: 'uncaught'" in result.stdout
     assert "KeyError('uncaught') (3 times)" in result.stdout
 
 

@@ -1,7 +1,7 @@
 """The environment of a simulated process: variables, root logger, standard streams, and its share of `memory`.
 
-A node's process starts with a copy of the test's. Only a child process has its own `sys.argv`, `sys.path` and
-`__main__`.
+A process starts with a copy of its parent's variables, and a root logger without handlers. One that is started by a
+command line also has its own `sys.path` and `__main__`.
 """
 
 from __future__ import annotations
@@ -39,23 +39,29 @@ class Environment:
             self.environ = {os.fsencode(name): os.fsencode(value) for name, value in env.items()}
         else:
             self.environ = dict(parent.environ if parent is not None else cpython.environ_data())
-        # Of the root logger: handlers and level. A child sets up its own.
-        self._logs: tuple[list[logging.Handler], int] = ([], logging.WARNING)
-        if parent is not None and argv is None:
-            self._logs = [*parent.first_logs[0]], parent.first_logs[1]
-        self.first_logs: tuple[list[logging.Handler], int] = ([*self._logs[0]], self._logs[1])
+        self.log_handlers: list[logging.Handler] = []  # of the root logger
         self._memory: Memory | None = parent._memory if parent is not None else None  # noqa: SLF001 - one for the run
         self._saved_state: list[Any] | None = None  # while another process runs
         self._standard = list(standard)
-        self._output: tuple[Any, Any] = parent._output if parent is not None else (sys.stdout, sys.stderr)  # noqa: SLF001 - where the test prints
+        self.streams: tuple[Any, Any, Any] = parent.streams if parent else (sys.stdin, sys.stdout, sys.stderr)
+        self._argv = [*sys.argv]
         self._sys_variables: dict[str, Any] | None = None
         self._before: dict[str, Any] = {}
         if argv is not None:
-            main = types.ModuleType("__main__")
-            main.__dict__["__builtins__"] = __builtins__
-            directory = os.path.dirname(argv[0]) if not argv[0].startswith("-") else ""  # noqa: PTH120 - as Python itself
-            self._sys_variables = {"argv": list(argv), "path": [os.path.abspath(directory), *sys.path]}  # noqa: PTH100
-            self._main = main
+            self._set_command(argv)
+
+    def _set_command(self, argv: Sequence[str]) -> None:
+        self._main = types.ModuleType("__main__")
+        self._main.__dict__["__builtins__"] = __builtins__
+        directory = os.path.dirname(argv[0]) if not argv[0].startswith("-") else ""  # noqa: PTH120 - as Python itself
+        self._sys_variables = {"path": [os.path.abspath(directory), *sys.path]}  # noqa: PTH100
+        self._argv = [*argv]
+
+    def start_command(self, argv: Sequence[str]) -> None:
+        """Give the running process this command line, and an empty `__main__`."""
+        self.leave()
+        self._set_command(argv)
+        self.enter()
 
     @classmethod
     def outside(cls, memory: Memory) -> Environment:
@@ -63,8 +69,7 @@ class Environment:
         environment = cls(None)
         environment._memory, environment._saved_state = memory, memory.test_state()
         environment.environ = cpython.environ_data()
-        environment._logs = logging.root.handlers, logging.root.level
-        environment.first_logs = [*logging.root.handlers], logging.root.level
+        environment.log_handlers = logging.root.handlers
         return environment
 
     def open_pipes(self) -> None:
@@ -91,14 +96,11 @@ class Environment:
         """Install this environment in the interpreter."""
         if self._memory is not None:
             self._saved_state = self._memory.enter(self._saved_state)
-        handlers, level = self._logs
-        logging.root.handlers = handlers
-        if logging.root.level != level:
-            logging.root.setLevel(level)
+        logging.root.handlers = self.log_handlers
         cpython.set_environ_data(self.environ)
-        sys.stdout, sys.stderr = self._output
+        (sys.stdin, sys.stdout, sys.stderr), sys.argv = self.streams, self._argv
         if self._sys_variables is not None:
-            self._before = {name: getattr(sys, name) for name in ("argv", "path", *STANDARD)}
+            self._before = {name: getattr(sys, name) for name in ("path", *STANDARD)}
             self._before["main"] = sys.modules["__main__"]
             for name, value in self._sys_variables.items():
                 setattr(sys, name, value)
@@ -109,7 +111,7 @@ class Environment:
         if self._memory is not None:
             assert self._saved_state is not None, "entered before"
             self._memory.leave(self._saved_state)
-        self._logs = logging.root.handlers, logging.root.level
+        self.log_handlers = logging.root.handlers
         if self._sys_variables is not None and self._before:
             for name in self._sys_variables:
                 self._sys_variables[name] = getattr(sys, name)
@@ -117,7 +119,7 @@ class Environment:
             for name, value in self._before.items():
                 setattr(sys, name, value)
             self._before = {}
-        self._output = sys.stdout, sys.stderr
+        self.streams, self._argv = (sys.stdin, sys.stdout, sys.stderr), sys.argv
 
 
 @contextlib.contextmanager

@@ -1,4 +1,4 @@
-"""Find and snapshot the mutable global state of installed packages.
+"""Find and snapshot the mutable global state of packages.
 
 `GlobalState.add` walks from a package's modules through classes, functions, closures, instances and containers, and
 records every location that a program can change. A `Snapshot` is a shallow copy of all locations. It is compared with
@@ -35,6 +35,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Literal, NamedTuple
 
 from splitbrain.harness.sim.isolation.c_objects import ITERATORS, content, order_of, progress
+from splitbrain.harness.sim.isolation.modules import unit_of
 from splitbrain.harness.sim.isolation.stdlib_state import StdlibState, is_passive
 from splitbrain.harness.sim.kernel import cpython
 
@@ -58,6 +59,7 @@ PLAIN = frozenset((
 _SKIPPED = frozenset((
     "typing", "importlib", "_frozen_importlib", "_frozen_importlib_external", "inspect", "logging", "os", "io", "_io",
     "re", "ast", "enum", "_thread", "_abc", "site", "_sitebuiltins", "dataclasses", "attr", "annotated_types", "ctypes",
+    "unittest",
 ))  # fmt: skip
 _PARTS: dict[type, Callable[[Any], Iterable[Any]]] = {
     tuple: iter,
@@ -243,7 +245,6 @@ class GlobalState:
         sequences: lists, deques and sets.
         slots: closure cells and slots of instances, each as (holder, descriptor).
         opaque: objects with state in C, such as counters, random number generators and bounded caches.
-        containers: those of `dicts` and `sequences` that are not the attributes of an object.
         caches: the `id` of each dictionary that holds the results of a `functools.cache`.
         external_refs: classes and functions that the walk has met, and that belong to none of the packages.
     """
@@ -254,7 +255,6 @@ class GlobalState:
         self.sequences: list[Any] = []
         self.slots: list[tuple[Any, Any]] = []
         self.opaque: list[Any] = []
-        self.containers: list[Any] = []
         self.caches: set[int] = set()
         self._modules: set[int] = set()
         self._stdlib = StdlibState()
@@ -299,6 +299,14 @@ class GlobalState:
             else:
                 self.walk([value])
             self.external_refs = external_refs
+
+    def leave_out(self, objects: Iterable[Any]) -> None:
+        """Let all processes share these objects."""
+        self._seen |= {id(obj): obj for obj in objects}
+
+    def has_seen(self, obj: Any) -> bool:
+        """Whether a walk has reached the object."""
+        return id(obj) in self._seen
 
     def walk(self, objects: Iterable[Any]) -> None:
         """Add every location that is reachable from these objects."""
@@ -348,9 +356,11 @@ class GlobalState:
 
     def owns(self, obj: Any) -> bool:
         """Whether a class or function belongs to one of the added packages."""
-        return str(getattr(obj, "__module__", "")).partition(".")[0] in self.packages
+        return unit_of(str(getattr(obj, "__module__", ""))) in self.packages
 
     def _visit_function(self, obj: Any) -> Iterator[Any]:
+        if "mock" in obj.__dict__:  # made by `create_autospec`; the test must see the calls of all processes
+            return
         if obj.__dict__:
             yield from self._add_dict(obj.__dict__)
         yield from obj.__defaults__ or ()
@@ -363,12 +373,10 @@ class GlobalState:
 
     def _visit_instance(self, obj: Any, kind: type) -> Iterator[Any]:
         if issubclass(kind, dict):
-            self.containers.append(obj)
             if issubclass(kind, collections.OrderedDict):
                 self.opaque.append(order_of(obj))
             yield from self._add_dict(obj)
         elif issubclass(kind, _SEQUENCES):
-            self.containers.append(obj)
             self.sequences.append(obj)
             yield from items_of(obj)
         elif kind is cpython.LruCache:
@@ -437,26 +445,6 @@ class GlobalState:
             if (after := state_of(opaque)) != before:
                 changes.append(Change("opaque", index, opaque, None, before, after))
         return changes
-
-    def without(self, modules: Iterable[Any], containers: Iterable[Any]) -> Iterator[tuple[Any, Any]]:
-        """Yield each container that holds objects of these modules, and its contents without them."""
-        values = (obj for module in modules for obj in vars(module).values())
-        own = {
-            id(obj)
-            for obj in values
-            if isinstance(obj, (type, types.FunctionType)) or not is_constant(obj, 0)
-        }
-        of_packages = itertools.compress(self.dicts, (owner is not None for owner in self.owners))
-        own.difference_update(map(id, itertools.chain.from_iterable(map(dict.values, of_packages))))
-        for container in containers:
-            is_dict = isinstance(container, dict)
-            objects = [*dict.keys(container), *dict.values(container)] if is_dict else items_of(container)
-            if own.isdisjoint(map(id, objects)):
-                continue
-            if is_dict:
-                yield container, {k: v for k, v in dict.items(container) if own.isdisjoint((id(k), id(v)))}
-            else:
-                yield container, [obj for obj in objects if id(obj) not in own]
 
 
 def is_stdlib_or_tool(name: str) -> bool:

@@ -1,7 +1,7 @@
-"""Give each simulated process its own copy of the global state of installed packages.
+"""Give each simulated process its own copy of the global state of packages, installed ones and the user's own.
 
 Theory of operation
-    Installed packages are loaded once, so all processes share their classes, and `isinstance`, `except` and `pickle`
+    Packages are loaded once, so all processes share their classes, and `isinstance`, `except` and `pickle`
     work as usual. Their mutable state (`global_state`) is swapped when another process runs.
 
     Swapping everything would be slow, and nearly all of it never changes. A location is swapped only after a process
@@ -21,8 +21,7 @@ Theory of operation
 Rules of this module
     1. A process starts with the state that the test had when the first host started. The run's changes are undone.
     2. Changes that a package makes while it is imported are shared, because it is imported once.
-    3. Objects that the program's modules registered with packages are left out of a new process, which imports these
-       modules again and registers its own.
+    3. An object that is made during the run, as by a fixture, belongs to no package: processes that reach it share it.
     4. Names bound by an import, and immutable results of a cache, are not state. A result of None is: it marks a setup
        step that each process must run.
     5. The removal of dead weak references from a container is not a change by any process.
@@ -30,9 +29,11 @@ Rules of this module
 
 from __future__ import annotations
 
+import contextlib
+import logging
 import sys
 import types
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Any
 
 from splitbrain.harness.sim.isolation import swap
@@ -44,8 +45,18 @@ from splitbrain.harness.sim.isolation.global_state import (
     Snapshot,
     is_shareable,
 )
-from splitbrain.harness.sim.isolation.modules import Bookmark, Switch, is_installed_file
-from splitbrain.harness.sim.isolation.stdlib_state import LOGGER, SETTINGS, VARIABLES
+from splitbrain.harness.sim.isolation.modules import (
+    Bookmark,
+    Switch,
+    has_compiled_modules,
+    is_installed_file,
+    is_user_module,
+    spec_from_other_finders,
+    unit_of,
+    user_modules,
+    wrap_execution,
+)
+from splitbrain.harness.sim.isolation.stdlib_state import LOGGER, SETTINGS, VARIABLES, attribute
 from splitbrain.harness.sim.isolation.swap import ContainerEntry, SwapEntry
 from splitbrain.harness.sim.isolation.usage import Loaded, Tripwire, packages_behind
 from splitbrain.harness.sim.kernel import cpython
@@ -54,6 +65,7 @@ ENTRIES_MAX = 10_000  # remembered for later scenarios
 FIRST_CHECK = 2  # the process switch at which changes are first searched for
 CHECK_FACTOR, FIRST_FACTOR = 8, 4  # the growth of that interval; in a scenario's first run
 _REPLACED = (*CODE, types.MethodType)  # as `random.choice` is
+_ROOT_LEVEL = swap.SlotEntry(logging.root, attribute("level"))  # most programs set it
 _IGNORED_NAMES = frozenset((  # attributes that Python sets by itself
     "__annotations__", "__annotations_cache__", "__annotate__", "__annotate_func__", "__doc__", "__abstractmethods__",
     "__warningregistry__", "__signature__", "__parameters__", "__module__", "__qualname__", "__slotnames__",
@@ -64,9 +76,8 @@ class _Cache:
     """The results that all runs of this interpreter share."""
 
     state = GlobalState()
-    entries: dict[Any, SwapEntry] = {}  # noqa: RUF012 - there is one of it
+    entries: dict[Any, SwapEntry] = {_ROOT_LEVEL.key: _ROOT_LEVEL}  # noqa: RUF012 - there is one of it
     before: Snapshot | None = None  # the state before the last run, and after it
-    unloaded: dict[SwapEntry, Any] = {}  # noqa: RUF012 - containers without the program's objects, by rule 3
     last_announced: Any = None  # the scenario of the current or last run, if it was announced
     announced: Any = None  # the scenario of the next run
     is_repeated = False  # the next run repeats the last
@@ -85,19 +96,22 @@ def _use(loaded: Loaded, packages: Iterable[str]) -> set[str]:
     while pending or state.external_refs:
         for package in sorted(pending):
             modules = loaded.modules.get(package, {})
-            if package in loaded.installed:
+            if package in loaded.tracked:
                 loaded.complete(package)
                 state.add(package, modules)
             else:  # such as `__main__`: all processes share its variables
                 state.external_refs |= {id(module): module for module in modules.values()}
         added |= pending
         external_refs, state.external_refs = state.external_refs, {}
-        pending = packages_behind(external_refs.values(), loaded, _Cache.visited) - added - _Cache.used
+        imported = {name for package in pending & user_modules for name in loaded.imported_by(package)}
+        pending = (
+            (imported | packages_behind(external_refs.values(), loaded, _Cache.visited)) - added - _Cache.used
+        )
     _Cache.used |= added
     return added
 
 
-def _prepare(scenario: Any, *, is_known: bool) -> tuple[Snapshot, Tripwire]:
+def _prepare(scenario: Any, shared: Iterable[Any], *, is_known: bool) -> tuple[Snapshot, Tripwire]:
     """Bring the known locations up to date; return their snapshot, and a tripwire for the unused packages."""
     before, tripwire = _Cache.before, _Cache.tripwire
     is_unchanged = is_known and tripwire is not None and tripwire.loaded.end.after() == []
@@ -110,6 +124,7 @@ def _prepare(scenario: Any, *, is_known: bool) -> tuple[Snapshot, Tripwire]:
     if not is_unchanged:
         _Cache.unchanged = Bookmark()
         since = _Cache.state.count()
+        _Cache.state.leave_out(shared)
         _Cache.scenario, _Cache.visited = scenario, {}
         _use(loaded, _Cache.used | loaded.unguarded | packages_behind([scenario], loaded, _Cache.visited))
         if since != _Cache.state.count():
@@ -145,13 +160,15 @@ class Memory:
     """The state of installed packages for all processes of one run.
 
     Args:
-        switch: swaps the program's modules; it holds the test's copies of them.
+        switch: swaps the modules that are not loaded once.
         scenario: the function that the run starts from.
         is_simulated: returns whether the caller is simulated code.
         patched: returns the simulator's current patches, each as (owner, name, original).
+        shared: objects of the test that stay shared even if a package refers to them.
 
     Attributes:
         needs_rerun: a process has changed state that was not swapped, so the run must be repeated.
+        names_set_by_test: attributes and keys whose assignment by the test reaches all processes.
         unchanged: the same object for all runs between which nothing else has run and nothing was imported.
         shared: a message for each changed object that cannot be swapped.
         mixed: like `shared`, where a process has certainly seen the changes of another.
@@ -163,21 +180,21 @@ class Memory:
         scenario: Any,
         is_simulated: Callable[[], bool],
         patched: Callable[[], Iterable[tuple[Any, str, Any]]],
+        shared: Iterable[Any] = (),
     ) -> None:
         self.needs_rerun = False
         self.shared: dict[str, None] = {}
         self.mixed: dict[str, None] = {}
-        self._without, self._outside, self._program = switch.isolated, switch.outside, switch.holds
+        self.names_set_by_test: frozenset[Any] = frozenset()
+        self._switch = switch
         self._is_simulated, self._patched = is_simulated, patched
         is_same_scenario = _Cache.announced is not None and _Cache.announced is _Cache.last_announced
         is_known = _Cache.is_repeated or is_same_scenario
         if not _Cache.is_repeated:
             _Cache.last_announced, _Cache.announced = _Cache.announced, None
         _Cache.is_repeated = False
-        self._before, self._tripwire = _prepare(scenario, is_known=is_known)
+        self._before, self._tripwire = _prepare(scenario, shared, is_known=is_known)
         self._state, self.unchanged = _Cache.state, _Cache.unchanged
-        if not is_known:
-            _Cache.unloaded = self._unloaded(self._outside, self._state.containers)
         self._entries: list[SwapEntry] = []
         self._new_keys: set[Any] = set()  # the entries that this run has found, for the next one
         self._original: list[Any] = []  # before the run
@@ -187,15 +204,11 @@ class Memory:
         self._factor = CHECK_FACTOR if is_known else FIRST_FACTOR
         self._at_import: Snapshot | None = None  # while a package is being loaded
         self._is_busy = False  # comparing objects runs their code, which is no use of a package
-        self._add_entries(_Cache.unloaded)
+        self._add_entries()
+        self._test_state = self._save()
+        self._process_states.append(self._test_state)
         self._tripwire.arm(self._on_access)
         sys.meta_path.insert(0, self)
-
-    def _unloaded(self, program: Mapping[str, Any], containers: Iterable[Any]) -> dict[SwapEntry, Any]:
-        """Return the contents of containers without the objects that these modules of a program have put there."""
-        modules = [module for name, module in program.items() if not name.endswith("conftest")]
-        without = self._state.without(modules, containers)
-        return {ContainerEntry(container): contents for container, contents in without}
 
     def _save(self) -> list[Any]:
         return [entry.save() for entry in self._entries]
@@ -209,13 +222,31 @@ class Memory:
     def leave(self, saved: list[Any]) -> None:
         """Save the state of the process that stops running."""
         if self._entries:
-            saved[:] = self._save()
+            current = self._save()
+            if self.names_set_by_test and self._start is not None and saved is self._test_state:
+                self._share(saved, current, self.names_set_by_test)
+            saved[:] = current
+
+    @contextlib.contextmanager
+    def in_all_processes(self) -> Iterator[None]:
+        """Make the changes of the block in the other processes too, and in those that start later."""
+        before = self._save()
+        try:
+            yield
+        finally:
+            self._share(before, self._save(), None)
+
+    def _share(self, before: list[Any], after: list[Any], names: Container[Any] | None) -> None:
+        others = [state for state in self._process_states if state is not self._original]
+        for index, (entry, old, new) in enumerate(zip(self._entries, before, after, strict=False)):
+            if old is not new and (apply := entry.difference(old, new, names)) is not None:
+                for state in others:
+                    state[index] = apply(state[index])
 
     def enter(self, saved: list[Any] | None) -> list[Any]:
         """Restore the saved state of a process, or with None that of a new one; return it."""
         if self._start is None:  # until now only the test ran
-            containers = [entry.location for entry in _Cache.unloaded if isinstance(entry, ContainerEntry)]
-            self._start = _replaced(self._entries, self._save(), self._unloaded(self._program, containers))
+            self._start = self._save()
             self._process_states.append(self._start)
         self._switches += 1
         if self._switches == self._check_at:
@@ -233,8 +264,13 @@ class Memory:
 
     def test_state(self) -> list[Any]:
         """Return the state of the test's process, which runs first."""
-        self._process_states.append(self._save())
-        return self._process_states[-1]
+        return self._test_state
+
+    def user_modules(self) -> list[types.ModuleType]:
+        """Return the user's modules that the scenario is known to use, in the order in which they were loaded."""
+        names = {name for name in _Cache.used & user_modules if not self._switch.is_own(name)}
+        ordered = filter(names.__contains__, [*sys.modules]) if len(names) > 1 else names & sys.modules.keys()
+        return [sys.modules[name] for name in ordered]
 
     # -- packages that are first used in the middle of a run --------------------------------------------------
 
@@ -247,15 +283,13 @@ class Memory:
     def _extend(self, loaded: Loaded, packages: set[str], objects: Iterable[Any] = ()) -> None:
         """Start to track these packages and objects, which no process has changed yet."""
         state, was_busy, self._is_busy = self._state, self._is_busy, True
-        since, containers = state.count(), len(state.containers)
+        since = state.count()
         try:
             state.walk(objects)
             for package in _use(loaded, packages):
                 self._tripwire.release(package)
             self._before.add(self._unpatched(since))
-            unloaded = self._unloaded(self._outside, state.containers[containers:])
-            _Cache.unloaded |= unloaded
-            self._add_entries(unloaded)
+            self._add_entries()
             if self._at_import is not None:
                 self._at_import.add(Snapshot(state, since))
         finally:
@@ -270,9 +304,8 @@ class Memory:
                 copies[id(owner)][name] = original
         return snapshot
 
-    def _add_entries(self, unloaded: Mapping[SwapEntry, Any]) -> None:
+    def _add_entries(self) -> None:
         """Start to swap the known entries of locations that have been added."""
-        _Cache.entries |= {entry.key: entry for entry in unloaded if entry.key not in _Cache.entries}
         if not _Cache.entries:
             return
         skipped = self._new_keys.union(entry.key for entry in self._entries)
@@ -282,8 +315,8 @@ class Memory:
         saved = [entry.save() for entry in new]
         self._entries += new
         for state in self._process_states:
-            state.extend(saved if state is self._original else _replaced(new, _initial(new, saved), unloaded))
-        for entry, value in zip(new, _replaced(new, _initial(new, saved), unloaded), strict=True):
+            state.extend(saved if state is self._original else _initial(new, saved))
+        for entry, value in zip(new, _initial(new, saved), strict=True):
             entry.restore(value)
 
     # -- changes ----------------------------------------------------------------------------------------------
@@ -316,9 +349,9 @@ class Memory:
         if since != state.count():
             snapshot = Snapshot(state, since)
             snapshot.sequences = [[] for _ in snapshot.sequences]
-            snapshot.slots = [
-                after if (fresh := LOGGER[attribute.name]) is None else fresh
-                for (_, attribute), after in zip(state.slots[since.slots :], snapshot.slots, strict=True)
+            snapshot.slots = [  # the slots of filters are among them
+                after if (fresh := LOGGER.get(getattr(slot, "name", ""))) is None else fresh
+                for (_, slot), after in zip(state.slots[since.slots :], snapshot.slots, strict=True)
             ]
             snapshot.changed()
             self._before.add(snapshot)
@@ -405,35 +438,36 @@ class Memory:
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> Any:
         """Hook into the import of a package during the run, to learn what the import changes."""
-        is_standard = name.partition(".")[0] in sys.stdlib_module_names
-        if (
-            self._is_busy
-            or self._at_import is not None
-            or (is_standard and name not in VARIABLES and name not in SETTINGS)
-        ):
+        package, switch = name.partition(".")[0], self._switch
+        is_standard = package in sys.stdlib_module_names
+        if self._is_busy or (is_standard and name not in VARIABLES and name not in SETTINGS):
             return None
-        others = (finder for finder in sys.meta_path if finder is not self and hasattr(finder, "find_spec"))
-        spec = next((found for finder in others if (found := finder.find_spec(name, path, target))), None)
-        loader: Any = spec.loader if spec is not None else None
-        if (
-            spec is not None
-            and (is_standard or is_installed_file(spec.origin))
-            and hasattr(loader, "__dict__")
-        ):
-            run = loader.exec_module
-
-            def execute(module: Any) -> None:
-                del loader.exec_module
-                at_import = self._at_import = Snapshot(self._state)
-                before = set(sys.modules)
-                try:
-                    run(module)
-                finally:
-                    self._at_import = None
-                    self._learn(at_import, {name, *sys.modules.keys() - before})
-
-            loader.exec_module = execute
+        spec = spec_from_other_finders(self, name, path, target)
+        if spec is None:
+            return None
+        is_users = is_user_module(
+            name, spec.origin or next(iter(spec.submodule_search_locations or ()), None)
+        )
+        if is_users and name == package and package not in switch.isolated:
+            if switch.is_in_test or self._at_import is not None or not self._is_simulated():
+                self.needs_rerun = self.needs_rerun or package in switch.private
+                switch.private.discard(package)
+            elif not has_compiled_modules(spec):
+                switch.private.add(package)
+        if switch.is_own(name):
+            wrap_execution(spec, _import_own)
+        elif self._at_import is None and (is_standard or is_users or is_installed_file(spec.origin)):
+            wrap_execution(spec, self._import)
         return spec
+
+    def _import(self, run: Callable[[Any], None], module: Any) -> None:
+        at_import = self._at_import = Snapshot(self._state)
+        name, before = module.__name__, set(sys.modules)
+        try:
+            run(module)
+        finally:
+            self._at_import = None
+            self._learn(at_import, {name, *sys.modules.keys() - before})
 
     def _learn(self, at_import: Snapshot, imported: set[str]) -> None:
         """Share the changes of an import with all processes, and track the imported packages."""
@@ -451,22 +485,22 @@ class Memory:
                     for process_state in self._process_states:
                         process_state[index] = _added(process_state[index], change) if is_whole else value
         loaded = Loaded.now()
-        packages = {name.partition(".")[0] for name in imported}.difference(self._without) & loaded.installed
+        packages = {unit_of(name) for name in imported if not self._switch.is_own(name)} & loaded.tracked
         if not self._is_simulated():
             packages &= _Cache.used
         self._extend(loaded, packages, _stored_objects(changes))
+
+
+def _import_own(run: Callable[[Any], None], module: Any) -> None:
+    """Execute a process's own copy of a module; it may block, or be killed, while others import theirs."""
+    cpython.forget_import_lock(module.__name__)
+    run(module)
 
 
 def _initial(entries: list[SwapEntry], saved: list[Any]) -> list[Any]:
     """Derive the state of a new process from a saved state."""
     made: dict[int, Any] = {}
     return [entry.initial(value, made) for entry, value in zip(entries, saved, strict=True)]
-
-
-def _replaced(entries: list[SwapEntry], saved: list[Any], new: Mapping[SwapEntry, Any]) -> list[Any]:
-    """Return a saved state with new contents for some entries."""
-    by_key = {entry.key: contents for entry, contents in new.items()}
-    return [by_key.get(entry.key, value) for entry, value in zip(entries, saved, strict=True)]
 
 
 def _describe(opaque: Any) -> str:

@@ -1,7 +1,8 @@
 """The global state of the standard library that each simulated process has to itself.
 
 Only the listed variables are isolated, not whole modules, which the simulator and the test runner use too. Loggers are
-shared by name, and each process has its own levels, handlers and filters; `environment` keeps those of the root logger.
+shared by name, and each process has its own levels, handlers and filters; `environment` keeps the root
+logger's handlers.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from splitbrain.harness.sim.isolation.modules import file_of, is_installed_file
 from splitbrain.harness.sim.kernel import cpython
 
 VARIABLES = {
-    "sys": ("path", "argv", "excepthook", "displayhook", "unraisablehook", "path_hooks", "dont_write_bytecode"),
+    "sys": ("path", "excepthook", "displayhook", "unraisablehook", "path_hooks", "dont_write_bytecode"),
     "threading": ("excepthook",),
     "warnings": ("filters", "defaultaction", "showwarning", "formatwarning"),
     "logging": (
@@ -158,6 +159,8 @@ class StdlibState:
         new = {name: logger for name, logger in by_name.items() if self._loggers.get(name) is not logger}
         self._loggers = dict(by_name)
         loggers = [logger for logger in new.values() if isinstance(logger, logging.Logger)]
-        root = [(logging.root, attribute("filters"))] if not self._has_root else []
+        root = (
+            [(logging.root, attribute(name)) for name in ("filters", "level")] if not self._has_root else []
+        )
         self._has_root = True
         return [*root, *((logger, attribute(name)) for logger in loggers for name in LOGGER)]

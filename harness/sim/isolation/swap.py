@@ -7,7 +7,7 @@ import collections
 import functools
 import itertools
 import types
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from typing import Any, NamedTuple
 
 from splitbrain.harness.sim.isolation.c_objects import restored
@@ -74,6 +74,13 @@ class SwapEntry(abc.ABC):
         """Select this entry's part of the contents of its location."""
         return contents
 
+    def difference(self, old: Any, new: Any, names: Container[Any] | None) -> Callable[[Any], Any] | None:  # noqa: ARG002
+        """Return a function that makes the change from `old` to `new` in other saved contents; None for no change.
+
+        With `names`, only assignments to these attributes or keys count.
+        """
+        return (lambda _other: new) if names is None or self.key[1] in names else None
+
 
 class ContainerEntry(SwapEntry):
     """The whole contents of a dictionary, list, deque or set, accessed through the built-in class."""
@@ -95,6 +102,26 @@ class ContainerEntry(SwapEntry):
         self._clear(self.location)
         if saved:
             self._fill(self.location, saved)
+
+    def difference(self, old: Any, new: Any, names: Container[Any] | None) -> Callable[[Any], Any] | None:
+        if isinstance(new, dict):
+            keys = [key for key in {**old, **new} if old.get(key, MISSING) is not new.get(key, MISSING)]
+            changed = {key: new.get(key, MISSING) for key in keys if names is None or key in names}
+            return functools.partial(_updated, changed) if changed else None
+        if names is not None:
+            return None
+        old_ids, new_ids = set(map(id, old)), set(map(id, new))
+        added = [item for item in new if id(item) not in old_ids]
+        changed_ids = old_ids ^ new_ids
+        return (
+            (lambda other: [*(item for item in other if id(item) not in changed_ids), *added])
+            if changed_ids
+            else None
+        )
+
+
+def _updated(changed: dict[Any, Any], contents: dict[Any, Any]) -> dict[Any, Any]:
+    return {key: value for key, value in {**contents, **changed}.items() if value is not MISSING}
 
 
 class VariableEntry(SwapEntry):
@@ -161,6 +188,9 @@ class SettingEntry(SwapEntry):
     def restore(self, saved: Any) -> None:
         if self._holder.getstate() != saved:
             self._holder.setstate(saved)
+
+    def difference(self, old: Any, new: Any, names: Container[Any] | None) -> Callable[[Any], Any] | None:
+        return None if old == new else super().difference(old, new, names)
 
 
 def entries_holding(state: GlobalState, opaque: Any, original_state: Any) -> Iterator[SwapEntry]:

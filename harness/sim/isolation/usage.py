@@ -1,4 +1,6 @@
-"""Find the installed packages that a simulation uses, so that `memory` spends no time on the others.
+"""Find the packages that a simulation uses, so that `memory` spends no time on the others.
+
+Each of the user's own modules counts as a package here, since a suite of tests uses few of them at a time.
 
 Theory of operation
     Simulated code reaches the state of a package in one of two ways.
@@ -34,7 +36,14 @@ from splitbrain.harness.sim.isolation.global_state import (
     is_cython_function,
     is_stdlib_or_tool,
 )
-from splitbrain.harness.sim.isolation.modules import Bookmark, file_of, is_installed_file
+from splitbrain.harness.sim.isolation.modules import (
+    Bookmark,
+    file_of,
+    is_installed_file,
+    is_user_module,
+    unit_of,
+    user_modules,
+)
 from splitbrain.harness.sim.kernel import cpython
 
 _SIMULATOR = "splitbrain.harness.sim."
@@ -51,7 +60,7 @@ class Loaded:
     Attributes:
         modules: of each package, by name.
         end: the end of `sys.modules` when the index was built.
-        installed: the packages that have a module in `site-packages`.
+        tracked: the packages that have a module in `site-packages`, and the user's modules.
         unguarded: those whose top-level module is an object on which no tripwire can be set.
     """
 
@@ -60,7 +69,7 @@ class Loaded:
     def __init__(self) -> None:
         self._all, self.end = [*sys.modules.values()], Bookmark()
         self.modules: dict[str, dict[str, Any]] = {}
-        self.installed: set[str] = set()
+        self.tracked: set[str] = set()
         modules: dict[str, Any] = sys.modules.copy()
         for name, module in modules.items():
             if module is None or is_stdlib_or_tool(name):
@@ -68,13 +77,15 @@ class Loaded:
             is_module = issubclass(type(module), types.ModuleType)
             if is_module and _is_alias(name, module):
                 continue
-            package = name.partition(".")[0]
+            is_users = is_module and is_user_module(name, file_of(module))
+            (user_modules.add if is_users else user_modules.discard)(name)
+            package = unit_of(name)
             self.modules.setdefault(package, {})[name] = module
-            if package not in self.installed and is_installed_file(file_of(module)):
-                self.installed.add(package)
+            if is_users or (package not in self.tracked and is_installed_file(file_of(module))):
+                self.tracked.add(package)
         self.unguarded = {
             package
-            for package in self.installed
+            for package in self.tracked
             if package in self.modules[package] and not _can_be_guarded(self.modules[package][package])
         }
 
@@ -89,6 +100,18 @@ class Loaded:
     def _is_current(self) -> bool:
         return len(self._all) == len(sys.modules) and self._all == [*sys.modules.values()]
 
+    def imported_by(self, name: str) -> Iterator[str]:
+        """Yield the user's modules that are variables of this one of them, apart from its own submodules."""
+        for module in self.modules.get(name, {}).values():
+            for value in cpython.module_dict(module).values():
+                other = (
+                    cpython.module_dict(value).get("__name__")
+                    if issubclass(type(value), types.ModuleType)
+                    else None
+                )
+                if other in user_modules and not other.startswith(f"{name}."):
+                    yield other
+
     def complete(self, package: str) -> None:
         """Run the lazy modules of a package now: what they define later would count as a change by one host."""
         for module in self.modules.get(package, {}).values():
@@ -102,7 +125,7 @@ class Loaded:
         A plain list or dictionary does not show which package it came from.
         """
         owners: dict[int, str] = {}
-        for package in sorted(self.installed):
+        for package in sorted(self.tracked):
             level = [
                 value
                 for module in self.modules[package].values()
@@ -267,9 +290,9 @@ def _subclass(base: Any) -> type | None:
 
 
 def packages_behind(roots: Iterable[Any], loaded: Loaded, seen: dict[int, Any]) -> set[str]:
-    """Return the installed packages whose functions, classes or objects are reachable from the roots.
+    """Return the tracked packages whose functions, classes or objects are reachable from the roots.
 
-    The search goes through the user's own objects, and stops at anything that belongs to a package or to a test tool.
+    The search goes through untracked objects, and stops at anything that belongs to a package or to a test tool.
 
     Args:
         roots: where to start.
@@ -283,10 +306,10 @@ def packages_behind(roots: Iterable[Any], loaded: Loaded, seen: dict[int, Any]) 
         if type(obj) in PLAIN or id(obj) in seen:
             continue
         if len(seen) >= OBJECTS_MAX:
-            return set(loaded.installed)
+            return set(loaded.tracked)
         seen[id(obj)] = obj
         homes = _homes(obj)
-        packages |= loaded.installed.intersection(homes)
+        packages |= loaded.tracked.intersection(homes)
         stack += _references(obj, homes[0], loaded)
         # Beside its holder, `seen` and `obj` refer to it. If nothing else does, no package has it.
         is_shared = cpython.reference_count(seen, id(obj)) > 3
@@ -307,7 +330,7 @@ def _homes(obj: Any) -> list[str]:
         names = [getattr(obj, "__module__", None)]
     else:
         names = [cls.__module__]
-    return [str(name).partition(".")[0] for name in names]
+    return [unit_of(str(name)) for name in names]
 
 
 def _is_anonymous(obj: Any, home: str) -> bool:
@@ -322,14 +345,14 @@ _STRUCTURE = (tuple, frozenset, types.CellType, types.MethodType, functools.part
 def _references(obj: Any, home: str, loaded: Loaded) -> Iterable[Any]:
     """Return the objects that code can reach from this one without a tripwire noticing."""
     cls = type(obj)
-    is_users = home not in loaded.installed and not is_stdlib_or_tool(home)
+    is_users = home not in loaded.tracked and not is_stdlib_or_tool(home)
     if cls is types.FunctionType:
         return _used_by(obj, is_users=is_users)
     if issubclass(cls, type):
         return [*obj.__mro__, cls, *_public(vars(obj), keep=CODE)] if is_users else ()
     if issubclass(cls, types.ModuleType):
         name = str(cpython.module_dict(obj).get("__name__"))
-        is_users = name.partition(".")[0] not in loaded.installed and not is_stdlib_or_tool(name)
+        is_users = unit_of(name) not in loaded.tracked and not is_stdlib_or_tool(name)
         return _public(cpython.module_dict(obj)) if is_users else ()
     if cls is functools.partial:
         return [obj.func, *obj.args, *obj.keywords.values()]

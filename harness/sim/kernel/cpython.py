@@ -38,7 +38,10 @@ PRIVATE_NAMES = [
     "asyncio.base_subprocess:BaseSubprocessTransport._start",
     "concurrent.futures.thread:_threads_queues",
     "logging:Manager._clear_cache",
+    "platform:_Processor.get",
+    "platform:_uname_cache",
     "random:_urandom",
+    "importlib._bootstrap:_module_locks",
     "selectors:_PollLikeSelector",
     "socket:socket._decref_socketios",
     "socket:socket._io_refs",
@@ -68,7 +71,6 @@ run_handle: Callable[[asyncio.Handle], None] = _private("asyncio:Handle._run")
 context_of: Callable[[asyncio.Handle], contextvars.Context] = operator.attrgetter("_context")
 run_module_as_main: Callable[[str], None] = _private("runpy:_run_module_as_main")
 SocketTransport = _private("asyncio.selector_events:_SelectorSocketTransport")
-TemporaryFileCloser = _private("tempfile:_TemporaryFileCloser")
 LruCache = _private("functools:_lru_cache_wrapper")
 # Both are written in Python on top of `threading.Lock`, so they are simulated when that is.
 PyRLock, PySimpleQueue = _private("threading:_PyRLock"), _private("queue:_PySimpleQueue")
@@ -136,6 +138,11 @@ def unregister_thread(ident: int) -> None:
     vars(threading)["_active"].pop(ident, None)
 
 
+def register_main_thread() -> None:
+    """Make `threading.current_thread` return the main thread in the calling one, until that is unregistered."""
+    vars(threading)["_active"][threading.get_ident()] = threading.main_thread()
+
+
 def thread_context(thread: Any) -> contextvars.Context | None:
     """Return the argument `context` of a `Thread`, which exists since Python 3.14."""
     return thread._context if sys.version_info[:2] >= (3, 14) else None
@@ -144,6 +151,11 @@ def thread_context(thread: Any) -> contextvars.Context | None:
 def pool_threads() -> Any:
     """Return the mapping whose keys are the executors' threads that Python joins when it exits."""
     return concurrent.futures.thread._threads_queues
+
+
+def forget_import_lock(name: str) -> None:
+    """Let other threads import a module of this name while the caller is still importing its own copy."""
+    vars(sys.modules["importlib._bootstrap"])["_module_locks"].pop(name, None)
 
 
 def environ_data() -> dict[bytes, bytes]:
@@ -230,6 +242,101 @@ def cycle_state(cycle: itertools.cycle[Any]) -> tuple[Any, list[Any]]:
     return (source[0] if source else None), saved
 
 
+# -- functions that cannot be replaced by name -----------------------------------------------------------------
+
+_WORD = ctypes.sizeof(ctypes.c_void_p)
+_METH_VARARGS_KEYWORDS, _METH_NOARGS, _METH_CLASS = 0x3, 0x4, 0x10
+
+
+class _MethodDef(ctypes.Structure):
+    """C's `PyMethodDef`."""
+
+    _fields_ = (
+        ("name", ctypes.c_void_p), ("function", ctypes.c_void_p), ("flags", ctypes.c_int), ("doc", ctypes.c_void_p),
+    )  # fmt: skip
+
+
+def _words(obj: object, count: int) -> Any:
+    """Return the first fields of an object, after its header, as a writable array."""
+    return (ctypes.c_void_p * count).from_address(id(obj) + object.__basicsize__)
+
+
+def _new_builtin(definition: int, owner: object, module: object) -> Any:
+    signature = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.c_void_p, ctypes.py_object, ctypes.py_object)
+    function = signature(("PyCFunction_NewEx", ctypes.pythonapi))(definition, owner, module)
+    leak(function)
+    return function
+
+
+def builtin_like(original: Any, target: Callable[..., Any]) -> Any:
+    """Return a built-in function with the name and signature of `original` that calls `target`. It is never freed.
+
+    Its C function is `PyObject_Call`, which takes the same arguments as a method and so calls the method's `self`.
+    """
+    old = _MethodDef.from_address(_words(original, 1)[0])
+    call = ctypes.cast(ctypes.pythonapi.PyObject_Call, ctypes.c_void_p)
+    definition = _MethodDef(old.name, call, _METH_VARARGS_KEYWORDS, old.doc)
+    leak(definition)
+    owner = type("module", (types.ModuleType,), {"__call__": staticmethod(target)})(str(original.__module__))
+    return _new_builtin(ctypes.addressof(definition), owner, original.__module__)
+
+
+class Redirection:
+    """Changes a built-in function or a bound method in place, so that every reference to it calls another function.
+
+    Attributes:
+        real: a copy that keeps the original behavior.
+    """
+
+    def __init__(self, function: Any, target: Callable[..., Any]) -> None:
+        if isinstance(function, types.MethodType):  # its fields: function, self
+            self.real: Any = types.MethodType(function.__func__, function.__self__)
+            donor, self._size = types.MethodType(operator.call, target), 2
+        else:  # its fields: definition, self, module, weak references, vectorcall
+            self.real = _new_builtin(_words(function, 1)[0], function.__self__, function.__module__)
+            donor, self._size = builtin_like(function, target), 5
+        leak((function, donor))  # each borrows references of the other
+        self._fields = _words(function, self._size)
+        self._original, self._redirected = self._fields[:], _words(donor, self._size)[:]
+
+    def switch(self, *, is_on: bool) -> None:
+        """Redirect the function, or restore it, in one step for other threads."""
+        fields = self._redirected if is_on else self._original
+        self._fields[:] = fields if self._size == 2 else [*fields[:2], *self._fields[2:4], fields[4]]
+
+
+class ClassMethodRedirection:
+    """Like `Redirection`, for all bound copies of a class method written in C; each access to it makes a new one.
+
+    An exception cannot pass through the callback, so the caller gets a `SystemError` in its place.
+    """
+
+    def __init__(self, method: Any, target: Callable[..., Any]) -> None:
+        def call(cls: type, values: Any = None, count: int = 0, names_at: int | None = None) -> int | None:
+            try:
+                names = ctypes.cast(names_at, ctypes.py_object).value if names_at else ()
+                keywords = {name: values[count + index] for index, name in enumerate(names)}
+                result = target(cls, *(values[index] for index in range(count)), **keywords)
+            except BaseException:  # noqa: BLE001 - see the class
+                return None
+            leak(result)  # the caller's reference
+            return id(result)
+
+        self._definition = _MethodDef.from_address(_words(method, 1)[0])
+        arguments: list[Any] = [ctypes.py_object, ctypes.POINTER(ctypes.py_object)]
+        if self._definition.flags != _METH_NOARGS | _METH_CLASS:  # the fast calling convention, with keywords
+            arguments += [ctypes.c_ssize_t, ctypes.c_void_p]
+        self._callback = ctypes.PYFUNCTYPE(ctypes.c_void_p, *arguments)(call)
+        self._original, self._redirected = (
+            self._definition.function,
+            ctypes.cast(self._callback, ctypes.c_void_p),
+        )
+
+    def switch(self, *, is_on: bool) -> None:
+        """Redirect the method, or restore it."""
+        self._definition.function = self._redirected if is_on else self._original
+
+
 # -- the self-test ---------------------------------------------------------------------------------------------
 
 
@@ -299,6 +406,32 @@ def _builtin_types() -> bool:
         patch_builtin_type(dt.datetime, old)
 
 
+def _redirections() -> bool:
+    builtin: Any = [0].count
+    method, now = threading.Event().is_set, dt.datetime.now
+    has_layout = (
+        type(builtin).__basicsize__ == object.__basicsize__ + 5 * _WORD
+        and _words(builtin, 2)[1] == id(builtin.__self__)
+        and _words(method, 2)[:] == [id(method.__func__), id(method.__self__)]  # type: ignore[attr-defined]
+        and _MethodDef.from_address(_words(now, 1)[0]).flags == 0x82 | _METH_CLASS
+    )
+    if not has_layout:
+        return False
+    redirections = (
+        Redirection(builtin, str),
+        Redirection(method, str),
+        ClassMethodRedirection(now, lambda _, tz: tz),
+    )
+    for redirection in redirections:
+        redirection.switch(is_on=True)
+    try:
+        results: Any = builtin(0), method(), now(tz=dt.UTC)
+    finally:
+        for redirection in redirections:
+            redirection.switch(is_on=False)
+    return bool(results == ("0", "", dt.UTC)) and bool(builtin(0) == 1)
+
+
 def _type_flags() -> bool:
     return is_heap_type(SubprocessTransport) and not is_heap_type(int)
 
@@ -338,6 +471,7 @@ ASSUMPTIONS: dict[str, Callable[[], bool]] = {
     "os.environ keeps its variables in one dictionary": _environment,
     "reference counts can be read and raised": _reference_counts,
     "methods of datetime can be replaced": _builtin_types,
+    "built-in functions and bound methods can be changed in place": _redirections,
     "a flag marks classes written in Python": _type_flags,
     "the collector sees the results of functools.lru_cache": _caches,
     "the collector sees the attributes of threading.local": _thread_locals,

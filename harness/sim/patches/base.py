@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-import _thread
+import asyncio
 import functools
+import random
+import types
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, Protocol
 
 from splitbrain.harness.sim.fs.open_files import Files
+from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net.loop import NetLoop
@@ -21,12 +24,14 @@ class PatchedProcess(NetProcess, subprocesses.OsProcess, Protocol):
     Attributes:
         files: its open files; None for the test, which uses the real disk.
         handlers: its signal handlers.
+        rng: the generator behind the functions of `random`; None while it draws from the stream of its host.
     """
 
     files: Files | None
     handlers: dict[int, Any]
     at_exit: list[Callable[[], object]]
     uuid_state: dict[str, Any]
+    rng: random.Random | None
 
     def kill(self, pid: int, number: int) -> None:
         """Simulate `os.kill`, called by this process."""
@@ -43,6 +48,12 @@ class PatchedWorld(NetWorld, Protocol):
 
     def read_clock(self) -> SimClock:
         """Return the current host's clock; raise `NotSimulated` if a program polls it in a busy loop."""
+
+    def adopt_loop(self, blank: Any) -> None:
+        """Turn an event loop of asyncio that is not yet initialized into a simulated one."""
+
+    def is_visible(self, task: asyncio.Task[Any]) -> bool:
+        """Whether the task belongs to the running process."""
 
     def on_unsupported(self, error: NotSimulated) -> None:
         """Record that the running program has tried an unsupported operation."""
@@ -65,14 +76,36 @@ class Active:
 
     world: PatchedWorld | None = None
     originals: Sequence[list[Original]] = ()
+    on_call: Callable[[str], None] | None = None  # gets the name of each patched function that is called
+
+
+def original_of(patch: Patch) -> Any:
+    """Return what a result of `function_patch` replaces, or None for any other patch."""
+    holder = patch.value.__self__ if isinstance(patch.value, types.BuiltinFunctionType) else patch.value
+    return getattr(holder, "splitbrain_original", None)
+
+
+def same_kind(patch: Patch) -> Patch:
+    """Make the replacement of a built-in function one too: as an attribute of a class, it must not become a method."""
+    original = original_of(patch)
+    if not isinstance(original, types.BuiltinFunctionType):
+        return patch
+    builtin = cpython.builtin_like(original, patch.value)
+    builtin.__self__.splitbrain_original = original
+    return patch._replace(value=builtin)
 
 
 def function_patch(
-    owner: Any, name: str, simulate: Callable[..., Any], outside: Callable[..., Any] | None = None
+    owner: Any,
+    name: str,
+    simulate: Callable[..., Any],
+    outside: Callable[..., Any] | None = None,
+    makes: type | None = None,
 ) -> Patch:
     """Return a patch that calls `simulate(world, ...)` during a run, and otherwise `outside` or the original.
 
-    The replacement decides at each call, so a module that keeps it after a run has the real function again.
+    The replacement decides at each call, so a module that keeps it after a run has the real function again. A class
+    is replaced by a class, of which the objects of the class `makes` are instances too.
 
     >>> import os
     >>> patch = function_patch(os, "getpid", lambda world: 7)
@@ -85,26 +118,35 @@ def function_patch(
     @functools.wraps(original)
     def call(*args: Any, **kwargs: Any) -> Any:
         world = Active.world
-        return real(*args, **kwargs) if world is None else simulate(world, *args, **kwargs)
+        if world is None:
+            return real(*args, **kwargs)
+        if Active.on_call is not None:
+            Active.on_call(name)
+        return simulate(world, *args, **kwargs)
 
-    return Patch(owner, name, _class_like(original, call) if isinstance(original, type) else call)
+    value: Any = _class_like(original, call, makes) if isinstance(original, type) else call
+    value.splitbrain_original = original
+    return Patch(owner, name, value)
 
 
-def simulated_only(owner: Any, name: str, simulate: Callable[..., Any]) -> Patch:
+def simulated_only(owner: Any, name: str, simulate: Callable[..., Any], makes: type | None = None) -> Patch:
     """Like `function_patch`, but threads that do not belong to the simulation get the original during a run, too."""
     real = getattr(owner, name)
 
     def call(world: PatchedWorld, *args: Any, **kwargs: Any) -> Any:
         return real(*args, **kwargs) if threads.simulated() is None else simulate(world, *args, **kwargs)
 
-    return function_patch(owner, name, call)
+    return function_patch(owner, name, call, makes=makes)
 
 
-def _class_like(real: type, make: Callable[..., Any]) -> type:
+def _class_like(real: type, make: Callable[..., Any], made: type | None) -> type:
     """Return a class that calls `make`: `threading.Lock` is used in `isinstance` and `|` since Python 3.13."""
-    kinds = (real, threads.SimLock) if real is _thread.LockType else real
+    kinds = (real, made or real)
 
     class Replacement(type):
+        def __subclasscheck__(cls, subclass: type) -> bool:
+            return subclass is cls or issubclass(subclass, kinds)
+
         def __call__(cls, *args: Any, **kwargs: Any) -> Any:
             return make(*args, **kwargs)
 

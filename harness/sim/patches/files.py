@@ -8,7 +8,6 @@ from __future__ import annotations
 import builtins
 import errno
 import functools
-import importlib.util
 import io
 import os
 import stat
@@ -19,7 +18,6 @@ from typing import Any
 
 from splitbrain.harness.sim.fs import sqlite
 from splitbrain.harness.sim.fs.open_files import Files, OpenFile, RawFile, open_file
-from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.failures import os_error
 from splitbrain.harness.sim.kernel.protocols import FIRST_FD
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
@@ -59,6 +57,7 @@ def functions() -> Iterator[Patch]:
     """Yield the patches of functions."""
     for owner in (builtins, io):
         yield function_patch(owner, "open", functools.partial(_open, _by_path(open_file, io.open)))
+    yield function_patch(io, "open_code", lambda _world, path: open(path, "rb"))  # noqa: PTH123, SIM115 - patched
     for name in filter(vars(os).__contains__, ("pipe", "pipe2")):
         yield function_patch(os, name, _pipe)
     for name in filter(vars(os).__contains__, PATH_FUNCTIONS):
@@ -72,16 +71,13 @@ def functions() -> Iterator[Patch]:
 
 
 def attributes() -> Iterator[Patch]:
-    """Yield the patches of classes, and of modules that may not be loaded."""
+    """Yield the patches of classes."""
     yield Patch(io, "FileIO", FileIO)
-    if "mmap" in sys.modules:
-        yield Patch(sys.modules["mmap"], "mmap", _guarded_mmap(sys.modules["mmap"].mmap))
-    unlink: Any = os.unlink  # patched by now; `tempfile` keeps the original as a default argument
-    for method in vars(cpython.TemporaryFileCloser).values():
-        defaults = getattr(method, "__defaults__", None) or ()
-        if unlink.__wrapped__ in defaults:
-            patched = tuple(unlink if value is unlink.__wrapped__ else value for value in defaults)
-            yield Patch(method, "__defaults__", patched)
+
+
+def mmap_patches(module: Any) -> Iterator[Patch]:
+    """Yield the patch of `mmap`."""
+    yield Patch(module, "mmap", _guarded_mmap(module.mmap))
 
 
 def _by_path(simulate: Callable[..., Any], real: Callable[..., Any]) -> Callable[..., Any]:
@@ -227,19 +223,15 @@ def _lock(
         wait_s = min(2 * wait_s, LONGEST_WAIT_S)
 
 
-def sqlite_functions() -> Iterator[Patch]:
-    """Yield the patch of `sqlite3.connect`; if that is not loaded yet, arrange to patch it for good on import."""
-    module: Any = sys.modules.get("_sqlite3")
-    if module is None:
-        if not any(isinstance(finder, _SqliteFinder) for finder in sys.meta_path):
-            sys.meta_path.insert(0, _SqliteFinder())
-    elif not hasattr(module.connect, "__wrapped__"):
-        yield _connect_patch(module)
+def sqlite_patches(module: Any) -> Iterator[Patch]:
+    """Yield the patch of `connect` in one of the modules that have it."""
+    yield _connect_patch()._replace(owner=module)
 
 
 @functools.cache
-def _connect_patch(module: Any) -> Patch:
+def _connect_patch() -> Patch:
     sqlite.guard_default_vfs(lambda: current_files() is not None)
+    module = sys.modules["_sqlite3"]
     real = module.connect
 
     def connect(_world: PatchedWorld, *args: Any, **options: Any) -> Any:
@@ -247,22 +239,3 @@ def _connect_patch(module: Any) -> Patch:
         return real(*args, **options) if files is None else sqlite.connect(files, real, *args, **options)
 
     return function_patch(module, "connect", connect)
-
-
-class _SqliteFinder:
-    """An import hook that patches `connect` when `sqlite3` is first imported."""
-
-    def find_spec(self, name: str, _path: Any = None, _target: Any = None) -> Any:
-        if name != "_sqlite3" or self not in sys.meta_path:
-            return None
-        sys.meta_path.remove(self)
-        spec = importlib.util.find_spec(name)
-        if spec is not None and spec.loader is not None:
-            exec_module = spec.loader.exec_module
-
-            def execute(module: Any) -> None:
-                exec_module(module)
-                module.connect = _connect_patch(module).value
-
-            spec.loader.exec_module = execute  # type: ignore[method-assign]
-        return spec

@@ -1,17 +1,16 @@
 """Install the patches of the standard library for one run, and undo them after it.
 
 Theory of operation
-    `installed` assigns each patch to its module or class. That misses a function that was imported by name:
+    A program may have taken a function long before the run, and keep it anywhere:
 
-        from time import monotonic as now       # `now` is the real function
-        with installed(world):
-            now()                               # must return virtual time
+        def __init__(self, timer=time.monotonic): ...       # must return virtual time
 
-    So the variables of all loaded modules are searched for the originals, and patched too. This package is left out.
-    In the standard library only variables with the function's own name are patched: `threading` and `queue` import
-    the clock under other names, and threads outside the simulation wait there on real time.
+    All access to the machine ends in built-in functions, so these are changed in place (`cpython.Redirection`), and
+    every reference to them is simulated. Three callers still get the real function: threads outside the simulation,
+    Python's import system, and this package.
 
-    A function kept anywhere else, as in a default argument, stays real unless it was taken inside `importing`.
+    Each patch is also assigned to its module or class, and to the variables of modules that have imported it by name.
+    That covers classes and functions written in Python. An attribute that the test has replaced itself is left alone.
 """
 
 from __future__ import annotations
@@ -19,13 +18,13 @@ from __future__ import annotations
 import contextlib
 import functools
 import itertools
+import os
 import queue
-import random
 import socket
 import subprocess
 import sys
 import types
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from splitbrain.harness.platforms import require_unix
@@ -33,14 +32,19 @@ from splitbrain.harness.sim.isolation.modules import Bookmark
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.unsupported import OWN_PACKAGE, NotSimulated
 from splitbrain.harness.sim.net.sockets import SimSocket
-from splitbrain.harness.sim.patches import files, process
+from splitbrain.harness.sim.patches import asyncio as asyncio_patches
+from splitbrain.harness.sim.patches import catalogue, files, machine, optional, process
 from splitbrain.harness.sim.patches import random as random_patches
 from splitbrain.harness.sim.patches import socket as socket_patches
 from splitbrain.harness.sim.patches import time as time_patches
-from splitbrain.harness.sim.patches.base import Active, Original, Patch, PatchedWorld
+from splitbrain.harness.sim.patches.base import Active, Original, Patch, PatchedWorld, original_of, same_kind
 from splitbrain.harness.sim.process import subprocesses, threads
 
-IMPORT_SYSTEM = ("importlib", "posix", "_io")  # Python loads modules with these, from the real disk
+#: Python loads modules with these, from the real disk.
+IMPORT_SYSTEM = ("importlib", "posix", "_io", "zipimport", "_frozen_importlib", "_frozen_importlib_external")
+_REAL_CALLERS = (
+    "importlib._bootstrap", "_frozen_importlib", "zipimport", "_pytest.assertion.rewrite", f"{OWN_PACKAGE}.",
+)  # fmt: skip
 #: Classes that programs import by name, by the `id` of the original.
 _CLASSES = {
     id(socket.socket): Patch(socket, "socket", SimSocket),
@@ -57,27 +61,48 @@ def installed(world: PatchedWorld, unchanged: Bookmark | None = None) -> Iterato
         world: receives the calls.
         unchanged: if the last call had the same bookmark, the modules before it are not searched again.
     """
-    originals: list[Original] = []
     aliases: list[Original] = []
+    with _active(world, _redirections(), aliases) as originals:
+        _apply(_named_functions(), originals)
+        _apply((*random_patches.attributes(world), *process.attributes(), *files.attributes()), originals)
+        _apply(socket_patches.attributes(), originals)
+        with optional.patching(lambda patches: _apply(patches, originals)):
+            _patch_aliases(unchanged, aliases)
+            try:
+                yield
+            finally:
+                for module, name, original in aliases:
+                    _variables(module)[name] = original
+
+
+@contextlib.contextmanager
+def clocks_and_randomness(world: PatchedWorld) -> Iterator[None]:
+    """Simulate only time and randomness, for code that prepares a run and may use the real machine."""
+    with _active(world, _preparing_redirections(), []) as originals:
+        _apply(random_patches.attributes(world), originals)
+        yield
+
+
+@contextlib.contextmanager
+def _active(
+    world: PatchedWorld, redirections: Sequence[cpython.Redirection], aliases: list[Original]
+) -> Iterator[list[Original]]:
+    """Make the world the active one; yield a list for the original values of attributes, which are restored."""
+    originals: list[Original] = []
     before = Active.world, Active.originals, NotSimulated.listener
-    random_state = random.getstate()
     Active.world, Active.originals, NotSimulated.listener = world, (originals, aliases), world.on_unsupported
     threads_before = threads.activate(world.threads)
     try:
-        with time_patches.dates(world):
-            functions = (*_functions(), *files.sqlite_functions())
-            _apply(functions, originals)
-            _apply(random_patches.attributes(world), originals)
-            _apply((*process.attributes(), *socket_patches.attributes(), *files.attributes()), originals)
-            _patch_aliases(functions, unchanged, aliases)
-            yield
+        for redirection in redirections:
+            redirection.switch(is_on=True)
+        with time_patches.dates():
+            yield originals
     finally:
-        for module, name, original in aliases:
-            _variables(module)[name] = original
+        for redirection in redirections if before[0] is None else ():
+            redirection.switch(is_on=False)
         _undo(originals)
         Active.world, Active.originals, NotSimulated.listener = before
         threads.activate(threads_before)
-        random.setstate(random_state)
 
 
 @contextlib.contextmanager
@@ -86,7 +111,7 @@ def importing() -> Iterator[None]:
     check_platform()
     originals: list[Original] = []
     try:
-        _apply(_functions(), originals)
+        _apply(_named_functions(), originals)
         yield
     finally:
         _undo(originals)
@@ -105,14 +130,64 @@ def patched() -> Iterator[Original]:
 
 @functools.cache
 def _functions() -> tuple[Patch, ...]:
-    modules = (time_patches, random_patches, process, socket_patches, files)
-    return tuple(patch for module in modules for patch in module.functions())
+    modules = (time_patches, random_patches, process, socket_patches, files, asyncio_patches, machine)
+    simulated = [patch for module in modules for patch in module.functions()]
+    return (*simulated, *catalogue.rejections({(patch.owner, patch.name) for patch in simulated}))
+
+
+@functools.cache
+def _named_functions() -> tuple[Patch, ...]:
+    """Return the patches of functions that are assigned; each value is of the same kind as the original."""
+    return tuple(
+        same_kind(patch) for patch in _functions() if not isinstance(original_of(patch), types.MethodType)
+    )
+
+
+@functools.cache
+def _redirections() -> tuple[cpython.Redirection, ...]:
+    return _redirect_all(_functions(), _REAL_CALLERS)
+
+
+@functools.cache
+def _preparing_redirections() -> tuple[cpython.Redirection, ...]:
+    """Return those of time and randomness. Real locks, queues and event loops keep the real clock for timeouts."""
+    callers = (*_REAL_CALLERS, "asyncio.", "concurrent.", "queue", "subprocess", "threading", "_pytest.")
+    return _redirect_all((*time_patches.preparing_functions(), *random_patches.functions()), callers)
+
+
+def _redirect_all(patches: Iterable[Patch], real_callers: tuple[str, ...]) -> tuple[cpython.Redirection, ...]:
+    in_place = (types.BuiltinFunctionType, types.MethodType)
+    unique = {id(original_of(patch)): patch for patch in patches if isinstance(original_of(patch), in_place)}
+    return tuple(_redirect(original_of(patch), patch.value, real_callers) for patch in unique.values())
+
+
+def _redirect(
+    original: Any, simulate: Callable[..., Any], real_callers: tuple[str, ...]
+) -> cpython.Redirection:
+    calls_users_function = threads.Threads.run_job.__code__
+
+    def call(*args: Any, **kwargs: Any) -> Any:
+        caller = cpython.get_frame(0).f_back
+        is_real = (
+            caller is None
+            or threads.simulated() is None
+            or (
+                str(caller.f_globals.get("__name__")).startswith(real_callers)
+                and caller.f_code is not calls_users_function
+            )
+        )
+        return (redirection.real if is_real else simulate)(*args, **kwargs)
+
+    redirection = cpython.Redirection(original, call)
+    return redirection
 
 
 def _apply(patches: Iterable[Patch], originals: list[Original]) -> None:
-    for owner, name, value in patches:
-        originals.append((owner, name, getattr(owner, name)))
-        setattr(owner, name, value)
+    for patch in patches:
+        current, expected = getattr(patch.owner, patch.name), original_of(patch)
+        if expected is None or current is expected:
+            originals.append((patch.owner, patch.name, current))
+            setattr(patch.owner, patch.name, patch.value)
 
 
 def _undo(originals: list[Original]) -> None:
@@ -120,8 +195,14 @@ def _undo(originals: list[Original]) -> None:
         setattr(owner, name, original)
 
 
-def _patch_aliases(functions: Iterable[Patch], unchanged: Bookmark | None, originals: list[Original]) -> None:
-    patch_of = {id(patch.value.__wrapped__): patch for patch in functions} | _CLASSES
+@functools.cache
+def _patches_by_original() -> dict[int, Patch]:
+    return {id(original_of(patch)): patch for patch in _named_functions()} | _CLASSES
+
+
+def _patch_aliases(unchanged: Bookmark | None, originals: list[Original]) -> None:
+    late = (patch for patch in optional.loaded_patches() if original_of(patch) is not None)
+    patch_of = _patches_by_original() | {id(original_of(patch)): patch for patch in late}
     for module, variables, name in _alias_index.update(patch_of, unchanged):
         if id(variables.get(name)) in patch_of:
             originals.append((module, name, variables[name]))
@@ -185,3 +266,7 @@ def _alias_names(variables: Mapping[str, Any], patch_of: Mapping[int, Patch]) ->
         patch = patch_of.get(id(value))
         if patch is not None and (not is_standard or patch.name in (alias, "open")):
             yield alias
+
+
+if os.name == "posix" and sys.platform != "win32":
+    _functions()  # now, before a test can have replaced the originals

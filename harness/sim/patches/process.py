@@ -6,19 +6,18 @@ Calls that would create a real process, or end or interrupt the simulator itself
 from __future__ import annotations
 
 import _thread
-import asyncio
 import atexit
 import functools
-import importlib.util
+import importlib
 import os
 import queue
 import signal
 import subprocess
-import sys
 import threading
 from collections.abc import Callable, Iterator
 from typing import Any, NoReturn
 
+from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.protocols import FIRST_PID
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.patches.base import (
@@ -30,38 +29,43 @@ from splitbrain.harness.sim.patches.base import (
 )
 from splitbrain.harness.sim.process import subprocesses, threads
 
-#: Functions of newer Pythons that would act on the real machine.
-UNSIMULATED = (
-    ("os", "setns"), ("os", "statx"), ("os", "timerfd_create"), ("os", "unshare"), ("_interpreters", "create"),
-    ("_thread", "start_joinable_thread"),
-)  # fmt: skip
 SIGNAL_FUNCTIONS = ("pthread_kill", "alarm", "setitimer", "pause", "sigwait", "sigwaitinfo", "sigtimedwait")
-MULTIPROCESSING = ("get_context", "Pool", "Manager", "Queue", "SimpleQueue", "JoinableQueue", "Pipe")
-_real_pid, _real_run, _real_at_exit = os.getpid, asyncio.run, atexit.register
+MULTIPROCESSING = ("Pool", "Manager", "Queue", "SimpleQueue", "JoinableQueue", "Pipe")
+_real_pid, _real_at_exit, _real_not_at_exit = os.getpid, atexit.register, atexit.unregister
 
 
 def functions() -> Iterator[Patch]:
     """Yield the patches of functions."""
-    yield simulated_only(_thread, "start_new_thread", _start_new_thread)
+    for name in filter(vars(_thread).__contains__, ("start_new_thread", "start_new")):
+        yield simulated_only(_thread, name, _start_new_thread)
+    for name in filter(vars(_thread).__contains__, ("allocate_lock", "allocate")):
+        yield function_patch(_thread, name, lambda _world: threads.make_lock())
+    yield function_patch(_thread, "RLock", lambda _world: threads.make_rlock(), makes=cpython.PyRLock)
     for name in ("Lock", "_allocate_lock"):
-        yield function_patch(threading, name, lambda _world, *_self: threads.make_lock())
+        yield function_patch(
+            threading, name, lambda _world, *_self: threads.make_lock(), makes=threads.SimLock
+        )
     yield function_patch(threading, "RLock", lambda _world, *_self: threads.make_rlock())
     yield function_patch(atexit, "register", _at_exit)
+    yield function_patch(atexit, "unregister", _not_at_exit)
+    for name, result in (
+        ("set_wakeup_fd", -1),
+        ("siginterrupt", None),
+        ("pthread_sigmask", set),
+        ("sigpending", set),
+    ):
+        yield simulated_only(signal, name, functools.partial(_without_effect, result))
     yield function_patch(os, "getpid", _getpid)
     yield function_patch(os, "kill", _kill)
     yield function_patch(signal, "raise_signal", lambda world, number: _kill(world, _getpid(world), number))
     yield function_patch(signal, "signal", _set_handler)
     yield function_patch(signal, "getsignal", _get_handler)
-    for owner in (asyncio.runners, asyncio):
-        yield function_patch(owner, "run", _run)
     if hasattr(os, "reload_environ"):  # the real environment holds what other hosts have set
         yield function_patch(os, "reload_environ", lambda _world: None)
     yield from _rejected_functions()
 
 
 def _rejected_functions() -> Iterator[Patch]:
-    for owner in (asyncio.events, asyncio):
-        yield function_patch(owner, "new_event_loop", _reject_loop)
     for name in ("fork", "forkpty", "posix_spawn", "posix_spawnp", "system"):
         if hasattr(os, name):
             yield function_patch(os, name, _reject_process)
@@ -69,22 +73,20 @@ def _rejected_functions() -> Iterator[Patch]:
     for owner, names in ((os, ("_exit", "abort", "killpg")), (signal, SIGNAL_FUNCTIONS)):
         for name in filter(vars(owner).__contains__, names):
             yield function_patch(owner, name, functools.partial(_reject_end, f"{owner.__name__}.{name}"))
-    for module_name, name in UNSIMULATED:
-        module = importlib.import_module(module_name) if importlib.util.find_spec(module_name) else None
-        if hasattr(module, name):
-            yield simulated_only(module, name, functools.partial(_reject, f"{module_name}.{name}"))
 
 
 def attributes() -> Iterator[Patch]:
-    """Yield the patches of classes and methods, and of modules that may not be loaded."""
+    """Yield the patches of classes and methods."""
     yield Patch(queue, "SimpleQueue", threads.SimpleQueue)
     yield Patch(threading.Thread, "start", threads.start_thread)
     yield Patch(threading.Thread, "join", threads.join_thread)
     yield Patch(threading.Thread, "is_alive", threads.is_thread_alive)
     yield Patch(subprocess, "Popen", subprocesses.Child)
-    if "multiprocessing" in sys.modules:
-        for name in MULTIPROCESSING:
-            yield simulated_only(sys.modules["multiprocessing"], name, _reject_process)
+
+
+def multiprocessing_patches(module: Any) -> Iterator[Patch]:
+    """Yield the patches of `multiprocessing`."""
+    yield from (simulated_only(module, name, _reject_process) for name in MULTIPROCESSING)
 
 
 def _start_new_thread(
@@ -93,18 +95,23 @@ def _start_new_thread(
     return world.threads.start(lambda: function(*args, **(kwargs or {}))).ident
 
 
-def _run(world: PatchedWorld, main: Any, **options: Any) -> Any:
-    """Simulate `asyncio.run`: the main function of a program, or of a thread, runs on the world's loop."""
-    if not threads.in_thread():
-        return _real_run(main, **options)
-    return asyncio.run_coroutine_threadsafe(main, world.loop).result()
-
-
 def _at_exit(world: PatchedWorld, function: Any, *args: Any, **kwargs: Any) -> Any:
     if current_files() is None:  # the test's process is the real one
         return _real_at_exit(function, *args, **kwargs)
     world.current().at_exit.append(functools.partial(function, *args, **kwargs))
     return function
+
+
+def _not_at_exit(world: PatchedWorld, function: Any) -> None:
+    if current_files() is None:
+        _real_not_at_exit(function)
+    calls = world.current().at_exit
+    calls[:] = [call for call in calls if getattr(call, "func", None) != function]
+
+
+def _without_effect(result: Any, *_args: Any, **_kwargs: Any) -> Any:
+    """Stand in for a setting of signals: they never interrupt a call here, and cannot be blocked."""
+    return result() if callable(result) else result
 
 
 def _getpid(world: PatchedWorld) -> int:
@@ -131,16 +138,6 @@ def _set_handler(world: PatchedWorld, number: int, handler: Any) -> Any:
     previous = _get_handler(world, number)
     world.current().handlers[number] = handler
     return previous
-
-
-def _reject(name: str, *_args: Any, **_kwargs: Any) -> NoReturn:
-    raise NotSimulated(
-        f"{name} is not simulated, and would act on the real machine; avoid it in the simulator"
-    )
-
-
-def _reject_loop(*_args: Any) -> NoReturn:
-    raise NotSimulated("a second event loop cannot be created in the simulator; use the running one")
 
 
 def _reject_end(name: str, *_args: Any, **_kwargs: Any) -> NoReturn:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import random
 import sys
@@ -10,37 +9,43 @@ import uuid
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from splitbrain.harness.sim.patches.base import Patch, PatchedWorld, function_patch
+from splitbrain.harness.sim.patches.base import Active, Patch, PatchedWorld, function_patch
 
-RANDOM_NAMES = (
-    "random", "uniform", "triangular", "randint", "choice", "randrange", "sample", "shuffle", "choices",
-    "normalvariate", "lognormvariate", "expovariate", "vonmisesvariate", "gammavariate", "gauss", "betavariate",
-    "paretovariate", "weibullvariate", "getrandbits", "randbytes", "binomialvariate",
-)  # fmt: skip
+#: The functions of `random` that give a process a generator of its own, which `os.urandom` does not draw from.
+STATEFUL = ("seed", "getstate", "setstate")
 #: The variables with which `uuid` orders its results, as a new process has them.
 UUID_STATE = {"_last_timestamp_v6": None, "_last_timestamp_v7": None, "_last_counter_v7": 0}
-_real_seed, _real_as_completed = random.Random.seed, asyncio.as_completed
+_real_seed = random.Random.seed
 
 
 def functions() -> Iterator[Patch]:
     """Yield the patches of functions."""
-    for name in RANDOM_NAMES:
-        if hasattr(random, name):
-            yield function_patch(random, name, _from_host(name))
+    for name, value in vars(random).items():
+        if isinstance(getattr(value, "__self__", None), random.Random):
+            yield function_patch(random, name, _from_process(name))
     for owner, name in ((random, "_urandom"), (os, "urandom"), (os, "getrandom")):
         if hasattr(owner, name):
             yield function_patch(owner, name, _random_bytes)
     for name in ("uuid6", "uuid7"):
         if hasattr(uuid, name):
             yield function_patch(uuid, name, _with_process_state(getattr(uuid, name)))
-    for owner in (asyncio.tasks, asyncio):
-        yield function_patch(owner, "as_completed", _as_completed)
+
+
+def ssl_patches(module: Any) -> Iterator[Patch]:
+    """Yield the patches of `ssl`. The random values of TLS itself stay real."""
+    yield function_patch(module, "RAND_bytes", _random_bytes)
+    if hasattr(module, "RAND_pseudo_bytes"):
+        yield function_patch(
+            module, "RAND_pseudo_bytes", lambda world, count: (_random_bytes(world, count), True)
+        )
 
 
 def attributes(world: PatchedWorld) -> Iterator[Patch]:
     """Yield the patches of methods and variables."""
 
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:
+        if a is None and Active.on_call is not None:
+            Active.on_call("seed")
         _real_seed(self, a if a is not None else world.current().host.rng.getrandbits(64), version)
 
     yield Patch(random.Random, "seed", seed)
@@ -52,9 +57,12 @@ def attributes(world: PatchedWorld) -> Iterator[Patch]:
         yield Patch(sys.modules["tempfile"], "_name_sequence", None)  # it is seeded on first use
 
 
-def _from_host(name: str) -> Callable[..., Any]:
+def _from_process(name: str) -> Callable[..., Any]:
     def call(world: PatchedWorld, *args: Any, **kwargs: Any) -> Any:
-        return getattr(world.current().host.rng, name)(*args, **kwargs)
+        process = world.current()
+        if process.rng is None and name in STATEFUL:
+            process.rng = random.Random(process.host.rng.getrandbits(64))
+        return getattr(process.rng or process.host.rng, name)(*args, **kwargs)
 
     return call
 
@@ -78,10 +86,3 @@ def _with_process_state(real: Callable[..., uuid.UUID]) -> Callable[..., uuid.UU
             variables.update(shared)
 
     return call
-
-
-def _as_completed(_world: PatchedWorld, fs: Any, **kwargs: Any) -> Any:
-    """Create the tasks in the given order; asyncio would create them in the order of their addresses."""
-    if not (asyncio.isfuture(fs) or asyncio.iscoroutine(fs)):
-        fs = [asyncio.ensure_future(one) for one in dict.fromkeys(fs)]
-    return _real_as_completed(fs, **kwargs)

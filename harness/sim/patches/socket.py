@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import os
 import select
 import selectors
 import socket
@@ -15,6 +16,9 @@ from splitbrain.harness.sim.net import resolver
 from splitbrain.harness.sim.net.ports import LOOPBACK, LOOPBACK6, address6
 from splitbrain.harness.sim.net.sockets import SimPoll, SimSocket, grouped_errors, select_sockets
 from splitbrain.harness.sim.patches.base import Patch, PatchedWorld, function_patch, simulated_only
+
+INTERFACES = {1: "lo", 2: "eth0"}
+SERVICES = {"ftp": 21, "ssh": 22, "smtp": 25, "domain": 53, "http": 80, "ntp": 123, "imap": 143, "https": 443}
 
 
 def functions() -> Iterator[Patch]:
@@ -32,8 +36,21 @@ def functions() -> Iterator[Patch]:
         "socketpair": lambda world, *_args: world.loop.socketpair(),
         "create_connection": _create_connection,
         "fromfd": _reject_fromfd,
+        "close": lambda _world, fd: os.close(fd),
+        "dup": lambda _world, fd: os.dup(fd),
+        "if_nameindex": lambda _world: [*INTERFACES.items()],
+        "if_indextoname": lambda _world, index: _look_up(INTERFACES, index, "no interface with this index"),
+        "if_nametoindex": lambda _world, name: _look_up(
+            _inverse(INTERFACES), name, "no interface with this name"
+        ),
+        "getprotobyname": lambda _world, name: _look_up(
+            vars(socket), f"IPPROTO_{name.upper()}", "protocol not found"
+        ),
+        "getservbyname": lambda _world, name, *_kind: _service(SERVICES, name),
+        "getservbyport": lambda _world, port, *_kind: _service(_inverse(SERVICES), port),
     }
     yield from (function_patch(socket, name, simulate) for name, simulate in replacements.items())
+    yield simulated_only(socket.socket, "__init__", _reject_real_socket)
     yield simulated_only(select, "select", lambda _world, *args: select_sockets(*args))
     if hasattr(select, "poll"):
         yield simulated_only(select, "poll", lambda _world: SimPoll())
@@ -42,18 +59,23 @@ def functions() -> Iterator[Patch]:
 
 
 def attributes() -> Iterator[Patch]:
-    """Yield the patches of classes and methods, and of modules that may not be loaded."""
+    """Yield the patches of classes and methods."""
     yield Patch(socket, "socket", SimSocket)
     for name in ("SelectSelector", "_PollLikeSelector", "EpollSelector", "KqueueSelector"):
         if hasattr(selectors, name):
             yield simulated_only(
                 getattr(selectors, name), "select", functools.partial(_reject_selector, "selectors")
             )
-    # These ask the C library, and a program would then listen on an address of the real machine.
-    if "ifaddr" in sys.modules:
-        yield function_patch(sys.modules["ifaddr"], "get_adapters", _ifaddr_adapters)
-    if "psutil" in sys.modules:
-        yield function_patch(sys.modules["psutil"], "net_if_addrs", _psutil_addresses)
+
+
+def ifaddr_patches(module: Any) -> Iterator[Patch]:
+    """Yield the patch of `ifaddr`, with which a program would listen on an address of the real machine."""
+    yield function_patch(module, "get_adapters", _ifaddr_adapters)
+
+
+def psutil_patches(module: Any) -> Iterator[Patch]:
+    """Like `ifaddr_patches`, for `psutil`."""
+    yield function_patch(module, "net_if_addrs", _psutil_addresses)
 
 
 def _host_name(world: PatchedWorld, name: str = "") -> str:
@@ -84,6 +106,29 @@ def _create_connection(
     with grouped_errors(is_grouped=all_errors):
         sock.connect(address)
     return sock
+
+
+def _inverse(table: dict[Any, Any]) -> dict[Any, Any]:
+    return {value: key for key, value in table.items()}
+
+
+def _look_up(table: dict[Any, Any], key: Any, error: str) -> Any:
+    if key not in table:
+        raise OSError(error)
+    return table[key]
+
+
+def _service(table: dict[Any, Any], key: Any) -> Any:
+    if key not in table:
+        raise NotSimulated(f"the simulator does not know the service {key!r}; use the number of its port")
+    return table[key]
+
+
+def _reject_real_socket(_world: PatchedWorld, sock: Any, *_args: Any, **_kwargs: Any) -> NoReturn:
+    raise NotSimulated(
+        f"{type(sock).__module__}.{type(sock).__qualname__} was taken or derived from socket.socket before the run, "
+        "and would use the real network; call socket.socket, or use asyncio's streams"
+    )
 
 
 def _reject_fromfd(*_args: Any, **_kwargs: Any) -> NoReturn:

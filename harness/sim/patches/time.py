@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
+import functools
 import os
 import sys
 import time
@@ -13,9 +14,16 @@ from typing import Any
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.clock import EPOCH_S
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
-from splitbrain.harness.sim.patches.base import Patch, PatchedWorld, function_patch, simulated_only
+from splitbrain.harness.sim.patches.base import Active, Patch, PatchedWorld, function_patch, simulated_only
 
-_gmtime, _asctime, _strftime = time.gmtime, time.asctime, time.strftime
+_gmtime, _asctime, _strftime, _time, _real_sleep = (
+    time.gmtime,
+    time.asctime,
+    time.strftime,
+    time.time,
+    time.sleep,
+)
+_tzset = getattr(time, "tzset", bool)  # Windows has none
 
 
 def functions() -> Iterator[Patch]:
@@ -33,28 +41,61 @@ def functions() -> Iterator[Patch]:
     yield function_patch(time, "ctime", lambda world, seconds=None: _asctime(_struct_time(world, seconds)))
     yield function_patch(time, "asctime", lambda world, at=None: _asctime(_or_now(world, at)))
     yield function_patch(time, "strftime", lambda world, text, at=None: _strftime(text, _or_now(world, at)))
+    yield simulated_only(time, "tzset", lambda _world: None)  # the zone stays UTC
     yield simulated_only(time, "sleep", _sleep)
 
 
+def preparing_functions() -> Iterator[Patch]:
+    """Yield the patches for code that prepares a run: it sleeps in real time too, since it may wait for real things."""
+    yield from (patch for patch in functions() if patch.name != "sleep")
+    yield function_patch(time, "sleep", _sleep_in_both_times)
+
+
 @contextlib.contextmanager
-def dates(world: PatchedWorld) -> Iterator[None]:
+def dates() -> Iterator[None]:
     """Patch the time zone and the methods of `datetime` that read the clock in C."""
-
-    def now(cls: type[dt.datetime], tz: dt.tzinfo | None = None) -> dt.datetime:
-        at = cls.fromtimestamp(_wall_s(world), tz or dt.UTC)
-        return at if tz is not None else at.replace(tzinfo=None)
-
-    methods: dict[type, dict[str, Any]] = {dt.datetime: dict.fromkeys(("now", "utcnow"), classmethod(now))}
-    if sys.version_info >= (3, 15):  # earlier, it calls `time.time`
-        methods[dt.date] = {"today": classmethod(lambda cls: cls.fromtimestamp(_wall_s(world)))}
-    originals = {cls: cpython.patch_builtin_type(cls, new) for cls, new in methods.items()}
+    redirections = _date_redirections()
+    originals = [
+        (cls, cpython.patch_builtin_type(cls, {name: classmethod(method)}))
+        for cls, name, method in _DATE_METHODS
+    ]
+    for redirection in redirections:
+        redirection.switch(is_on=True)
     zone = _set_zone("UTC")
     try:
         yield
     finally:
-        for cls, old in originals.items():
+        for redirection in redirections:
+            redirection.switch(is_on=False)
+        for cls, old in originals:
             cpython.patch_builtin_type(cls, old)
         _set_zone(zone)
+
+
+def _now(cls: type[dt.datetime], tz: dt.tzinfo | None = None) -> dt.datetime:
+    at = cls.fromtimestamp(_active_wall_s("now"), tz or dt.UTC)
+    return at if tz is not None else at.replace(tzinfo=None)
+
+
+def _today(cls: type[dt.date]) -> dt.date:
+    return cls.fromtimestamp(_active_wall_s("today"))
+
+
+def _active_wall_s(name: str) -> float:
+    if Active.on_call is not None:
+        Active.on_call(name)
+    return _time() if Active.world is None else _wall_s(Active.world)
+
+
+_DATE_METHODS: list[tuple[type, str, Any]] = [(dt.datetime, "now", _now), (dt.datetime, "utcnow", _now)]
+if sys.version_info >= (3, 15):  # earlier, it calls `time.time`
+    _DATE_METHODS.append((dt.date, "today", _today))
+
+
+@functools.cache
+def _date_redirections() -> list[cpython.ClassMethodRedirection]:
+    """Return the redirections for methods that were taken before the run, as in `default_factory=datetime.now`."""
+    return [cpython.ClassMethodRedirection(getattr(cls, name), method) for cls, name, method in _DATE_METHODS]
 
 
 def _wall_s(world: PatchedWorld) -> float:
@@ -82,8 +123,13 @@ def _set_zone(zone: str | None) -> str | None:
             del os.environ["TZ"]
         else:
             os.environ["TZ"] = zone
-        time.tzset()
+        _tzset()
     return before
+
+
+def _sleep_in_both_times(world: PatchedWorld, seconds: float) -> None:
+    _real_sleep(seconds)
+    world.loop.now_us += round(seconds * 1e6)
 
 
 def _sleep(world: PatchedWorld, seconds: float) -> None:

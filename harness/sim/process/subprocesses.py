@@ -51,6 +51,9 @@ class OsProcess(BaseProcess, Protocol):
     def send_signal(self, number: int) -> None:
         """Deliver a signal to this process soon."""
 
+    def prepare(self) -> None:
+        """Set up the modules of this new process; called in it."""
+
     def run_at_exit(self) -> None:
         """Call the functions registered with `atexit`, and flush open files."""
 
@@ -189,12 +192,12 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         environment = self.process.environment
         assert environment is not None, "set before the thread begins"
         environment.open_pipes()
+        cpython.register_main_thread()
         code: Any = 0
         try:
+            self.process.prepare()
             command.run()
-            for thread in threading.enumerate():
-                if thread is not threading.current_thread() and self._must_be_joined(thread):
-                    thread.join()
+            threads.join_others(self.process)
         except SystemExit as error:
             code = error.code
         except Crashed:
@@ -203,10 +206,6 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
             traceback.print_exc()
             code = 1
         self.exit(code)
-
-    def _must_be_joined(self, thread: Any) -> bool:
-        simulated = getattr(thread, "splitbrain_thread", None)
-        return simulated is not None and simulated.process is self.process and not thread.daemon
 
     def exit(self, code: Any) -> None:
         """End the child, which has called `sys.exit` or returned."""

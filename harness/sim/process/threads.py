@@ -21,14 +21,14 @@ from __future__ import annotations
 
 import _thread
 import asyncio
+import contextlib
 import contextvars
 import functools
 import logging
 import queue
 import sys
 import threading
-import types
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from splitbrain.harness.sim.kernel import cpython
@@ -145,6 +145,13 @@ class Threads:
         self.wake(thread)
         return thread
 
+    def start_now(self, body: Callable[[], Any]) -> None:
+        """Start a thread, and run it until it blocks; called by the event loop."""
+        thread = self.start(body)
+        assert thread.ready is not None, "set by `start`"
+        thread.ready.cancel()
+        thread.resume()
+
     def wake(self, thread: SimThread, delay_us: int | None = None) -> None:
         """Schedule the thread to resume after `delay_us`, by default after a short random delay."""
         if thread.ready is None and thread.alive:
@@ -228,6 +235,16 @@ def activate(threads: Threads | None) -> Threads | None:
     before, _Running.threads = _Running.threads, threads
     _Running.loop_thread = _get_ident()
     return before
+
+
+@contextlib.contextmanager
+def suspended() -> Iterator[None]:
+    """Count no thread as simulated for the length of the block."""
+    before, _Running.threads = _Running.threads, None
+    try:
+        yield
+    finally:
+        _Running.threads = before
 
 
 def simulated() -> Threads | None:
@@ -321,13 +338,18 @@ def make_rlock() -> Any:
     return _RLock() if simulated() is None else cpython.PyRLock()
 
 
-class SimpleQueue:
+class _SimpleQueueType(type):
+    def __instancecheck__(cls, instance: Any) -> bool:
+        return super().__instancecheck__(instance) or (
+            cls is SimpleQueue and isinstance(instance, REAL_SIMPLE_QUEUE)
+        )
+
+
+class SimpleQueue(cpython.PySimpleQueue, metaclass=_SimpleQueueType):  # type: ignore[misc]
     """A queue made of locks for a simulated thread, and the standard library's for others."""
 
-    def __new__(cls) -> Any:
-        return REAL_SIMPLE_QUEUE() if simulated() is None else cpython.PySimpleQueue()
-
-    __class_getitem__: Any = classmethod(types.GenericAlias)
+    def __new__(cls, *_args: Any, **_kwargs: Any) -> Any:
+        return REAL_SIMPLE_QUEUE() if cls is SimpleQueue and simulated() is None else super().__new__(cls)
 
 
 def start_thread(self: threading.Thread) -> None:
@@ -366,6 +388,15 @@ def join_thread(self: threading.Thread, timeout: float | None = None) -> None:
         _join(self, timeout)
     elif thread.done.acquire(timeout=NEVER if timeout is None else max(0.0, timeout)):
         thread.done.release()
+
+
+def join_others(process: BaseProcess) -> None:
+    """Wait for the threads of a process that Python waits for before it exits."""
+    for thread in threading.enumerate():
+        own: SimThread | None = getattr(thread, "splitbrain_thread", None)
+        is_awaited = not thread.daemon and thread not in cpython.pool_threads()
+        if own is not None and own.process is process and is_awaited:
+            thread.join()
 
 
 def is_thread_alive(self: threading.Thread) -> bool:

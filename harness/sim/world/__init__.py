@@ -35,8 +35,8 @@ import itertools
 import logging
 import sys
 import warnings
-from collections.abc import Callable, Coroutine, Iterator, Sequence
-from typing import Any, TypeVar
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+from typing import Any, NamedTuple, TypeVar
 
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.sim.isolation.environment import Environment, restoring_loggers
@@ -55,6 +55,7 @@ from splitbrain.harness.sim.patches import install
 from splitbrain.harness.sim.process.threads import Threads, simulated
 from splitbrain.harness.sim.world.host import Host, HostWorld, Program, SimProcess, current_process
 from splitbrain.harness.sim.world.loop import WorldLoop
+from splitbrain.harness.sim.world.program_loop import ProgramLoop
 from splitbrain.nemesis.target import ClockRule, CrashPoint, Damage, DiskRule, Ruleset
 
 T = TypeVar("T")
@@ -64,13 +65,33 @@ CLOCK_READS_MAX = 2_000_000  # in one instant, by all programs
 TEST = "test"
 
 
+class Crash(NamedTuple):
+    """An exception that a node did not handle.
+
+    Attributes:
+        is_fatal: whether it has ended the program, and not only one of its tasks, callbacks or threads.
+        follows_fault: whether any fault was injected before it.
+        follows_disk_fault: whether the node's disk had one.
+    """
+
+    host: str
+    error: BaseException
+    time_us: int
+    is_fatal: bool
+    follows_fault: bool
+    follows_disk_fault: bool
+
+
 class World(HostWorld):
     """All hosts of one run, and their network; a `nemesis.target.Target`.
 
     Attributes:
         uncaught: the errors that asyncio would have logged, each as (host, message).
+        crashes: the exceptions that nodes did not handle.
+        has_had_fault: whether the nemesis or the test has disturbed a host or the network.
         inline_executor: whether an executor's functions run at once in the loop, and not in simulated threads.
-        switch, memory: give each process its own modules and its own state of installed packages; set by `isolated`.
+        switch, memory: give each process its own modules and its own state of packages; set by `isolated`.
+        prepare_process: is called in each new process of a node, before its program.
         unsupported: the unsupported operations that were tried, each as (host, message), even if the error was caught.
         clocks_agree: whether no monotonic clock has ever drifted.
         checks: are called after each callback of a program.
@@ -86,6 +107,7 @@ class World(HostWorld):
         self.threads = Threads(self)
         self.switch: Switch | None = None
         self.memory: Memory | None = None
+        self.prepare_process: Callable[[], None] = lambda: None
         self.sockets: dict[int, Any] = {}  # by descriptor
         self.next_pid = itertools.count(FIRST_PID).__next__
         self.next_fd = itertools.count(FIRST_FD).__next__  # of sockets and open files
@@ -95,6 +117,8 @@ class World(HostWorld):
         self.hosts: dict[str, Host] = {}
         self.host_by_address: dict[str, Host] = {}
         self.uncaught: list[tuple[str, str]] = []
+        self.crashes: list[Crash] = []
+        self.has_had_fault = False
         self.unsupported: dict[tuple[str, str], None] = {}
         self.clocks_agree = True
         self.observer: Callable[[str, str], None] | None = None
@@ -130,6 +154,7 @@ class World(HostWorld):
         """
         process = self._test.process = SimProcess(self._test)
         process.modules, process.environment = self._outside.modules, self._outside.environment
+        process.rng = self._outside.rng
         loggers = restoring_loggers() if self.memory is None else contextlib.nullcontext()
         with collector_paused(), loggers, self.patched():
             try:
@@ -139,10 +164,11 @@ class World(HostWorld):
                 self.loop.limit(limit_s)
                 return process.context().run(self.loop.run_until_complete, test())
             finally:
+                self.loop.report_failed_tasks()
                 self._is_running, self.observer = False, None
                 for host in self.hosts.values():
                     host.kill()
-                with _silenced():
+                with silenced():
                     self.loop.close()
                     self.threads.close()
                     collect_young()
@@ -152,8 +178,24 @@ class World(HostWorld):
         """Patch the standard library for this world, for code that runs before `run`."""
         return install.installed(self, self.memory.unchanged if self.memory is not None else None)
 
+    def preparing(self) -> contextlib.AbstractContextManager[None]:
+        """Like `patched`, but only for clocks and randomness."""
+        return install.clocks_and_randomness(self)
+
     def current(self) -> SimProcess:
         return current_process.get(self._outside)
+
+    @property
+    def test_environment(self) -> Environment:
+        """The standard streams and log handlers of the test, inside `isolated`."""
+        assert self._outside.environment is not None, "set by `isolated`"
+        return self._outside.environment
+
+    def adopt_loop(self, blank: Any) -> None:
+        ProgramLoop.adopt(self.loop, blank, self.current())
+
+    def is_visible(self, task: asyncio.Task[Any]) -> bool:
+        return self.loop.is_visible(task)
 
     # -- faults -----------------------------------------------------------------------------------------------
 
@@ -167,6 +209,7 @@ class World(HostWorld):
         return None
 
     async def set_network(self, rules: Ruleset) -> None:
+        self.has_had_fault = True
         self.network.set_rules(rules)
 
     async def kill(self, node: str) -> None:
@@ -182,13 +225,16 @@ class World(HostWorld):
         self.hosts[node].resume()
 
     async def set_clock(self, node: str, rule: ClockRule) -> None:
+        self.has_had_fault = True
         self.hosts[node].clock.set_rule(rule)
         self.clocks_agree = self.clocks_agree and self.hosts[node].clock.rate == 1.0
 
     async def set_disk(self, node: str, rule: DiskRule) -> None:
+        self.has_had_fault = self.hosts[node].has_had_disk_fault = True
         self.hosts[node].files.set_rule(rule)
 
     async def damage_disk(self, node: str, damage: Damage) -> str:
+        self.has_had_fault = self.hosts[node].has_had_disk_fault = True
         return self.hosts[node].files.damage(damage)
 
     async def set_slowness(self, node: str, factor: float) -> None:
@@ -199,11 +245,13 @@ class World(HostWorld):
 
     def reset_connections(self, a: str, b: str) -> None:
         """Break all connections between two hosts; both ends see it at once."""
+        self.has_had_fault = True
         for endpoint in self._between(a, b):
             endpoint.reset(os_error(errno.ECONNRESET))
 
     def half_open(self, a: str, b: str) -> None:
         """Break the ends at `b` of all connections with `a`, which notices when it next sends."""
+        self.has_had_fault = True
         for endpoint in self._between(a, b):
             if endpoint.host == b:
                 endpoint.reset(os_error(errno.ECONNRESET))
@@ -251,22 +299,25 @@ class World(HostWorld):
         self._environment.enter()
 
     @contextlib.contextmanager
-    def isolated(self, scenario: Any = None) -> Iterator[None]:
+    def isolated(self, scenario: Any = None, shared: Iterable[Any] = ()) -> Iterator[None]:
         """Give each process, the test's too, its own modules and global state for the length of the block.
 
         Args:
             scenario: a function from which all programs of the run can be reached.
+            shared: objects that all processes share, wherever they are kept.
         """
-        self.switch = Switch()
-        self.switch.to(self._outside.modules)
-        self.memory = Memory(self.switch, scenario, lambda: simulated() is self.threads, install.patched)
+        self.switch = Switch(self._outside.modules)
+        self.memory = Memory(
+            self.switch, scenario, lambda: simulated() is self.threads, install.patched, shared
+        )
         self._outside.environment = self._environment = Environment.outside(self.memory)
+        argv, sys.argv = sys.argv, [*sys.argv]
         try:
             yield
         finally:
             self.switch_to(self._outside)
+            sys.argv = argv
             self.memory.close()
-            self.switch.back()
 
     def log(self, message: str, host: str | None = None) -> None:
         """Record an error that asyncio would log, by default for the current host."""
@@ -275,14 +326,20 @@ class World(HostWorld):
             self.uncaught.append((name, message))
         self.emit(name, message)
 
+    def record_crash(self, host: Host, error: BaseException, *, is_fatal: bool) -> None:
+        if self._is_running and host is not self._test and len(self.crashes) < UNCAUGHT_MAX:
+            faults = self.has_had_fault, host.has_had_disk_fault
+            self.crashes.append(Crash(host.name, error, self.loop.now_us, is_fatal, *faults))
+            self.has_had_fault = self.has_had_fault or is_fatal  # for the other nodes
+
     def emit(self, source: str, message: str) -> None:
         if self.observer is not None:
             self.observer(source, message)
 
 
 @contextlib.contextmanager
-def _silenced() -> Iterator[None]:
-    """Hide the output of dead programs, whose `finally` blocks run when Python frees them."""
+def silenced() -> Iterator[None]:
+    """Hide all output, such as that of dead programs, whose `finally` blocks run when Python frees them."""
     level, hook = logging.root.manager.disable, sys.unraisablehook
     logging.disable(logging.CRITICAL)
     sys.unraisablehook = lambda _: None

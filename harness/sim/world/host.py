@@ -51,6 +51,8 @@ HARMLESS = tuple(
 )
 
 current_process: contextvars.ContextVar[SimProcess] = contextvars.ContextVar("splitbrain_process")
+#: The `ProgramLoop` that a callback belongs to; None for the world's own loop.
+current_loop: contextvars.ContextVar[Any] = contextvars.ContextVar("splitbrain_loop", default=None)
 
 
 class HostWorld(PatchedWorld, Protocol):
@@ -63,6 +65,8 @@ class HostWorld(PatchedWorld, Protocol):
     checks: tuple[Callable[[], None], ...]
     clocks_agree: bool
     inline_executor: bool
+    has_had_fault: bool
+    prepare_process: Callable[[], None]
 
     def current(self) -> SimProcess:
         """Return the running process."""
@@ -73,16 +77,23 @@ class HostWorld(PatchedWorld, Protocol):
     def log(self, message: str, host: str | None = None) -> None:
         """Record an error that asyncio would log."""
 
+    def record_crash(self, host: Host, error: BaseException, *, is_fatal: bool) -> None:
+        """Record an exception that has ended a program, or one of its tasks, callbacks or threads."""
+
 
 def run_callback(handle: asyncio.Handle) -> None:
     """Run a callback; `sys.exit` in it ends its process, unless that is the test's."""
+    loop = cpython.context_of(handle).get(current_loop)
+    if loop is not None:
+        loop.run_own(handle)
+        return
     try:
         cpython.run_handle(handle)
     except SystemExit as error:
         process = cpython.context_of(handle).get(current_process)
         if process is None or process.files is None:
             raise
-        process.host.exit(process, error.code)
+        process.host.exit(process, error)
 
 
 class SimProcess(PatchedProcess):
@@ -106,15 +117,18 @@ class SimProcess(PatchedProcess):
         self.at_exit: list[Callable[[], object]] = []
         self.socket_timeout: float | None = None  # of new sockets
         self.uuid_state: dict[str, Any] = {}
+        self.rng = None
+        self.was_signalled = False  # by the test, so any exit code is expected
         self.exception_handler: Callable[..., Any] | None = None
         self.task_factory: Callable[..., Any] | None = None
 
     def enter(self) -> None:
         current_process.set(self)
+        current_loop.set(None)
 
     def context(self) -> contextvars.Context:
         context = contextvars.copy_context()
-        context.run(current_process.set, self)
+        context.run(self.enter)
         return context
 
     def after_disk(self, callback: Callable[..., object], *args: Any) -> None:
@@ -171,6 +185,9 @@ class SimProcess(PatchedProcess):
         has_default = self.handlers.get(number, signal.SIG_DFL) == signal.SIG_DFL
         return number not in HARMLESS and has_default and number not in self.loop_handlers
 
+    def prepare(self) -> None:
+        self.host.world.prepare_process()
+
     def run_at_exit(self) -> None:
         while self.at_exit:
             try:
@@ -193,6 +210,7 @@ class Host(NetHost):
         crash_point: the point at which the program is to die, once.
         held: whether its callbacks must pass `admit`.
         on_end: is called with the way in which an incarnation ended.
+        has_had_disk_fault: whether its disk was ever made to fail, or damaged.
         waited: how often a callback waited for a slow program.
     """
 
@@ -211,6 +229,7 @@ class Host(NetHost):
         self.held = False
         self.on_end: Callable[[str], None] = self.exits.append
         self.waited = 0
+        self.has_had_disk_fault = False
         self.ports = Ports()  # by number, or by the path of a Unix socket
         self.datagram_ports = Ports()
         self.process: SimProcess | None = None
@@ -266,7 +285,7 @@ class Host(NetHost):
         except NotSimulated:
             raise
         except Exception as error:  # noqa: BLE001 - as if the program had begun and raised
-            self._end(f"raised {error!r}")
+            self._crash(error)
         else:
             process.main.add_done_callback(self._exited)
 
@@ -276,23 +295,36 @@ class Host(NetHost):
             self.world.loop.fail(error)
         if self.process is not None:
             self.process.run_at_exit()
-        self._end("exited" if error is None else f"raised {error!r}")
+        if error is None:
+            self._end("exited")
+        else:
+            self._crash(error)
 
-    def exit(self, process: SimProcess, code: Any) -> None:
+    def _crash(self, error: BaseException) -> None:
+        if self.process is not None:
+            self.world.record_crash(self, error, is_fatal=True)
+        self._end(f"raised {error!r}")
+
+    def exit(self, process: SimProcess, error: SystemExit) -> None:
         """End a process that has called `sys.exit`."""
+        code = error.code
         if process is self.process:
+            if code not in (None, 0) and not process.was_signalled:
+                self.world.record_crash(self, error, is_fatal=True)
             self._end("exited" if code in (None, 0) else f"exited with {code!r}")
         elif process.child is not None:
             process.context().run(process.child.exit, code)
 
     def kill(self) -> None:
         """Kill the program and cut the power; only `storage` and the durable part of `files` remain."""
+        self.world.has_had_fault = True
         self._end("killed")
 
     def signal(self, number: int, process: SimProcess | None = None) -> None:
         """Send a signal to the program, or to one of its children; without a handler, SIGTERM ends it."""
         process = process or self.process
         if process is not None:
+            self.world.has_had_fault = process.was_signalled = True
             process.send_signal(number)
 
     def deliver_signal(self, process: SimProcess, number: int) -> None:
@@ -303,7 +335,7 @@ class Host(NetHost):
         handle = process.loop_handlers.get(number)
         handler = process.handlers.get(number, signal.SIG_DFL)
         if handle is not None:
-            cpython.call_directly(handle)
+            run_callback(handle)
         elif callable(handler):
             handler(number, None)
         elif process.is_fatal(number):
@@ -315,7 +347,7 @@ class Host(NetHost):
     def reached(self, point: CrashPoint) -> None:
         """Kill the program and raise `Crashed` if this is the armed crash point."""
         if self.crash_point == point and self.process is not None:
-            self.crash_point = None
+            self.crash_point, self.world.has_had_fault = None, True
             self._end(f"crashed {point}", self.files.end_us)
             raise Crashed(point)
 
@@ -345,7 +377,7 @@ class Host(NetHost):
     def pause(self) -> None:
         """Stop the program, like SIGSTOP."""
         if self.process is not None:
-            self.paused = self.held = True
+            self.paused = self.held = self.world.has_had_fault = True
 
     def resume(self) -> None:
         """Continue the program, like SIGCONT; its queued callbacks run in order."""
@@ -356,7 +388,7 @@ class Host(NetHost):
     def set_slowness(self, factor: float) -> None:
         """Make each callback take `factor` times as long; 1 is normal speed."""
         self._event_us = round(EVENT_US * (factor - 1.0)) if factor > 1.0 else 0
-        self.held = True
+        self.held = self.world.has_had_fault = True
         self._drain_in(0)
 
     def admit(self, process: SimProcess, handle: asyncio.Handle) -> bool:

@@ -15,7 +15,7 @@ import sys
 import weakref
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextvars import Context
+from contextvars import Context, copy_context
 from heapq import heappush
 from typing import Any
 
@@ -23,7 +23,6 @@ from splitbrain.harness.sim.fs.disk import SimFiles
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.delay_bounding import LATE_US, DelaySchedule
 from splitbrain.harness.sim.kernel.failures import Crashed
-from splitbrain.harness.sim.kernel.gc_control import collect_young
 from splitbrain.harness.sim.kernel.loop import (
     NEVER_US,
     US_PER_S,
@@ -37,10 +36,15 @@ from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net.loop import NetLoop
 from splitbrain.harness.sim.net.sockets import SimSocket, descriptor_of
 from splitbrain.harness.sim.process import subprocesses
-from splitbrain.harness.sim.world.host import HostWorld, current_process, run_callback
+from splitbrain.harness.sim.world.host import (
+    HostWorld,
+    SimProcess,
+    current_loop,
+    current_process,
+    run_callback,
+)
 
 POOL_THREADS = 32  # of the default executor, as asyncio on a large machine
-FAILED_TASKS_ARE_CYCLES = sys.version_info[:2] == (3, 12)  # so only the collector reports their exceptions
 
 
 class SimFuture(asyncio.Future[Any]):
@@ -54,6 +58,8 @@ class SimFuture(asyncio.Future[Any]):
 
 class SimTask(asyncio.Task[Any]):
     """A task whose hash is its serial number; asyncio itself keeps tasks in sets."""
+
+    splitbrain_process: SimProcess
 
     def __hash__(self) -> int:
         return _number(self)
@@ -72,7 +78,11 @@ def _number(future: Any) -> int:
 
 
 class WorldLoop(NetLoop):
-    """The one event loop that all processes of a world share."""
+    """The one event loop that all processes of a world share.
+
+    Attributes:
+        program_loops: the state of each loop that a program has created, see `program_loop`.
+    """
 
     _world: HostWorld
     slow_callback_duration = 0.1  # programs read it; no callback takes time
@@ -83,8 +93,11 @@ class WorldLoop(NetLoop):
         self._tie = world.streams.stream("loop").getrandbits
         self.next_number = itertools.count().__next__
         self._task_numbers = itertools.count(1)
-        self._host_of: weakref.WeakKeyDictionary[asyncio.Task[Any], str] = weakref.WeakKeyDictionary()
-        self._host_of_failed: dict[int, str] = {}  # by `id`: the collector clears weak references first
+        self._process_of: weakref.WeakKeyDictionary[asyncio.Task[Any], SimProcess] = (
+            weakref.WeakKeyDictionary()
+        )
+        self._hidden: list[asyncio.Task[Any]] = []
+        self.program_loops: dict[WorldLoop, Any] = {}
 
     def post(self, delay_us: int, callback: Callable[..., Any], *args: Any) -> None:
         """Like `SimLoop.post`, but events that are due at the same time run in a seeded random order."""
@@ -133,14 +146,39 @@ class WorldLoop(NetLoop):
     def call_soon(
         self, callback: Callable[..., Any], *args: Any, context: Context | None = None
     ) -> asyncio.Handle:
+        if context is not None and current_process not in context:
+            self._context_for(context)
         handle = asyncio.Handle(callback, args, self, context)
         self._ready.append((self.dispatch, (handle,)))
         return handle
 
+    def call_soon_threadsafe(
+        self, callback: Callable[..., Any], *args: Any, context: Context | None = None
+    ) -> asyncio.Handle:
+        """Like `call_soon`, since one thread runs at a time; the caller may be running another loop."""
+        context = copy_context() if context is None else context
+        if context.get(current_loop) is not None:
+            context = context.copy()
+            context.run(current_loop.set, None)
+        return self.call_soon(callback, *args, context=context)
+
+    def _context_for(self, context: Context | None) -> Context | None:
+        """Make a context that a program has supplied belong to its process."""
+        if context is not None and current_process not in context:
+            context.run(self._world.current().enter)
+        return context
+
+    def _owner(self) -> WorldLoop:
+        """Return the loop for new tasks and futures; the simulator's own parts know only the world's."""
+        return current_loop.get() or self
+
+    def _handle(self, callback: Callable[..., Any], args: tuple[Any, ...]) -> asyncio.Handle:
+        return asyncio.Handle(callback, args, self, self._context_for(None))
+
     def _call_at_us(
         self, when_us: int, callback: Callable[..., Any], args: tuple[Any, ...], context: Context | None
     ) -> asyncio.TimerHandle:
-        handle = asyncio.TimerHandle(when_us / US_PER_S, callback, args, self, context)
+        handle = asyncio.TimerHandle(when_us / US_PER_S, callback, args, self, self._context_for(context))
         if when_us >= NEVER_US:
             return handle
         true_us = when_us if self._world.clocks_agree else self._world.current().host.clock.true_us(when_us)
@@ -179,24 +217,35 @@ class WorldLoop(NetLoop):
         if isinstance(error, NotSimulated):
             self.fail(error)
             return
-        handler = self._world.current().exception_handler
+        process = self._process_in(context)
+        handler = process.exception_handler
+        if error is not None and (handler is None or isinstance(error, AssertionError)):
+            self._world.record_crash(process.host, error, is_fatal=False)
         if handler is None:
             self.default_exception_handler(context)
             return
         try:
-            handler(self, context)
+            process.context().run(handler, self._owner(), context)
         except Exception as raised:  # noqa: BLE001 - like asyncio, log it and continue
             self._world.log(f"Unhandled error in exception handler: {raised!r}")
 
     def default_exception_handler(self, context: dict[str, Any]) -> None:
         """Record the error for the report, and log it if the program has set up logging."""
         error = context.get("exception")
-        task: Any = context.get("task") or context.get("future")
-        owner = self._host_of.get(task, self._host_of_failed.get(id(task))) if task is not None else None
-        self._world.log(f"{context.get('message')}: {error!r}", owner)
+        self._world.log(f"{context.get('message')}: {error!r}", self._process_in(context).host.name)
         logger = logging.getLogger("asyncio")
         if logger.hasHandlers():
             logger.error(context.get("message"), exc_info=error or False)
+
+    def _process_in(self, context: dict[str, Any]) -> SimProcess:
+        """Return the process of the task or callback that an error report is about, or else the running one."""
+        task: Any = context.get("task") or context.get("future")
+        owner = self._process_of.get(task) if isinstance(task, asyncio.Task) else None
+        if owner is None and isinstance(task, SimTask):  # its weak references are gone when it is freed
+            owner = getattr(task, "splitbrain_process", None)
+        if owner is None and isinstance(handle := context.get("handle"), asyncio.Handle):
+            owner = cpython.context_of(handle).get(current_process)
+        return owner or self._world.current()
 
     def set_exception_handler(self, handler: Any) -> None:
         if handler is not None and not callable(handler):
@@ -208,15 +257,28 @@ class WorldLoop(NetLoop):
 
     # -- the end ----------------------------------------------------------------------------------------------
 
+    def report_failed_tasks(self) -> None:
+        """Report the exceptions of tasks that were never retrieved; asyncio would when it frees them."""
+        for task in [*self._process_of]:
+            if cpython.has_unreported_error(task) and not isinstance(error := task.exception(), SystemExit):
+                context = {
+                    "message": "Task exception was never retrieved",
+                    "exception": error,
+                    "future": task,
+                }
+                self._process_of[task].context().run(self.call_exception_handler, context)
+
+    def stop(self) -> None:
+        """End the program of a node, as `asyncio.run` would; called by the test, end the run."""
+        process = self._world.current()
+        if process.files is None:
+            self.fail(RuntimeError("Event loop stopped before Future completed."))
+        else:
+            self.call_soon(sys.exit)
+
     def close(self) -> None:
-        """Close the loop, after reporting the exceptions of tasks that were never retrieved."""
         if self._running:
             raise RuntimeError("Cannot close a running event loop")
-        failed = (task for task in self._tasks if cpython.has_unreported_error(task))
-        self._host_of_failed = {id(task): self._host_of[task] for task in failed}
-        self._tasks = [task for task in self._tasks if not task.done()]
-        if self._host_of_failed and FAILED_TASKS_ARE_CYCLES:
-            collect_young()
         super().close()
 
     def limit(self, seconds: float) -> None:
@@ -235,23 +297,37 @@ class WorldLoop(NetLoop):
         """Create a task of the running process; its default name does not depend on earlier runs."""
         if name is None:
             name = f"Task-{next(self._task_numbers)}"
-        factory = self._world.current().task_factory
+        factory, loop = self._world.current().task_factory, self._owner()
         if context is not None:
-            options["context"] = context
+            options["context"] = self._context_for(context)
         if factory is None:
-            task: asyncio.Task[Any] = SimTask(coro, loop=self, name=name, **options)
+            task: asyncio.Task[Any] = SimTask(coro, loop=loop, name=name, **options)
         else:
-            task = factory(self, coro, **options)
+            task = factory(loop, coro, **options)
             task.set_name(name)
         self._track(task)
-        self._host_of[task] = self._world.current().host.name
+        self._process_of[task] = self._world.current()
+        if isinstance(task, SimTask):
+            task.splitbrain_process = self._world.current()
         return task
 
+    def hide(self, task: asyncio.Task[Any]) -> None:
+        """Keep a task of the simulator out of `asyncio.all_tasks`."""
+        self._hidden.append(task)
+
+    def is_visible(self, task: asyncio.Task[Any]) -> bool:
+        """Whether the running process sees the task in `asyncio.all_tasks`."""
+        owner = self._process_of.get(task)
+        if owner is None and hasattr(task, "get_context"):  # made by calling `asyncio.Task`
+            owner = task.get_context().get(current_process)
+        return owner in (None, self._world.current()) and task not in self._hidden
+
     def create_future(self) -> asyncio.Future[Any]:
-        return SimFuture(loop=self)
+        return SimFuture(loop=self._owner())
 
     def _describe(self, task: asyncio.Task[Any]) -> str:
-        return f"on {self._host_of.get(task, '?')} {describe_task(task)}"
+        process = self._process_of.get(task)
+        return f"on {'?' if process is None else process.host.name} {describe_task(task)}"
 
     # -- executors, signals, pipes ----------------------------------------------------------------------------
 
@@ -287,13 +363,18 @@ class WorldLoop(NetLoop):
         else:
             settle()
 
-    call_soon_threadsafe = call_soon  # type: ignore[assignment]  # one thread runs at a time
+    async def shutdown_default_executor(self, timeout: float | None = None) -> None:  # noqa: ASYNC109, ARG002
+        """Let the threads of the default executor end once they are idle."""
+        process = self._world.current()
+        executor, process.executor = process.executor, None
+        if executor is not None:
+            executor.shutdown(wait=False)
 
     def set_default_executor(self, executor: Any) -> None:
         self._world.current().executor = executor
 
     def add_signal_handler(self, sig: int, callback: Callable[..., object], *args: Any) -> None:
-        self._world.current().loop_handlers[sig] = asyncio.Handle(callback, args, self)
+        self._world.current().loop_handlers[sig] = self._handle(callback, args)
 
     def remove_signal_handler(self, sig: int) -> bool:
         return self._world.current().loop_handlers.pop(sig, None) is not None
@@ -333,10 +414,10 @@ class WorldLoop(NetLoop):
         return sock  # type: ignore[no-any-return]
 
     def add_reader(self, fd: Any, callback: Callable[..., Any], *args: Any) -> None:
-        self._socket(fd).watch("readable", asyncio.Handle(callback, args, self))
+        self._socket(fd).watch("readable", self._handle(callback, args))
 
     def add_writer(self, fd: Any, callback: Callable[..., Any], *args: Any) -> None:
-        self._socket(fd).watch("writable", asyncio.Handle(callback, args, self))
+        self._socket(fd).watch("writable", self._handle(callback, args))
 
     def remove_reader(self, fd: Any) -> bool:
         return descriptor_of(fd) in self._world.sockets and self._socket(fd).watch("readable", None)

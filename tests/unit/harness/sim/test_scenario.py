@@ -45,12 +45,12 @@ def test_whatever_the_test_raises_is_a_failure(error):
     assert found.lines[0].startswith(f"the test failed: {type(error).__name__}")
 
 
-def test_a_program_that_exits_is_a_note_and_no_verdict():
+def test_a_program_that_exits_without_an_error_is_a_note_and_no_verdict():
     async def program(_host):
-        sys.exit(3)
+        sys.exit(0)
 
     found = ran(program, a_second)
-    assert (found.valid, found.notes) == ("valid", ("n1 exited with 3",))
+    assert (found.valid, found.notes) == ("valid", ("n1 exited",))
 
 
 def test_a_factory_that_exits_is_a_mistake():

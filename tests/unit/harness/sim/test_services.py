@@ -203,4 +203,4 @@ def test_a_client_of_a_function_that_raises_does_not_wait_for_ever():
         writer.close()
 
     ran = run(test, 1)
-    assert ran.error is None, "the client was told"
+    assert {check.name for check in ran.checks if check.valid != "valid"} == {"nodes"}, "the client was told"

@@ -1,27 +1,32 @@
 """The simulator keeps up with the standard library of the Python that runs these tests.
 
 A new method, argument or function of a replaced class or module fails a test here until it is simulated, rejected, or
-listed as left alone.
+listed as harmless with a reason.
 """
 
 # ruff: noqa: ASYNC240, DTZ002, DTZ005, DTZ011 - the simulated programs use the standard library as programs do
 
 import _thread
 import asyncio
+import contextlib
 import contextvars
 import datetime as dt
 import importlib
 import inspect
 import io
 import os
+import platform
+import resource
 import socket
 import sqlite3
 import subprocess
 import sys
 import threading
 import time
+import types
 import uuid
 from asyncio import selector_events
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -30,8 +35,13 @@ from splitbrain.harness import scenario as scenarios
 from splitbrain.harness.sim.kernel.loop import SimLoop, run
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net import sockets, transports
+from splitbrain.harness.sim.patches import asyncio as asyncio_patches
+from splitbrain.harness.sim.patches import catalogue, files, machine, optional, process
 from splitbrain.harness.sim.patches import install as patches
-from splitbrain.harness.sim.patches.process import UNSIMULATED
+from splitbrain.harness.sim.patches import random as random_patches
+from splitbrain.harness.sim.patches import socket as socket_patches
+from splitbrain.harness.sim.patches import time as time_patches
+from splitbrain.harness.sim.patches.base import original_of
 from splitbrain.harness.sim.process import subprocesses, threads
 from splitbrain.harness.sim.world import World
 from splitbrain.harness.sim.world.loop import WorldLoop
@@ -88,73 +98,85 @@ def test_a_replaced_class_has_every_public_method_and_argument(ours):
     assert {name: keywords for name, keywords in missing.items() if keywords} == {}
 
 
-#: Functions that are pure, are built on replaced ones, or act on the real process in the simulator too.
-LEFT_ALONE = {
-    "time": """
-        clock_getres clock_settime clock_settime_ns get_clock_info mktime pthread_getcpuclockid strptime tzset
-    """,
-    "random": """
-        getstate main seed setstate
-    """,
-    "uuid": """
-        getnode main uuid1 uuid3 uuid4 uuid5 uuid8
-    """,
-    "os": """
-        WCOREDUMP WEXITSTATUS WIFCONTINUED WIFEXITED WIFSIGNALED WIFSTOPPED WSTOPSIG WTERMSIG chroot closerange
-        confstr cpu_count ctermid device_encoding eventfd eventfd_read eventfd_write execl execle execlp execlpe
-        execv execve execvp execvpe fdopen fpathconf fsdecode fsencode fspath fwalk get_exec_path
-        get_terminal_size getegid getenv getenvb geteuid getgid getgrouplist getgroups getloadavg getlogin
-        getpgid getpgrp getppid getpriority getresgid getresuid getsid getuid grantpt initgroups lockf login_tty
-        major makedev makedirs memfd_create minor nice openpty pathconf pidfd_open popen posix_openpt
-        process_cpu_count ptsname putenv register_at_fork removedirs removexattr renames sched_get_priority_max
-        sched_get_priority_min sched_getaffinity sched_getparam sched_getscheduler sched_rr_get_interval
-        sched_setaffinity sched_setparam sched_setscheduler sched_yield setegid seteuid setgid setgroups setpgid
-        setpgrp setpriority setregid setresgid setresuid setreuid setsid setuid spawnl spawnle spawnlp spawnlpe
-        spawnv spawnve spawnvp spawnvpe splice strerror sysconf tcgetpgrp tcsetpgrp timerfd_gettime
-        timerfd_gettime_ns timerfd_settime timerfd_settime_ns times ttyname uname unlockpt unsetenv wait wait3
-        wait4 waitid waitpid waitstatus_to_exitcode walk
-    """,
-    "socket": """
-        CMSG_LEN CMSG_SPACE close create_server dup getprotobyname getservbyname getservbyport
-        has_dualstack_ipv6 htonl htons if_indextoname if_nameindex if_nametoindex inet_aton inet_ntoa inet_ntop
-        inet_pton ntohl ntohs recv_fds send_fds sethostname
-    """,
-    "select": "",
-    "signal": """
-        default_int_handler getitimer pidfd_send_signal pthread_sigmask set_wakeup_fd siginterrupt sigpending
-        strsignal valid_signals
-    """,
-    "threading": """
-        activeCount active_count concurrent_tee currentThread current_thread enumerate excepthook get_ident
-        get_native_id getprofile gettrace main_thread setprofile setprofile_all_threads settrace
-        settrace_all_threads stack_size synchronized_iterator
-    """,
-    "_thread": """
-        allocate allocate_lock daemon_threads_allowed exit exit_thread get_ident get_native_id interrupt_main
-        set_name stack_size start_new
-    """,
-}
+FAMILIES = (asyncio_patches, files, machine, process, random_patches, socket_patches, time_patches)
+PATCHED_MODULES = (
+    *catalogue.GUARDED, "asyncio", "atexit", "builtins", "datetime", "io", "mmap", "multiprocessing", "platform",
+    "queue", "selectors", "sqlite3", "ssl", "subprocess", "tempfile", "threading",
+)  # fmt: skip
+
+
+def is_written_in_c(value):
+    if isinstance(value, type):
+        is_immutable = value.__flags__ & 1 << 8
+        return is_immutable and not issubclass(value, BaseException | tuple)
+    return isinstance(value, types.BuiltinFunctionType)
+
+
+def unclassified(name):
+    """Return the public names of a module that can reach the machine, and that the simulator does not know."""
+    module = importlib.import_module(name)
+    in_c = {key for key, value in vars(module).items() if key[0] != "_" and is_written_in_c(value)}
+    listed = catalogue.harmless_names(name) | set(catalogue.REJECTED.get(name, "").split())
+    listed |= {key for key in in_c if f"{name}.{key}" in catalogue.PATCHED_INSIDE}
+    by_default = {patch.name for patch in catalogue.rejections(()) if patch.owner is module}
+    simulated = {patch.name for family in FAMILIES for patch in family.functions() if patch.owner is module}
+    originals = [original_of(patch) for family in FAMILIES for patch in family.functions()]
+    simulated |= {key for key in in_c if getattr(module, key) in originals}  # imported from another module
+    with World(seed=1).patched():
+        simulated |= {key for owner, key, _ in patches.patched() if owner is module} - by_default
+    return in_c - listed - simulated
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the lists are those of Linux")
-@pytest.mark.parametrize("name", LEFT_ALONE)
-def test_every_function_of_a_patched_module_is_replaced_or_known(name):
-    module = importlib.import_module(name)
-    functions = {
-        key: value for key, value in vars(module).items() if key[0] != "_" and inspect.isroutine(value)
+@pytest.mark.parametrize("name", PATCHED_MODULES)
+def test_every_public_name_is_simulated_rejected_or_harmless(name):
+    assert unclassified(name) == set()
+
+
+def test_the_list_of_patched_modules_is_complete():
+    for name in PATCHED_MODULES:
+        importlib.import_module(name)
+    owners = {patch.owner for patch in (*patches._functions(), *optional.loaded_patches())}
+    names = {owner.__name__ for owner in owners if inspect.ismodule(owner)}
+    assert {name for name in names if name in sys.stdlib_module_names and name[0] != "_"} <= {
+        *PATCHED_MODULES
     }
-    with World(seed=1).patched():
-        unchanged = {key for key, value in functions.items() if getattr(module, key) is value}
-    assert unchanged - set(LEFT_ALONE[name].split()) == set()
 
 
-def test_a_replaced_class_is_still_a_class():
+def test_a_function_of_a_new_python_is_noticed_and_rejected(monkeypatch):
+    monkeypatch.setattr(time, "new_clock", [].copy, raising=False)
+    assert unclassified("time") == {"new_clock"}
+    (patch,) = (patch for patch in catalogue.rejections(()) if patch.name == "new_clock")
+    with World(seed=1).patched(), pytest.raises(NotSimulated, match=r"time\.new_clock is not simulated"):
+        patch.value()
+
+
+def test_no_harmless_function_gives_another_result_later():
+    def results():
+        found = {}
+        for module in ("os", "resource", "time", "socket", "signal"):
+            for name in catalogue.harmless_names(module):
+                with contextlib.suppress(
+                    TypeError, OSError, AttributeError
+                ):  # it takes arguments, or is missing
+                    found[module, name] = getattr(importlib.import_module(module), name)()
+        return found
+
+    before = results()
+    time.sleep(0.02)
+    assert len(before) > 10
+    assert results() == before
+
+
+def test_a_patched_name_keeps_its_kind():
     with World(seed=1).patched():
         replaced = [(name, getattr(owner, name), original) for owner, name, original in patches.patched()]
     assert len(replaced) > 100
-    assert [
-        name for name, new, original in replaced if isinstance(original, type) != isinstance(new, type)
-    ] == []
+    kinds = (type, types.BuiltinFunctionType)
+    changed = [
+        name for name, new, old in replaced if any(isinstance(old, k) != isinstance(new, k) for k in kinds)
+    ]
+    assert set(changed) <= {"_generate_time_safe"}  # which is switched off
 
 
 # -- behavior --------------------------------------------------------------------------------------------------
@@ -388,16 +410,46 @@ def test_reloading_the_environment_shows_nothing_of_other_hosts(monkeypatch):
     assert on_hosts(program, "ab") == ["set", ""]
 
 
-@pytest.mark.parametrize(("module", "name"), UNSIMULATED)
-def test_what_would_act_on_the_real_machine_is_rejected(module, name):
-    owner = pytest.importorskip(module)
-    if not hasattr(owner, name):
-        pytest.skip("this Python does not have it")
+def test_what_would_act_on_the_real_machine_is_rejected():
+    async def test():
+        for module, name in listed:
+            with pytest.raises(NotSimulated, match=f"{name} is not simulated"):
+                getattr(module, name)(*[None] * 9)  # the real function would reject these arguments
+
+    modules = {
+        importlib.import_module(name): names for name, names in catalogue.REJECTED.items() if find_spec(name)
+    }
+    listed = [
+        (module, name) for module, names in modules.items() for name in names.split() if hasattr(module, name)
+    ]
+    assert len(listed) > 40
+    World(seed=1).run(test)
+
+
+def test_a_host_sees_its_own_machine():
+    async def program(sim, name):
+        await asyncio.sleep(5)
+        clocks = os.times().elapsed, resource.getrusage(resource.RUSAGE_SELF).ru_utime
+        return (
+            os.uname().nodename,
+            platform.node(),
+            clocks,
+            socket.if_nametoindex("eth0"),
+            platform.architecture(),
+        )
+
+    assert on_hosts(program, "ab") == [(name, name, (5, 5), 2, platform.architecture()) for name in "ab"]
+    assert platform.node() == socket.gethostname()
+
+
+def test_a_socket_class_from_before_the_run_is_rejected():
+    class Socket(socket.socket):
+        pass
 
     async def test():
-        getattr(owner, name)(None, None, None, None, None)  # the real function would reject these arguments
+        Socket()
 
-    with pytest.raises(NotSimulated, match=f"{module}.{name} is not simulated"):
+    with pytest.raises(NotSimulated, match="would use the real network"):
         World(seed=1).run(test)
 
 

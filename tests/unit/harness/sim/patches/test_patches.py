@@ -133,7 +133,7 @@ def test_everything_is_as_it_was():
         (lambda: select.epoll(), r"select\.epoll waits"),  # noqa: PLW0108 - likewise
         (lambda: selectors.DefaultSelector().select(0), "selectors waits"),
         (lambda: selectors.PollSelector().select(0), "selectors waits"),
-        (lambda: asyncio.new_event_loop(), "a second event loop"),  # noqa: PLW0108 - likewise
+        (type("Custom", (asyncio.SelectorEventLoop,), {}), "would use the real clock and network"),
     ],
 )
 def test_what_leads_out_is_refused(what, says):

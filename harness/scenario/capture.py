@@ -1,0 +1,154 @@
+"""The standard streams and the log records of a run's processes.
+
+What a node prints or logs reaches the test's streams and the handlers of the test's root logger, as it would if both
+ran in one process. So `capsys` and `caplog` see it. If the run is observed, it is also recorded as events, and nothing
+reaches the terminal.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import contextvars
+import io
+import logging
+import sys
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from splitbrain.harness.scenario.observer import TEXT_MAX, ScenarioObserver
+from splitbrain.harness.sim.world import TEST, World
+
+_NAMES = ("<stdin>", "<stdout>", "<stderr>")
+#: The output of a handler is not recorded a second time.
+_is_logging = contextvars.ContextVar("splitbrain_is_logging", default=False)
+
+
+class Capture:
+    """Routes the output of one run; `observer` is None if the output is shown."""
+
+    def __init__(self, world: World, observer: ScenarioObserver | None) -> None:
+        self._world = world
+        self._observer = observer
+
+    @contextlib.contextmanager
+    def installed(self) -> Iterator[None]:
+        """Capture for the length of the block, which `World.isolated` must be inside."""
+        streams, handlers = (sys.stdin, sys.stdout, sys.stderr), logging.root.handlers
+        call_handlers = logging.Logger.callHandlers
+        logging.Logger.callHandlers = self._intercepting(call_handlers)  # type: ignore[method-assign]
+        logging.root.handlers = [*handlers]
+        if self._observer is not None:
+            logging.root.handlers = [handler for handler in handlers if not _is_shown(handler)]
+            sys.stdout, sys.stderr = self._output(1), self._output(2)
+        try:
+            yield
+        finally:
+            logging.Logger.callHandlers = call_handlers  # type: ignore[method-assign]
+            (sys.stdin, sys.stdout, sys.stderr), logging.root.handlers = streams, handlers
+
+    def open_streams(self) -> None:
+        """Give the running process standard streams of its own. Its input is empty, except for a debugger."""
+        is_debuggable = self._observer is None and getattr(sys.stdin, "isatty", bool)()
+        if not is_debuggable:
+            sys.stdin = _text(_Input(), "r")
+        sys.stdout, sys.stderr = self._output(1), self._output(2)
+
+    def _output(self, fd: int) -> io.TextIOWrapper[Any]:
+        partial_line = ""
+
+        def write(text: str) -> None:
+            nonlocal partial_line
+            source = self._world.current().host.name
+            if source != TEST:
+                stream = self._world.test_environment.streams[fd]
+                if not isinstance(getattr(stream, "buffer", None), _Output):
+                    stream.write(text)
+            if self._observer is not None and not _is_logging.get():
+                *lines, rest = (partial_line + text).split("\n")
+                partial_line = rest[: 2 * TEXT_MAX]
+                for line in filter(str.strip, lines):
+                    self._observer.emit(source, f"prints: {line.rstrip()}")
+
+        return _text(_Output(fd, write), "w")
+
+    def _intercepting(self, real: Callable[..., None]) -> Callable[..., None]:
+        """Wrap `Logger.callHandlers`, to also pass on each record that reaches the root logger."""
+
+        def call(logger: logging.Logger, record: logging.LogRecord) -> None:
+            host = self._world.current().host
+            error = record.exc_info[1] if isinstance(record.exc_info, tuple) else None
+            if isinstance(error, AssertionError):  # a framework has caught it in a request handler
+                self._world.record_crash(host, error, is_fatal=False)
+            if not _reaches_root(logger):
+                real(logger, record)
+                return
+            if self._observer is not None:
+                self._observer.emit(host.name, f"logs {record.levelname}: {_message_of(record)}")
+            of_test = self._world.test_environment.log_handlers if host.name != TEST else []
+            token = _is_logging.set(True)
+            try:
+                for handler in of_test:
+                    if record.levelno >= handler.level:
+                        handler.handle(record)
+                if not of_test or logger.hasHandlers():
+                    real(logger, record)
+            finally:
+                _is_logging.reset(token)
+
+        return call
+
+
+class _Output(io.BufferedIOBase):
+    """The binary layer of standard output or standard error."""
+
+    def __init__(self, fd: int, on_text: Callable[[str], None]) -> None:
+        self.name, self.mode = _NAMES[fd], "wb"
+        self._fd, self._on_text = fd, on_text
+
+    def writable(self) -> bool:
+        return True
+
+    def fileno(self) -> int:
+        return self._fd
+
+    def write(self, data: Any, /) -> int:
+        self._on_text(str(data, "utf-8", "replace"))
+        return memoryview(data).nbytes
+
+
+class _Input(io.BytesIO):
+    """The binary layer of an empty standard input."""
+
+    name, mode = _NAMES[0], "rb"
+
+    def fileno(self) -> int:
+        return 0
+
+
+def _text(buffer: Any, mode: str) -> io.TextIOWrapper[Any]:
+    stream = io.TextIOWrapper(buffer, "utf-8", "backslashreplace", write_through=True)
+    stream.mode = mode  # type: ignore[misc]
+    return stream
+
+
+def _is_shown(handler: logging.Handler) -> bool:
+    """Whether a handler writes to the terminal, or to pytest's report."""
+    terminal = (sys.stdout, sys.stderr, sys.__stdout__, sys.__stderr__)
+    is_pytests = type(handler).__module__.startswith("_pytest")
+    return is_pytests or (isinstance(handler, logging.StreamHandler) and handler.stream in terminal)
+
+
+def _reaches_root(logger: logging.Logger | None) -> bool:
+    while logger is not None and logger is not logging.root:
+        logger = logger.parent if logger.propagate else None
+    return logger is not None
+
+
+def _message_of(record: logging.LogRecord) -> str:
+    try:
+        message = record.getMessage()
+        if record.exc_info and record.exc_info[1] is not None:
+            message += f" ({record.exc_info[1]!r})"
+    except Exception as error:  # noqa: BLE001 - a bad log call does not fail the run
+        message = f"{record.msg} (cannot be formatted: {error})"
+    return " ".join(message.split())

@@ -1,0 +1,176 @@
+"""Prepare the processes of a run: the user's modules, the test's fixtures, and the patches that the test makes."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import logging
+import types
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager
+from typing import Any
+
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.sim.isolation import import_effects, overrides
+from splitbrain.harness.sim.isolation.memory import Memory
+from splitbrain.harness.sim.kernel import cpython
+from splitbrain.harness.sim.patches.base import Active
+from splitbrain.harness.sim.world import TEST, World, silenced
+
+TARGETS_MAX = 10_000
+TRIAL = "<trial>"  # the host of `run_trials`
+
+
+class Fixtures:
+    """What a test runner sets up around each run; a scenario may have one as its attribute `fixtures`.
+
+    Attributes:
+        shared: values that outlive a run, and that all processes share.
+    """
+
+    shared: Sequence[Any] = ()
+
+    def set_up(self) -> None:
+        """Set up before the world runs."""
+
+    def tear_down(self) -> None:
+        """Undo `set_up`, even if that has failed."""
+
+    def around_test(self) -> AbstractAsyncContextManager[None]:
+        """Set up and tear down what needs the event loop."""
+        return contextlib.nullcontext()
+
+
+def fixtures_of(scenario: Any) -> Fixtures:
+    """Return the fixtures of a scenario; those of a plain function do nothing."""
+    fixtures = getattr(scenario, "fixtures", None)
+    return fixtures if isinstance(fixtures, Fixtures) else _NO_FIXTURES
+
+
+_NO_FIXTURES = Fixtures()
+
+
+def needs_trials(world: World) -> bool:
+    """Whether the world uses a module that `run_trials` has not seen."""
+    return import_effects.needs_trials(_memory_of(world).user_modules())
+
+
+def run_trials(world: World) -> None:
+    """Use up the world to find the statements of the user's modules that depend on the process."""
+
+    @contextlib.contextmanager
+    def recording() -> Iterator[list[str]]:
+        uses: list[str] = []
+        sockets, handlers = len(world.sockets), len(logging.root.handlers)
+        Active.on_call = uses.append
+        try:
+            yield uses
+        finally:
+            Active.on_call = None
+            uses += ["socket"] * (len(world.sockets) != sockets) + ["log"] * (
+                len(logging.root.handlers) != handlers
+            )
+
+    async def program() -> None:
+        import_effects.run_trials(_memory_of(world).user_modules(), recording)
+
+    world.host(TRIAL, program)
+    world.observer = None
+    with silenced(), contextlib.suppress(ConfigError):
+        world.run(lambda: asyncio.sleep(0.001))
+
+
+class Setup:
+    """The preparation of one run, inside `World.isolated`."""
+
+    def __init__(self, world: World, fixtures: Fixtures) -> None:
+        self._world, self._fixtures = world, fixtures
+        self._memory = _memory_of(world)
+        self._effects = import_effects.ImportEffects(self._memory.user_modules())
+        self._has_started_nodes = False
+        self._early_targets: list[Any] = []  # patched before the first node started
+        self._late_targets: list[Any] = []
+
+    @contextlib.contextmanager
+    def done(self) -> Iterator[None]:
+        """Prepare the test's process, and each node's when it starts; tear the fixtures down after the block."""
+        world = self._world
+        with world.patched() if self._effects.uses_process else contextlib.nullcontext():
+            self._effects.apply_to_test()
+        world.prepare_process = self._prepare_node
+        if self._fixtures is _NO_FIXTURES:
+            with overrides.watching_tools(self._override):
+                yield
+            return
+        with overrides.watching_tools(self._override):
+            try:
+                with world.preparing():
+                    self._fixtures.set_up()
+                yield
+            finally:
+                with world.preparing():
+                    self._fixtures.tear_down()
+
+    def note_test(self, test: Callable[..., Any]) -> None:
+        """Let the assignments in the source of this test reach all processes."""
+        while isinstance(inner := getattr(test, "func", None), types.FunctionType | types.MethodType):
+            test = inner
+        if (code := getattr(inspect.unwrap(test), "__code__", None)) is not None:
+            self._memory.names_set_by_test = overrides.assigned_names(code)
+
+    def is_complete(self) -> bool:
+        """Whether the run has used no module that needed a preparation and did not get it."""
+        return self._effects.covers(self._memory.user_modules())
+
+    def check_patches(self) -> None:
+        """Raise `ConfigError` if a patch of the test has not reached the nodes."""
+        if not self._has_started_nodes:
+            return
+        assert self._world.switch is not None, "set with the memory"
+        for target in (*self._early_targets, *self._late_targets):
+            name = (
+                target.__name__ if isinstance(target, types.ModuleType) else getattr(target, "__module__", "")
+            )
+            if self._world.switch.is_own(str(name)):
+                raise ConfigError(
+                    f"the test has patched {name}, but each node imports its own copy, without the patch; remove "
+                    "sim.isolate, or patch it in the node's program"
+                )
+        if (statement := self._effects.lost_patch(self._early_targets, self._late_targets)) is not None:
+            raise ConfigError(
+                f"a patch does not reach the nodes: each makes the patched object again, by {statement}, since it "
+                "depends on the process; patch the module's variable or the object's class instead"
+            )
+
+    def _prepare_node(self) -> None:
+        assert self._world.switch is not None, "set with the memory"
+        self._has_started_nodes = True
+        self._effects.apply_to_node(self._world.switch.isolated)
+
+    @contextlib.contextmanager
+    def _override(self, targets: list[Any]) -> Iterator[None]:
+        """Make a change by the test in all processes."""
+        if self._world.current().host.name != TEST:
+            yield
+            return
+        variables = dict(cpython.environ_data()) if self._has_started_nodes else None
+        with self._memory.in_all_processes():
+            yield
+        known = self._late_targets if self._has_started_nodes else self._early_targets
+        known += targets if len(known) < TARGETS_MAX else []
+        if variables is not None and variables != cpython.environ_data():
+            self._share_environment(variables, cpython.environ_data())
+
+    def _share_environment(self, before: dict[bytes, bytes], after: dict[bytes, bytes]) -> None:
+        for host in self._world.hosts.values():
+            if host.name != TEST and host.process is not None and host.process.environment is not None:
+                variables = host.process.environment.environ
+                for name in before.keys() - after.keys():
+                    variables.pop(name, None)
+                variables.update((name, value) for name, value in after.items() if before.get(name) != value)
+
+
+def _memory_of(world: World) -> Memory:
+    assert world.memory is not None, "inside `World.isolated`"
+    return world.memory

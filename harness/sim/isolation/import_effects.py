@@ -1,0 +1,291 @@
+"""Repeat, in each process, those statements of the user's modules whose results depend on the process.
+
+Theory of operation
+    A module is loaded once, outside the simulation. Most of it is the same in every process, but not this:
+
+        NODE_ID = uuid.uuid4()          # uses the process: each draws its own, from the seed
+        NAME = f"node-{NODE_ID}"        # reads a variable that has changed
+        class Refused(Exception): ...   # neither, so it stays the same class everywhere
+
+    `run_trials` executes each statement that has a call once more, in a world that is thrown away, and notes whether it
+    reaches a patch of the standard library or reads the environment. Each process starts by executing the statements
+    that do, and then those that read what has changed. `memory` keeps the results apart.
+
+Rules of this module
+    1. A statement that only reads environment variables is repeated only in a process in which they differ.
+    2. A variable that the test has assigned keeps that value, and an object that is made again gets the attributes or
+       items that the test has set on it. A patch that would be lost is reported.
+    3. A statement that raises an exception in its trial, as a second registration may, is not repeated.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import sys
+import types
+import weakref
+from asyncio import AbstractEventLoop
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import dataclass, field
+from typing import Any
+
+from splitbrain.harness.sim.isolation.global_state import MISSING, GlobalState, is_constant
+from splitbrain.harness.sim.isolation.modules import file_of, is_user_module
+from splitbrain.harness.sim.isolation.statements import Statement, Variable, statements_of
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
+
+ALL_VARIABLES = "*"
+_IGNORED_VARIABLES = ("PYTEST_CURRENT_TEST", "TZ")
+
+
+@dataclass(slots=True)
+class _Analysis:
+    """The results for one module.
+
+    Attributes:
+        using_process: the statements that every process repeats.
+        using_environment: the names of the environment variables that each of the others reads.
+    """
+
+    statements: list[Statement]
+    is_complete: bool
+    using_process: set[Statement] = field(default_factory=set)
+    using_environment: dict[Statement, set[str]] = field(default_factory=dict)
+
+
+_analyses: dict[types.ModuleType, _Analysis] = {}
+_as_imported: weakref.WeakKeyDictionary[types.ModuleType, dict[str, Any]] = weakref.WeakKeyDictionary()
+_looked_at: set[str] = set()
+
+
+def _analysis_of(module: types.ModuleType) -> _Analysis:
+    if module not in _analyses:
+        statements = statements_of(module)
+        _analyses[module] = _Analysis(statements, not any(one.may_use_process for one in statements))
+    return _analyses[module]
+
+
+def remember_imports(importing: str) -> None:
+    """Note the variables of the user's modules, before fixtures can replace them; `importing` is still loading."""
+    for name in sys.modules.keys() - _looked_at - {importing}:
+        module = sys.modules.get(name)
+        if type(module) is types.ModuleType and is_user_module(name, file_of(module)):
+            if getattr(module.__spec__, "_initializing", False):
+                continue
+            _as_imported[module] = dict(vars(module))
+        _looked_at.add(name)
+
+
+def not_from_imports(objects: Iterable[Any]) -> list[Any]:
+    """Return those objects that were no variable of a user's module when `remember_imports` saw it."""
+    remaining = {id(obj): obj for obj in objects if not is_constant(obj)}
+    for variables in _as_imported.values() if remaining else ():
+        for key in remaining.keys() & map(id, variables.values()):
+            del remaining[key]
+    return [*remaining.values()]
+
+
+def needs_trials(modules: Iterable[types.ModuleType]) -> bool:
+    """Whether `run_trials` has yet to see one of these modules."""
+    return not all(_analysis_of(module).is_complete for module in modules)
+
+
+def run_trials(
+    modules: Iterable[types.ModuleType], recording: Callable[[], AbstractContextManager[list[str]]]
+) -> None:
+    """Find the statements that use the process; `recording` yields a list that collects its uses."""
+    for module in modules:
+        analysis = _analysis_of(module)
+        if analysis.is_complete:
+            continue
+        analysis.is_complete = True
+        variables = dict(vars(module))
+        for statement in analysis.statements:
+            if not statement.may_use_process:
+                continue
+            with recording() as uses, _recording_environment() as names:
+                try:
+                    results = _execute(statement, variables)
+                except (Exception, SystemExit):  # noqa: BLE001, S112 - rule 3
+                    continue
+            has_loop = any(isinstance(results.get(name), AbstractEventLoop) for name in statement.writes)
+            if uses or has_loop or statement.mentions("argv"):
+                analysis.using_process.add(statement)
+            elif names:
+                analysis.using_environment[statement] = names
+
+
+def _execute(statement: Statement, variables: dict[str, Any]) -> dict[str, Any]:
+    """Execute a statement with these globals; return the namespace that has its results."""
+    namespace = variables if statement.class_name is None else dict(vars(variables[statement.class_name]))
+    exec(statement.code, variables, namespace)  # noqa: S102 - as its import did
+    return namespace
+
+
+@contextlib.contextmanager
+def _recording_environment() -> Iterator[set[str]]:
+    names: set[str] = set()
+    cls: Any = type(os.environ)
+    get, iterate = cls.__getitem__, cls.__iter__
+
+    def get_recorded(environ: Any, name: Any) -> Any:
+        names.add(os.fsdecode(name))
+        return get(environ, name)
+
+    def iterate_recorded(environ: Any) -> Any:
+        names.add(ALL_VARIABLES)
+        return iterate(environ)
+
+    cls.__getitem__, cls.__iter__ = get_recorded, iterate_recorded
+    try:
+        yield names
+    finally:
+        cls.__getitem__, cls.__iter__ = get, iterate
+
+
+class ImportEffects:
+    """Repeats statements for the processes of one run; create it before anything has changed the environment."""
+
+    def __init__(self, modules: Sequence[types.ModuleType]) -> None:
+        self._analyses = {module: _analysis_of(module) for module in modules}
+        self.uses_process = any(analysis.using_process for analysis in self._analyses.values())
+        self._uses_environment = any(analysis.using_environment for analysis in self._analyses.values())
+        self._environment = dict(os.environ) if self._uses_environment else {}
+        self._variables = {
+            module: _as_imported.get(module) for module in modules
+        }  # without the test's patches
+        self._contents: dict[int, tuple[Any, dict[Any, Any]]] = {}  # of their values, by `id`
+        self._replaced: dict[int, tuple[Any, Statement]] = {}
+
+    def covers(self, modules: Iterable[types.ModuleType]) -> bool:
+        """Whether it has repeated all that is necessary for these modules, which the run has turned out to use."""
+        others = (_analysis_of(module) for module in modules if module not in self._analyses)
+        return all(
+            other.is_complete and not (other.using_process or other.using_environment) for other in others
+        )
+
+    def apply_to_test(self) -> None:
+        """Repeat the statements in the test's process, before its fixtures are set up."""
+        kept = self._apply(self._seeds(())) if self.uses_process else {}
+        self._replaced.clear()
+        for module in self._analyses:
+            variables = self._variables[module] = dict(vars(module))
+            variables.update((name, MISSING) for owner, name in kept if owner == module.__name__)
+            if self.uses_process or self._uses_environment:
+                values = (value for value in variables.values() if not is_constant(value))
+                self._contents |= {id(value): (value, dict(_contents_of(value))) for value in values}
+
+    def apply_to_node(self, isolated: Collection[str]) -> None:
+        """Repeat the statements in a new process, and the imports of the packages that it loads for itself."""
+        if self.uses_process or self._uses_environment or isolated:
+            self._apply(self._seeds(isolated))
+
+    def _seeds(self, isolated: Collection[str]) -> set[Statement]:
+        seeds: set[Statement] = set()
+        differing = (
+            {name for name, _ in self._environment.items() ^ os.environ.items()}
+            if self._environment
+            else set()
+        )
+        differing.difference_update(_IGNORED_VARIABLES)
+        differing |= {ALL_VARIABLES} if differing else set()
+        for analysis in self._analyses.values():
+            seeds |= analysis.using_process
+            seeds |= {
+                statement for statement, names in analysis.using_environment.items() if names & differing
+            }
+            if isolated:
+                seeds |= {
+                    one for one in analysis.statements if not one.imported_packages.isdisjoint(isolated)
+                }
+        return seeds
+
+    def _apply(self, seeds: set[Statement]) -> set[Variable]:
+        """Execute the seeds and what depends on them; return the variables that kept the test's values."""
+        changed: set[Variable] = set()
+        kept: set[Variable] = set()
+        for module, analysis in self._analyses.items() if seeds else ():
+            name = module.__name__
+            filled = {
+                variable
+                for seed in seeds
+                if seed.module is module and not seed.writes
+                for variable in seed.reads
+            }
+            for statement in analysis.statements:
+                written = {(name, variable) for variable in statement.writes if statement.class_name is None}
+                is_refilled = not filled.isdisjoint(written) and statement.is_empty_container
+                if (
+                    statement in seeds
+                    or is_refilled
+                    or (changed and not changed.isdisjoint(statement.reads | written))
+                ):
+                    self._repeat(statement, changed, kept)
+        return kept
+
+    def _repeat(self, statement: Statement, changed: set[Variable], kept: set[Variable]) -> None:
+        module, variables = statement.module, vars(statement.module)
+        before, unpatched = dict(variables), self._variables[module] or {}
+        try:
+            results = _execute(statement, variables)
+        except NotSimulated:
+            raise
+        except Exception as error:
+            error.add_note(
+                f"{statement} is executed again by each process, because its result depends on the process"
+            )
+            raise
+        if statement.class_name is not None:
+            cls = variables[statement.class_name]
+            for name in statement.writes & vars(cls).keys():
+                with contextlib.suppress(AttributeError):  # a member of an enum
+                    setattr(cls, name, results[name])
+            return
+        for name, new in [*variables.items()]:
+            old, variable = before.get(name, MISSING), (module.__name__, name)
+            if new is old or (type(new) is type(old) and is_constant(new) and new == old):
+                continue
+            if variable not in changed and old is not MISSING and unpatched.get(name, old) is not old:
+                variables[name] = old
+                kept.add(variable)
+                continue
+            changed.add(variable)
+            self._take_over(old, new, statement)
+
+    def _take_over(self, old: Any, new: Any, statement: Statement) -> None:
+        """Give a new object what the test has set on the one that it replaces."""
+        if isinstance(old, logging.Handler):
+            for logger in (logging.root, *logging.Logger.manager.loggerDict.values()):
+                if old in getattr(logger, "handlers", ()):
+                    logger.handlers.remove(old)  # type: ignore[union-attr]
+        if id(old) in self._contents and type(new) is type(old):
+            _, unpatched = self._contents[id(old)]
+            current = _contents_of(old).items()
+            _contents_of(new).update(
+                (key, value) for key, value in current if unpatched.get(key, MISSING) is not value
+            )
+        if not is_constant(old):
+            self._replaced.setdefault(id(old), (old, statement))
+
+    def lost_patch(self, early: Sequence[Any], late: Sequence[Any]) -> Statement | None:
+        """Return a statement whose repetition has lost a patch, given the objects patched before and after it."""
+        for old, statement in self._replaced.values() if early or late else ():
+            reachable = GlobalState()
+            reachable.walk([old])
+            if any(map(reachable.has_seen, (*late, *(target for target in early if target is not old)))):
+                return statement
+        return None
+
+
+def _contents_of(obj: Any) -> dict[Any, Any]:
+    """Return the items of a dictionary or the attributes of an object, to be changed in place."""
+    if issubclass(type(obj), dict):
+        return obj  # type: ignore[no-any-return]
+    try:
+        attributes = object.__getattribute__(obj, "__dict__")
+    except AttributeError:
+        return {}
+    return attributes if type(attributes) is dict else {}

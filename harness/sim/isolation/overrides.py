@@ -1,0 +1,82 @@
+"""Notice when the test overrides something, so that the change can be made in all processes.
+
+A process starts with the state that the test had when the first host started. Later changes by the test stay in its
+own process, as those of a library that it calls must. Two kinds of change are meant for the program, and reach it:
+those made with a tool for patching, and assignments that stand in the test's own source.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dis
+import functools
+import sys
+import types
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
+from typing import Any
+
+#: By module and class: the methods that patch or undo a patch.
+TOOLS = {
+    ("_pytest.monkeypatch", "MonkeyPatch"): ("setattr", "delattr", "setitem", "delitem", "undo"),
+    ("unittest.mock", "_patch"): ("__enter__", "__exit__"),
+    ("unittest.mock", "_patch_dict"): ("_patch_dict", "_unpatch_dict"),
+    ("logging", "Logger"): ("setLevel", "addHandler", "removeHandler"),
+}
+Override = Callable[[list[Any]], AbstractContextManager[None]]
+
+
+@contextlib.contextmanager
+def watching_tools(override: Override) -> Iterator[None]:
+    """Run each call of a tool inside `override(targets)`; by its end the list has the object that was patched."""
+    originals = [
+        (cls, name, vars(cls)[name])
+        for (module, class_name), names in TOOLS.items()
+        if (cls := getattr(sys.modules.get(module), class_name, None)) is not None
+        for name in names
+        if name in vars(cls)
+    ]
+    for cls, name, method in originals:
+        setattr(cls, name, _watched(method, override))
+    try:
+        yield
+    finally:
+        for cls, name, method in originals:
+            setattr(cls, name, method)
+
+
+def _watched(method: Callable[..., Any], override: Override) -> Callable[..., Any]:
+    def call(tool: Any, *args: Any, **kwargs: Any) -> Any:
+        __tracebackhide__ = True
+        targets: list[Any] = []
+        with override(targets):
+            result = method(tool, *args, **kwargs)
+            targets += _targets_of(tool)
+            return result
+
+    return call
+
+
+def _targets_of(tool: Any) -> list[Any]:
+    """Return the objects that a tool has patched last."""
+    variables = vars(tool)
+    undo_logs = (variables.get(name) for name in ("_setattr", "_setitem"))
+    return [log[-1][0] for log in undo_logs if log] + [
+        variables[name] for name in ("target", "in_dict") if name in variables
+    ]
+
+
+@functools.lru_cache(maxsize=256)
+def assigned_names(code: types.CodeType) -> frozenset[Any]:
+    """Return the attributes and constant keys that a function assigns: ``a`` of ``x.a = 1`` and of ``x["a"] = 1``."""
+    names: set[Any] = set()
+    previous = None
+    for instruction in dis.get_instructions(code):
+        if instruction.opname in ("STORE_ATTR", "DELETE_ATTR"):
+            names.add(instruction.argval)
+        elif (
+            instruction.opname == "STORE_SUBSCR" and previous is not None and previous.opname == "LOAD_CONST"
+        ):
+            names.add(previous.argval)
+        previous = instruction
+    return frozenset(names)

@@ -1,0 +1,156 @@
+"""Set up a test's function-scoped pytest fixtures again for each run of the simulator.
+
+pytest itself sets up only the fixtures of wider scopes. A plain fixture runs before the world does, with simulated
+clocks and randomness but the real disk and network. An async fixture runs in the world, on the test's host: pytest gets
+a placeholder for it, which is resolved before the test starts.
+
+pytest has no public interface for this. The private names are those that plugins for reruns use.
+"""
+
+# ruff: noqa: SLF001
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import logging
+from collections.abc import AsyncIterator, Callable
+from typing import Any
+
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.scenario.setup import Fixtures
+from splitbrain.harness.sim.isolation.import_effects import not_from_imports
+
+
+class _Pending:
+    """An async fixture that has been requested, and will run in the world."""
+
+    def __init__(self, name: str, function: Callable[..., Any], arguments: dict[str, Any]) -> None:
+        self.name, self.function, self.arguments = name, function, arguments
+        self.value: Any = None
+
+
+class PytestFixtures(Fixtures):
+    """The fixtures of one test item.
+
+    Attributes:
+        functions: those of all its fixtures, so that the simulator finds the packages that they use.
+        is_setting_up: whether pytest is now running fixtures for a run.
+    """
+
+    def __init__(self, item: Any) -> None:
+        self._item = item
+        self._definitions = {
+            name: found[-1] for name, found in item._fixtureinfo.name2fixturedefs.items() if found
+        }
+        self.functions = [definition.func for definition in self._definitions.values()]
+        self.is_setting_up = False
+        self._pending: list[_Pending] = []
+        self._stash: dict[Any, Any] = {}
+        self._fresh_names = {name for name in item.fixturenames if self._scope_of(name) == "function"}
+
+    def _scope_of(self, name: str) -> str:
+        return self._definitions[name].scope if name in self._definitions else "function"
+
+    def set_up_wider_scopes(self) -> None:
+        """Stand in for the item's `setup`; the test is called with placeholders for the other fixtures."""
+        item = self._item
+        if self.is_setting_up:
+            item._request._fillfixtures()
+            return
+        wider = [name for name in item.fixturenames if name not in self._fresh_names]
+        item.funcargs.update((name, item._request.getfixturevalue(name)) for name in wider)
+        self.shared = not_from_imports(item.funcargs[name] for name in wider)
+        item.funcargs.update(dict.fromkeys(self._fresh_names))
+
+    def set_up(self) -> None:
+        """Have pytest set up the item again, with a new request."""
+        item = self._item
+        self._stash = dict(item.stash._storage)
+        item.session._setupstate.teardown_exact(item.parent)
+        if item.instance is not None:  # a method gets a new `self`
+            vars(item).pop("_instance", None)
+            item._obj = None
+        item._initrequest()
+        self._pending, self.is_setting_up = [], True
+        try:
+            item.session._setupstate.setup(item)
+        finally:
+            self.is_setting_up = False
+        if (caplog := item.funcargs.get("caplog")) is not None:
+            caplog.clear()
+            logging.root.addHandler(caplog.handler)
+
+    def tear_down(self) -> None:
+        """Have pytest tear down the item, and nothing of a wider scope."""
+        item = self._item
+        try:
+            item.session._setupstate.teardown_exact(item.parent)
+        finally:
+            item.stash._storage.update(
+                self._stash
+            )  # `tmp_path` removes an entry that its next teardown needs
+
+    def arguments(
+        self, args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> tuple[tuple[Any, ...], dict[str, Any]]:
+        """Replace `self` and the placeholders in the arguments with which pytest has called the test."""
+        item = self._item
+        if args and item.instance is not None and type(args[0]) is type(item.instance):
+            args = (item.instance, *args[1:])
+        fresh = {name: _resolved(item.funcargs[name]) for name in self._fresh_names & kwargs.keys()}
+        return args, kwargs | fresh
+
+    def postpone(self, definition: Any, request: Any) -> Any:
+        """Return a placeholder if the fixture is async, else None."""
+        arguments = {name: request.getfixturevalue(name) for name in definition.argnames}
+        function = definition.func
+        if (
+            not _is_async(function)
+            and _is_async(inspect.unwrap(function))
+            and hasattr(function, "_loop_scope")
+        ):
+            function = inspect.unwrap(function)  # pytest-asyncio has wrapped it for a real event loop
+        if not _is_async(function):
+            if pending := next((value for value in arguments.values() if isinstance(value, _Pending)), None):
+                raise ConfigError(
+                    f"the fixture {definition.argname} needs the async fixture {pending.name}, which runs in the "
+                    "simulator; define it with `async def` too"
+                )
+            return None
+        if inspect.ismethod(function) and isinstance(request.instance, type(function.__self__)):
+            function = function.__func__.__get__(request.instance)
+        self._pending.append(_Pending(definition.argname, function, arguments))
+        definition.cached_result = (self._pending[-1], definition.cache_key(request), None)
+        return self._pending[-1]
+
+    @contextlib.asynccontextmanager
+    async def around_test(self) -> AsyncIterator[None]:
+        """Run the async fixtures in the order in which pytest has requested them."""
+        async with contextlib.AsyncExitStack() as stack:
+            for pending in self._pending:
+                started = pending.function(
+                    **{name: _resolved(value) for name, value in pending.arguments.items()}
+                )
+                if inspect.isasyncgen(started):
+                    pending.value = await anext(started)
+                    stack.push_async_exit(_finisher(started))
+                else:
+                    pending.value = await started
+            yield
+
+
+def _finisher(generator: Any) -> Callable[..., Any]:
+    async def finish(kind: Any, *_error: Any) -> None:
+        if kind is not GeneratorExit:  # which means that the world has ended
+            await anext(generator, None)
+
+    return finish
+
+
+def _is_async(function: Any) -> bool:
+    return inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)
+
+
+def _resolved(value: Any) -> Any:
+    return value.value if isinstance(value, _Pending) else value
