@@ -18,6 +18,7 @@ from splitbrain.harness.timeline.events import EVENTS_MAX, Event, Kind
 ASSERTION_FAILED = "assertion failed"  # of `splitbrain.always`
 TEXT_MAX = 300
 READ_BYTES = 4096  # a longer message is not parsed
+FULL_TEXTS_MAX = 20_000
 MESSAGE_MAX = 80  # characters
 
 
@@ -26,11 +27,13 @@ class ScenarioObserver:
 
     Attributes:
         events: in order, at most `EVENTS_MAX`.
+        full_texts: the whole text of each message whose event shows only its start.
         recorder: has the values of the watched variables; None if there are none.
     """
 
     def __init__(self, watched: WatchList | None = None) -> None:
         self.events: list[Event] = []
+        self.full_texts: dict[Event, str] = {}
         self._watched = watched
         self.recorder = VariableRecorder(watched, self._now) if watched else None
         self._records_messages = watched is not None
@@ -40,6 +43,8 @@ class ScenarioObserver:
     def forget(self) -> None:
         """Discard all events, because the run starts again."""
         self.events.clear()
+        self.full_texts.clear()
+        self._seen_messages.clear()
         self.recorder = VariableRecorder(self._watched, self._now) if self._watched else None
 
     def emit(self, source: str, line: str, kind: Kind = Kind.NOTABLE) -> None:
@@ -63,6 +68,8 @@ class ScenarioObserver:
         more = "" if is_short and len(text) <= MESSAGE_MAX else f"... ({len(data)} bytes)"
         line = f"receives from {src}: {text[:MESSAGE_MAX]}{more}"
         self.emit(dst, line, Kind.REPEATED_MESSAGE if (dst, line) in self._seen_messages else Kind.MESSAGE)
+        if more and is_short and self.events and len(self.full_texts) < FULL_TEXTS_MAX:
+            self.full_texts[self.events[-1]] = text
         if len(self._seen_messages) < EVENTS_MAX:
             self._seen_messages.add((dst, line))
 

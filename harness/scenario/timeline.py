@@ -6,6 +6,7 @@ import traceback
 from collections.abc import Iterator
 
 from splitbrain.checkers.history import Op
+from splitbrain.harness.scenario.clues import mark_clues
 from splitbrain.harness.scenario.divergence import Divergence
 from splitbrain.harness.scenario.execute import ScenarioResult
 from splitbrain.harness.scenario.observer import ASSERTION_FAILED, ScenarioObserver
@@ -31,6 +32,8 @@ def events_of(
     elif run.error is None:
         failed = (index for index, event in enumerate(observed) if event.text.startswith(ASSERTION_FAILED))
         del observed[next(failed, len(observed)) + 1 :]
+    values = [line for line in failure_location(run).lines if " = " in line]
+    observed = mark_clues(observed, "\n".join([*run.lines, *values]), observer.full_texts)
     return merge(sorted(observed, key=lambda event: event.source != NEMESIS), operations)
 
 

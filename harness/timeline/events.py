@@ -26,6 +26,7 @@ class Kind(enum.Enum):
     ELECTION = enum.auto()
     EXIT = enum.auto()
     NOTABLE = enum.auto()
+    CLUE = enum.auto()  # it mentions what the failure names
 
 
 class Event(NamedTuple):

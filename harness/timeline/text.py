@@ -36,10 +36,17 @@ class _Row(NamedTuple):
 def render(events: Sequence[Event], rows_max: int = ROWS_MAX) -> list[str]:
     """Return a table of the events with about `rows_max` rows at most; whatever is omitted is counted."""
     rows = _without_optional(list(_rows(events)), rows_max)
-    if len(rows) > ROWS_MAX:
-        head, omitted = ROWS_MAX // 4, len(rows) - ROWS_MAX
-        rows[head : head + omitted] = [f"{'':12}... {omitted} more lines ..."]
-    return [HEADER, *rows] if rows else []
+    return [HEADER, *_without_middle(rows)] if rows else []
+
+
+def _without_middle(rows: list[_Row]) -> Iterator[str]:
+    """Cut a table that is still too long down to its start, its end, and the clues between them."""
+    head, excess = ROWS_MAX // 4, max(0, len(rows) - ROWS_MAX)
+    candidates = [index for index in range(head, len(rows)) if rows[index].kind is not Kind.CLUE]
+    omitted = set(candidates[:excess])
+    for is_omitted, indexes in itertools.groupby(range(len(rows)), omitted.__contains__):
+        texts = [rows[index].text for index in indexes]
+        yield from [f"{'':12}... {len(texts)} more lines ..."] if is_omitted else texts
 
 
 def _rows(events: Sequence[Event]) -> Iterator[_Row]:
@@ -72,12 +79,12 @@ def _count_rows(counts: dict[Kind, Counter[str]]) -> Iterator[_Row]:
         counter.clear()
 
 
-def _without_optional(rows: list[_Row], rows_max: int) -> list[str]:
+def _without_optional(rows: list[_Row], rows_max: int) -> list[_Row]:
     """Omit optional rows, the oldest first, until the others fit."""
     optional: list[int] = []
     for kind in OPTIONAL:
         indexes = [index for index, row in enumerate(rows) if row.kind is kind]
         optional += indexes[:-RECENT_OPERATIONS] if kind is Kind.OPERATION else indexes
     omitted = set(optional[: max(0, len(rows) - rows_max + 1)])
-    kept = [row.text for index, row in enumerate(rows) if index not in omitted]
-    return [f"{'':12}... {len(omitted)} other lines left out ...", *kept] if omitted else kept
+    kept = [row for index, row in enumerate(rows) if index not in omitted]
+    return [_Row(f"{'':12}... {len(omitted)} other lines left out ..."), *kept] if omitted else kept

@@ -1,5 +1,7 @@
 """The usual ways to start a server; each responds on port 7000 with its command line."""
 
+# ruff: noqa: PLC0415 - each program imports only its own framework
+
 import argparse
 import asyncio
 import os

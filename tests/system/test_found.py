@@ -47,6 +47,13 @@ def test_raftos_forgets_the_order_of_its_writes(tmp_path):
     assert "faults is enough for this failure" in found
 
 
+def test_saq_aborts_a_healthy_job_and_the_timeline_shows_the_sweep(tmp_path):
+    install(tmp_path / "site-packages", "saq[redis]==0.26.4")
+    found = run_example(tmp_path, "saq_swept.py")
+    assert "Status.ABORTED" in found
+    assert re.search(r"cache +receives from w\d: .*swept", found)
+
+
 def test_redis_gives_a_user_the_page_of_another(tmp_path):
     install(tmp_path / "site-packages", "redis==4.5.1")
     found = run_example(tmp_path, "redis_cancelled.py", "--fault", "latency")

@@ -113,12 +113,10 @@ def test_a_process_sees_only_its_own_tasks():
 
 
 def test_a_real_loop_from_before_the_run_is_rejected():
-    with (
-        contextlib.closing(asyncio.new_event_loop()) as real,
-        pytest.raises(NotSimulated, match="real clock"),
-    ):
+    with contextlib.closing(asyncio.new_event_loop()) as real:
         real.call_soon(real.stop)
-        World(seed=1, inline_executor=False).run(lambda: asyncio.to_thread(real.run_forever))
+        with pytest.raises(NotSimulated, match="real clock"):
+            World(seed=1, inline_executor=False).run(lambda: asyncio.to_thread(real.run_forever))
 
 
 def test_uvloop_gets_a_simulated_loop(tmp_path, monkeypatch):
@@ -129,7 +127,7 @@ def test_uvloop_gets_a_simulated_loop(tmp_path, monkeypatch):
     del sys.modules["uvloop"]
 
     def main():
-        import uvloop
+        import uvloop  # noqa: PLC0415 - during the run
 
         with asyncio.Runner(loop_factory=uvloop.Loop) as runner:
             runner.run(asyncio.sleep(600))
