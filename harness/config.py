@@ -109,6 +109,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             other) or `mixed` (some as in `own`, some as in `nodes`, and some leave a node that does not answer).
         shuffled_wakeups: at depth `fast`, a node that was paused takes the timers, messages and requests that waited
             for it in a drawn order, not in that of their arrival.
+        random_commands: at depth `fast`, further clients send random commands of the system's whole API, and the
+            invariant monitor checks the replies against a model.
         node_cpus, node_memory_mb: limits of each node, on `local` and `docker`; None for none.
         hosts: for the cluster `ssh`: one `[user@]host[:port][=address]` for each node; for `compose` the service or the
             container of each.
@@ -157,6 +159,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     ssh_key: str | None = None
     ssh_known_hosts: str | None = None
     scenario: ScenarioConfig | None = None
+    random_commands: bool = False
 
     @property
     def is_scenario(self) -> bool:
@@ -357,10 +360,9 @@ def validate(config: Config) -> Config:
 
 def _validate_checks(config: Config) -> None:
     """What is to be checked must be there."""
-    if config.shuffled_wakeups and not (config.repeats_itself and config.depth == "fast"):
-        raise ConfigError(
-            "shuffled_wakeups is set, which only the simulator at depth 'fast' can do; remove it"
-        )
+    for name in ("shuffled_wakeups", "random_commands"):
+        if getattr(config, name) and not (config.repeats_itself and config.depth == "fast"):
+            raise ConfigError(f"{name} is set, which only the simulator at depth 'fast' can do; remove it")
     if config.online and not config.unique_values:
         raise ConfigError("--online needs unique values; add --unique-values")
     if config.stop_when_broken and config.cluster != "sim":

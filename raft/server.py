@@ -89,8 +89,8 @@ def _with_digests(node_class: type[Node]) -> type[Node]:
 class Server:
     """One process of the cluster. `run` returns when `stop` is called, and raises if the disk failed.
 
-    A simulated world brings its own disk, and its own worker in the place of a thread. `observer` is told what the
-    node's observer is (see `raft.node`).
+    A simulated world brings its own disk, a monitored log, and its own worker in the place of a thread. `observer` is
+    told what the node's observer is (see `raft.node`).
     """
 
     def __init__(
@@ -99,6 +99,7 @@ class Server:
         *,
         disk: OpenDisk | None = None,
         worker: Callable[[], Worker] = DiskThread,
+        wal: Callable[[OpenDisk], Wal] = Wal,
         observer: Callable[..., None] | None = None,
         connections_max: int = CONNECTIONS_MAX,
     ) -> None:
@@ -106,6 +107,7 @@ class Server:
         self.connections_max = connections_max
         self._disk = disk
         self._make_worker = worker
+        self._make_wal = wal
         self._observer = observer
         self.tls = security.contexts(settings.peer_tls, settings.client_tls)
         self._identified = bool(settings.peer_tls.cert) and settings.peer_identity == "name"
@@ -160,7 +162,7 @@ class Server:
         with self._using_the_disk():
             disk = self._disk or _open_disk(settings)
         self.storage = FileStorage(
-            Wal(disk),
+            self._make_wal(disk),
             self._fail,
             self._make_worker(),
             at_once=settings.unsafe_no_sync,

@@ -19,7 +19,7 @@ from splitbrain.harness.clusters.ssh import SshCluster
 from splitbrain.harness.errors import ConfigError, InternalError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.platforms import require_unix
-from splitbrain.harness.systems.base import Driver, Service, SimDriver
+from splitbrain.harness.systems.base import Driver, RandomCommandDriver, Service, SimDriver
 from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.systems.maelstrom import MaelstromDriver
 from splitbrain.nemesis.abilities import NETWORK
@@ -74,6 +74,10 @@ def _check_driver(plan: Plan, system: Driver) -> None:
     if kind == "sim" and not isinstance(system, MaelstromDriver | SimDriver):
         raise ConfigError(
             f"the system {system.name} needs real nodes, and cluster 'sim' has none; add --cluster local, docker or ssh"
+        )
+    if plan.config.random_commands and not isinstance(system, RandomCommandDriver):
+        raise ConfigError(
+            f"random_commands is set, but the system {system.name} has no model for them; remove it"
         )
     if kind != "sim" and system.service is None:
         raise ConfigError(

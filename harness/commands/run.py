@@ -184,6 +184,10 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
         "--shuffled-wakeups", action="store_true", default=None,
         help="sim: a node that resumes from a pause handles its pending events in random order",
     )  # fmt: skip
+    add(
+        "--random-commands", action=argparse.BooleanOptionalAction, default=None,
+        help="sim: further clients send random commands of the Raft store's whole API, checked against a model",
+    )  # fmt: skip
 
 
 def _add_check_options(add: AddArgument, defaults: configs.Config) -> None:

@@ -10,7 +10,8 @@ Theory of operation
     time goes into looking for a leader, so such a run costs half as much.
 
 Rules of this module
-    1. Seeds take the focuses in turn (`ROUND`): a few dozen seeds in a row have each of them.
+    1. Seeds take the focuses in turn (`ROUND`): a few dozen seeds in a row have each of them. The costly ones
+       take fixed seeds out of that turn (`PERIODIC`).
     2. A value that stands several times among the choices is drawn so much more often.
     3. Workloads and options that a system does not have are left out.
 """
@@ -83,6 +84,8 @@ class Focus:
             write seldom. In those no compare-and-set may succeed, which is no verdict, so there is none.
         options: of the system's nodes.
         option_chances: that one of its other options is drawn.
+        limits: small limits of the system's nodes, for the workloads of this focus only. None keeps the default.
+        depth, random_commands: the settings of these names, where the system and the user's settings allow them.
     """
 
     workloads: Mapping[str, int]
@@ -100,6 +103,9 @@ class Focus:
     liveness: Sequence[bool] = (False, True)
     options: Mapping[str, Sequence[Any]] = field(default_factory=dict)
     option_chances: Sequence[float] = (0.0, 0.5, 0.9)
+    limits: Mapping[str, Sequence[int | None]] = field(default_factory=dict)
+    depth: str = "fast"
+    random_commands: bool = False
 
 
 BROAD = Focus(workloads=WORKLOADS, mixes=MIXES)
@@ -193,8 +199,48 @@ PROGRESS = replace(
     reads=({},),
     liveness=(True,),
 )
+#: Every command has its specified effect, also at a limit and on a node that was restored from a snapshot.
+COMMANDS = replace(
+    LOGS,
+    workloads={"register": 1},
+    mixes={("kill", "transfer-often"): 2, ("membership-hasty", "transfer-often"): 2, ("kill-all",): 1},
+    intensities=(2.5,),
+    nodes=(3, 3, 5),
+    rates_hz=(30.0,),
+    concurrencies=(5,),
+    vias=("nodes",),
+    options=_QUICK
+    | {"snapshot_entries": (15, 40), "snapshot_trailing": (0, 5), "lease_reads": (False, True)},
+    limits={
+        "state_bytes_max": (None, 3_000, 4_500),
+        "leases_max": (None, 3),
+        "watch_events_max": (None, 3, 10),
+        "watch_events_bytes_max": (None, None, 2_000),
+        "watches_max": (None, 1),
+        "pending_reads_max": (None, None, 2),
+        "bytes_per_append_max": (None, 100),
+        "inflight_bytes_max": (None, 300),
+        "snapshot_trailing_bytes": (None, 200),
+    },
+    random_commands=True,
+)
+#: The write-ahead log recovers what was synced. Only the whole program has files.
+FILES = replace(
+    COMMANDS,
+    # A write can be torn only while it waits for its sync.
+    mixes={("torn-write", "disk-stall"): 2, ("torn-write", "succession-unsynced"): 1, ("crash", "kill"): 2},
+    nodes=(3,),
+    rates_hz=(60.0,),
+    options=_QUICK | {"snapshot_entries": (3, 6, 15, 500), "snapshot_trailing": (0,)},
+    limits={"snapshot_log_bytes": (None, 600, 2_000)},
+    depth="whole",
+    random_commands=False,
+)
 
 ROUND = (
     BROAD, LOGS, VOTES, BROAD, MEMBERS, READS, BROAD, DISKS, SNAPSHOTS,
     BROAD, LOGS, VOTES, BROAD, MEMBERS, READS, BROAD, ECHOES, PROGRESS, MEMBERS,
 )  # fmt: skip
+PERIOD = 12
+#: By the remainder of a seed.
+PERIODIC: Mapping[int, Focus] = {6: COMMANDS, 10: FILES}

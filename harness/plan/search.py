@@ -37,10 +37,12 @@ import msgspec
 
 from splitbrain.harness import systems, workloads
 from splitbrain.harness.config import OPERATIONS_MAX, Config
-from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.own_code import MAELSTROM
-from splitbrain.harness.plan.focus import BROAD, ROUND, Focus
+from splitbrain.harness.plan.focus import BROAD, PERIOD, PERIODIC, ROUND, Focus
+from splitbrain.harness.platforms import require_unix
 from splitbrain.harness.seeds import Streams, pick
+from splitbrain.harness.sim.kernel.cpython import check_interpreter
 from splitbrain.harness.systems.tuning import TunableDriver, tuned
 from splitbrain.nemesis.plan.kinds import FAULTS, FaultKind
 
@@ -64,7 +66,11 @@ OF_WORKLOAD = frozenset({"workload_options", "checkers", "online", "with_log", "
 RATE_MAX_HZ = 450.0  # for workloads that need so many
 KEYS = (1, 2, 2, 5)
 #: The settings of clients that a search draws.
-CLIENT_SETTINGS = ("via", "attempt_timeout_ms", "op_timeout_ms", "session_ttl_ms", "shuffled_wakeups")
+CLIENT_SETTINGS = (
+    "via", "attempt_timeout_ms", "op_timeout_ms", "session_ttl_ms", "shuffled_wakeups", "random_commands",
+)  # fmt: skip
+#: Settings that may ask for more than depth `whole` can do.
+OF_DEPTH = frozenset({"faults", "shuffled_wakeups", "random_commands"})
 #: What an option brings about shows under few conditions: so many times as often these are drawn with it.
 FITTING: Mapping[str, Mapping[str, int]] = {
     # Data is stale for some milliseconds, after the old leader was cut off and the new one has written.
@@ -95,8 +101,9 @@ def varied(config: Config, seed: int, stated: Collection[str]) -> Config:
     if config.require_effect:
         stated = {*stated, "faults", "fault_intensity", "time_limit_s"}
     streams = Streams(seed)
-    focus = BROAD if seed % LONGER_EVERY == LONGER_EVERY - 1 else ROUND[seed % len(ROUND)]
+    focus = _focus(seed)
     choice = _Choice(config, streams, stated)
+    limits = _draw_extensions(choice, focus, streams, stated)
     options = _options(config, focus, streams.stream("search/system_options"), keeps_on=False)
     switched = [name for name, value in (options | _set_options(config)).items() if value]
     if not OF_WORKLOAD & set(stated):
@@ -133,13 +140,44 @@ def varied(config: Config, seed: int, stated: Collection[str]) -> Config:
         choice.draw(
             "unique_values", lambda _: focus is not BROAD
         )  # many writes time out, and could explain any value
-    choice.draw("shuffled_wakeups", lambda _: config.depth == "fast")
+    choice.draw("shuffled_wakeups", lambda _: choice["depth"] == "fast")
     choice.draw("keys", lambda rng: pick(rng, KEYS))
     choice.draw("via", lambda rng: _via(pick(rng, focus.vias), focus, choice))
     choice.draw("session_ttl_ms", lambda rng: pick(rng, focus.session_ttls_ms))
     options = _options(config, focus, streams.stream("search/system_options"), keeps_on=choice["liveness"])
-    choice.draw("system_options", lambda _: options | config.system_options)
+    choice.draw("system_options", lambda _: options | limits | config.system_options)
     return choice.config()
+
+
+def _focus(seed: int) -> Focus:
+    if seed % LONGER_EVERY == LONGER_EVERY - 1:
+        return BROAD
+    return PERIODIC.get(seed % PERIOD, ROUND[seed % len(ROUND)])
+
+
+def _draw_extensions(
+    choice: _Choice, focus: Focus, streams: Streams, stated: Collection[str]
+) -> dict[str, int]:
+    """Draw the depth and the random commands of a focus, and return its limits; all need our store and its workload."""
+    if choice["system"] != systems.RAFT or {"workload", *OF_WORKLOAD} & set(stated):
+        return {}
+    if focus.depth == "whole" and not OF_DEPTH & set(stated) and _can_simulate_whole():
+        choice.draw("depth", lambda _: focus.depth)
+    if focus.random_commands and choice["depth"] == "fast":
+        choice.draw("random_commands", lambda _: True)
+    drawn = {
+        name: pick(streams.stream(f"search/limits/{name}"), values) for name, values in focus.limits.items()
+    }
+    return {name: value for name, value in drawn.items() if value is not None}
+
+
+def _can_simulate_whole() -> bool:
+    try:
+        require_unix("depth 'whole'")
+        check_interpreter()
+    except (ConfigError, SetupError):
+        return False
+    return True
 
 
 class _Choice:
@@ -274,9 +312,10 @@ def _options(config: Config, focus: Focus, rng: Random, *, keeps_on: bool) -> di
         return {}
     chance = pick(rng, focus.option_chances)
     drawn: dict[str, Any] = {}
+    tunables = {name: values for name, values in system.tunables.items() if len(values) > 1}
     # Those that begin with the same word belong to one thing: a snapshot every few entries compacts nothing by itself.
-    groups = {name.partition("_")[0]: rng.random() < chance for name in system.tunables}
-    for name, values in system.tunables.items():
+    groups = {name.partition("_")[0]: rng.random() < chance for name in tunables}
+    for name, values in tunables.items():
         value = pick(rng, focus.options.get(name, values))
         is_drawn = name in focus.options or groups[name.partition("_")[0]]
         if is_drawn and value != values[0] and not (keeps_on and values[0] is True):

@@ -13,12 +13,13 @@ The outcome rule (rule 1 of the design), in one place
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
+from splitbrain.harness.seeds import HasRandom
 from splitbrain.harness.sim.fs.disk import SimFiles
 from splitbrain.harness.sim.messages.host import Process, SimHost
 from splitbrain.harness.transport import Transport
@@ -240,6 +241,10 @@ class Machine(Protocol):
     files: SimFiles
     joins: bool
 
+    @property
+    def is_disk_damaged(self) -> bool:
+        """Whether a fault may have changed or removed data that was synced."""
+
     def observe(self, event: str, **fields: Any) -> None:
         """Is told what the program does."""
 
@@ -279,6 +284,19 @@ class Driver(Protocol):
         self, transport: Transport, nodes: tuple[str, ...], home: str, client_id: str, options: ClientOptions
     ) -> Client:
         """Create a client that prefers the node `home`."""
+
+
+@runtime_checkable
+class RandomCommandDriver(Protocol):
+    """A driver that can send random commands and check the replies against a model (`Config.random_commands`)."""
+
+    def check_replies(self, watch: Any) -> None:
+        """Make the invariant monitor check replies; to be called before the nodes start."""
+
+    def send_random_commands(
+        self, name: str, transport: Transport, nodes: Sequence[str], rng: HasRandom, duration_s: float
+    ) -> Coroutine[Any, Any, None]:
+        """Act as one client for so long."""
 
 
 @runtime_checkable

@@ -55,6 +55,14 @@ INVARIANTS: Mapping[str, str] = {
         "A leader with a lease serves reads locally, because no other leader can exist until the lease expires. "
         "Here another leader accepts writes that such a read misses."
     ),
+    "Model": (
+        "The state machine must do what the API specifies. Replicas that share a bug agree with each other, and "
+        "differ from a sequential model."
+    ),
+    "Recovery": (
+        "After a crash, the write-ahead log must return everything that was synced. Otherwise the node breaks its "
+        "promises, or cannot start."
+    ),
     "Monotonic Term": "A node's term never decreases. Otherwise it can vote twice in one term.",
     "Monotonic Vote": "A node votes once per term. A second vote can give two candidates a majority.",
     "Monotonic Commit": "A commit is final, since clients have been acknowledged. Here a node reverted one.",

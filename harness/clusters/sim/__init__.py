@@ -19,7 +19,7 @@ from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.sim.kernel.network import SimNetwork
 from splitbrain.harness.sim.messages.disk import SimDisk
 from splitbrain.harness.sim.messages.host import SimHost
-from splitbrain.harness.systems.base import SimDriver
+from splitbrain.harness.systems.base import RandomCommandDriver, SimDriver
 from splitbrain.harness.transport import Lost, NotSent
 from splitbrain.nemesis.target import ClockRule, CrashPoint, Damage, DiskRule, Ruleset
 
@@ -28,6 +28,7 @@ T = TypeVar("T")
 CLIENT_DELAY_MIN_US = 50
 CLIENT_DELAY_MEAN_US = 150
 BEGUN_MAX = 8  # requests of one transport, before it looks which are answered
+RANDOM_CLIENTS = 3
 
 
 class SimCluster(SimulatedCluster[SimHost]):
@@ -53,6 +54,14 @@ class SimCluster(SimulatedCluster[SimHost]):
             )
             for name in self._nodes
         }
+        self._streams = streams
+        self._load_s = plan.config.time_limit_s
+        self._random_clients: list[asyncio.Task[None]] = []
+        self._random_driver: RandomCommandDriver | None = None
+        if plan.config.random_commands:
+            assert isinstance(system, RandomCommandDriver), "`harness.clusters` checks the driver"
+            system.check_replies(self._watch)
+            self._random_driver = system
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run to the end on virtual time."""
@@ -63,11 +72,21 @@ class SimCluster(SimulatedCluster[SimHost]):
         for host in self.hosts.values():
             host.start()
         await super().open()
+        if self._random_driver is not None:
+            for name in (f"random-{number}" for number in range(RANDOM_CLIENTS)):
+                rng = self._streams.dice(f"random_commands/{name}", self.loop)
+                client = self._random_driver.send_random_commands(
+                    name, self.transport(), self._nodes, rng, self._load_s
+                )
+                self._random_clients.append(asyncio.ensure_future(client))
 
     async def close(self) -> None:
         """Kill all nodes."""
         for host in self.hosts.values():
             host.kill()
+        for client in self._random_clients:
+            if not client.cancel() and not client.cancelled():
+                client.result()  # raises what ended it
 
     def transport(self) -> SimTransport:
         """The clients' links."""

@@ -47,6 +47,7 @@ class WholeMachine:
         self.observer: Observer | None = None
         self.program: WholeProgram | None = None
         self.joins = False
+        self._was_damaged = False
         self.panics: list[str] = []
         self.disk_deaths = 0
         self.crashes = 0
@@ -78,6 +79,15 @@ class WholeMachine:
         """How often something waited for a slow program."""
         return self.host.waited
 
+    @property
+    def is_disk_damaged(self) -> bool:
+        """Whether a fault may have changed or removed data that was synced."""
+        return self._was_damaged or any(self.files.troubles[name] for name in ("lying_sync", "misdirect"))
+
+    def note_damage(self) -> None:
+        """Record that the files were changed from outside."""
+        self._was_damaged = True
+
     def wall_us(self) -> int:
         """The wall clock."""
         return self.host.clock.wall_us()
@@ -85,6 +95,7 @@ class WholeMachine:
     def wipe(self) -> None:
         """Forget the disk, while nothing runs; what is started next joins as a new member."""
         self.files.wipe()
+        self.note_damage()
         self.joins = True
 
     def guard(self, call: Callable[..., None]) -> None:
@@ -226,6 +237,7 @@ class WholeCluster(SimulatedCluster[WholeMachine]):
 
     async def damage_disk(self, node: str, damage: Damage) -> str:
         """Damage the files of a node that is down."""
+        self.hosts[node].note_damage()
         return await self.world.damage_disk(node, damage)
 
     async def set_slowness(self, node: str, factor: float) -> None:

@@ -21,10 +21,12 @@ from typing import Any, Literal
 import msgspec
 
 from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.seeds import HasRandom
 from splitbrain.harness.sim.messages.host import Process, SimHost
 from splitbrain.harness.systems.base import ClientOptions, Machine, Outcome, Service
 from splitbrain.harness.systems.raft import simulated
 from splitbrain.harness.systems.raft.contracts import CONTRACTS, TELLING_KEYS, contract_of
+from splitbrain.harness.systems.raft.random_commands import RandomClient
 from splitbrain.harness.systems.raft.service import RaftService
 from splitbrain.harness.systems.raft.session import did_nothing
 from splitbrain.harness.systems.raft.tunables import TUNABLES, options_with
@@ -66,6 +68,16 @@ class RaftDriver:
     def watch(self, now_us: Callable[[], int]) -> InvariantWatch:
         """The invariants of the protocol."""
         return InvariantWatch(now_us)
+
+    def check_replies(self, watch: InvariantWatch) -> None:
+        """Make the invariant monitor compare the state machines with a model."""
+        watch.checks_replies = True
+
+    async def send_random_commands(
+        self, name: str, transport: Transport, nodes: Sequence[str], rng: HasRandom, duration_s: float
+    ) -> None:
+        """Act as one client that uses the whole API."""
+        await RandomClient(name, transport, nodes, rng).run(duration_s)
 
     def sim_process(
         self, host: SimHost, nodes: tuple[str, ...], bug: str | None, watch: InvariantWatch

@@ -129,9 +129,10 @@ class Promises:
         said = ""
         if last_term != term:
             said = self._about_votes(name, term, config)
-        elif last_config.outgoing and commit_index < last_at < core.config_index:
+        elif commit_index < last_at < core.config_index:
+            kind = "joint configuration" if last_config.outgoing else "configuration"
             said = (
-                f"Membership: {name}, leader of term {term}, leaves the joint configuration of entry {last_at}, "
+                f"Membership: {name}, leader of term {term}, leaves the {kind} of entry {last_at}, "
                 "which is not committed"
             )
         elif commit_index > last_commit:
@@ -211,6 +212,8 @@ def about_transfer(core: Core) -> str:
     role = core.role
     if not isinstance(role, Leader) or role.transfer_to is None:
         return ""
+    if role.transfer_to == core.name:
+        return f"Transfer: {core.name}, leader of term {core.term}, takes no writes while it hands over to itself"
     sent_us = core.heartbeat_us - core.options.heartbeat_us
     if sent_us <= role.transfer_until_us <= core.now_us + core.options.election_timeout_us_max:
         return ""

@@ -2,7 +2,7 @@
 
 A lease says that nobody else can be elected while it lasts. Whether that is true can be seen whenever somebody is
 elected. A stale read also needs a write and then a read, in the few milliseconds before the old leader hears of the new
-one.
+one. A leader that has asked another node to campaign cannot know when that happens, so it has no lease.
 """
 
 from __future__ import annotations
@@ -22,6 +22,11 @@ def lease_beside(core: Core, nodes: Iterable[Node]) -> str:
     """
     if not core.options.lease_reads or not isinstance(core.role, Leader):
         return ""
+    if core.role.has_asked and core._lease_holds(core.role):  # noqa: SLF001 - the one decision
+        return (
+            f"Sole Lease: {core.name}, leader of term {core.term}, has asked another node to campaign, and may still "
+            "answer reads by its lease"
+        )
     for node in nodes:
         other = node.core
         if isinstance(other.role, Leader) and other.term < core.term and _has_lease(node):

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from splitbrain.harness.systems.raft.simulated import SIM_OPTIONS
 from splitbrain.raft import settings
 from splitbrain.raft.core import Options
 
@@ -29,7 +30,15 @@ TUNABLES: Mapping[str, Sequence[Any]] = {
     "promotes_learners": (False, False, True),
     "election_timeout_ms_max": (300, 300, 160, 600),
     "heartbeat_ms": (50, 50, 20, 120),
-}
+    # A small value of these suits few workloads, so only a focus draws one (`harness.plan.focus.Focus.limits`).
+    **{
+        name: (getattr(SIM_OPTIONS, name),)
+        for name in (
+            "bytes_per_append_max", "inflight_bytes_max", "leases_max", "pending_reads_max", "snapshot_log_bytes",
+            "snapshot_trailing_bytes", "state_bytes_max", "watch_events_bytes_max", "watch_events_max", "watches_max",
+        )
+    },
+}  # fmt: skip
 
 
 def options_with(base: Options, told: Mapping[str, Any]) -> Options:

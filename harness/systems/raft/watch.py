@@ -10,6 +10,7 @@ Now and again it is also seen whether a node would find on its disk what it stan
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable
 from typing import Any
 
@@ -18,6 +19,8 @@ from splitbrain.harness.systems.base import CommittedRequests
 from splitbrain.harness.systems.raft.disks import DiskLook
 from splitbrain.harness.systems.raft.leadership import Leadership
 from splitbrain.harness.systems.raft.promises import Promises, about_transfer
+from splitbrain.harness.systems.raft.recovery import WriteHistory
+from splitbrain.harness.systems.raft.replies import modelled
 from splitbrain.harness.systems.raft.requests import answering
 from splitbrain.harness.systems.raft.snapshots import compared
 from splitbrain.harness.systems.raft.sole_leases import lease_beside
@@ -37,6 +40,8 @@ class InvariantWatch:
         violated_us: when that was seen, on the clock that this was given.
         on_violated: is called then, if anybody wants to know at once.
         is_idle: see `harness.systems.base.Watch`.
+        checks_replies: state machines are compared with a model; to be set before the nodes start.
+        write_histories: by node, at depth `whole`.
     """
 
     def __init__(self, now_us: Callable[[], int]) -> None:
@@ -44,6 +49,8 @@ class InvariantWatch:
         self.violated_us: int | None = None
         self.on_violated: Callable[[], None] | None = None
         self.is_idle = False
+        self.checks_replies = False
+        self.write_histories: defaultdict[str, WriteHistory] = defaultdict(WriteHistory)
         self._now_us = now_us
         self._invariants = Invariants(now_us)
         self._promises = Promises()
@@ -185,7 +192,7 @@ def watched(node_class: type[Node], watch: InvariantWatch) -> type[Node]:
 
     class Watched(node_class):  # type: ignore[valid-type, misc]
         _glanced: tuple[Any, ...] = (None,) * 5
-        machine_class = Digested
+        machine_class = modelled(Digested, watch.broken) if watch.checks_replies else Digested
 
         def start(self) -> None:
             self.machine.node = self

@@ -16,6 +16,7 @@ from typing import Any
 
 from splitbrain.harness.sim.kernel.failures import eio
 from splitbrain.harness.systems.base import Machine
+from splitbrain.harness.systems.raft.recovery import MonitoredWal
 from splitbrain.harness.systems.raft.service import RaftService
 from splitbrain.harness.systems.raft.simulated import SIM_OPTIONS, OperatedNode
 from splitbrain.harness.systems.raft.tunables import flags
@@ -32,15 +33,26 @@ FLAGS = [
     for name in ("snapshot_entries", "snapshot_trailing", "snapshot_chunk_bytes")
     if (value := getattr(SIM_OPTIONS, name)) != getattr(Options(), name)
 ]
+SEGMENTS_PER_SNAPSHOT = (
+    4  # as with a server's defaults, so that a small `snapshot_log_bytes` makes small segments
+)
 
 
 class InlineWorker:
     """Does the disk's work in the simulated executor."""
 
+    def __init__(self, on_success: Callable[[], None]) -> None:
+        self._on_success = on_success
+
     def submit(self, job: Callable[[], None], then: Callable[[BaseException | None], None]) -> None:
         """Do the job now; call back when the disk is done with it."""
-        future = asyncio.get_running_loop().run_in_executor(None, job)
-        future.add_done_callback(lambda done: then(done.exception()))
+
+        def finish(done: asyncio.Future[None]) -> None:
+            if done.exception() is None:
+                self._on_success()
+            then(done.exception())
+
+        asyncio.get_running_loop().run_in_executor(None, job).add_done_callback(finish)
 
     def close(self) -> None:
         """Whoever runs inline is never under way."""
@@ -64,7 +76,15 @@ class WholeServer(OperatedNode):
             *(["--join"] if machine.joins else []),
         ]  # of two flags the last one counts
         told = settings.load([*argv[argv.index("splitbrain.raft") + 1 :], *more], {})
-        self._server = Server(told, disk=machine.files, worker=InlineWorker, observer=self._observe)
+        history = watch.write_histories[machine.name]
+        segment_bytes = told.options.snapshot_log_bytes // SEGMENTS_PER_SNAPSHOT
+        self._server = Server(
+            told,
+            disk=machine.files,
+            worker=lambda: InlineWorker(history.confirm),
+            wal=lambda disk: MonitoredWal(disk, history, self._report_recovery, segment_bytes=segment_bytes),
+            observer=self._observe,
+        )
         self._machine = machine
         self._watch = watch
         watch.restarted(machine.name)
@@ -89,6 +109,10 @@ class WholeServer(OperatedNode):
         """The term in which this server thinks that it leads, or None; a server that starts has no node yet."""
         node = getattr(self._server, "node", None)
         return super().leader_term() if node is not None and hasattr(node, "core") else None
+
+    def _report_recovery(self, problem: str) -> None:
+        if not self._machine.is_disk_damaged and not self._watch.is_idle:
+            self._watch.broken(f"Recovery: {self._machine.name} {problem}")
 
     def _observe(self, event: str, **fields: Any) -> None:
         self._machine.observe(event, **fields)

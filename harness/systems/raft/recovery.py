@@ -1,0 +1,101 @@
+"""The monitor of the write-ahead log: after a crash it gives back what was synced, and at most what was written.
+
+A majority hides one node's lost entries, and the cluster survives a node that cannot start: no history shows either.
+A log that is written wrongly may be replaced by a snapshot before the next crash, so a copy of the files is also
+recovered after the first commits of an incarnation, and then now and again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from random import Random
+from types import SimpleNamespace
+
+from splitbrain.harness.sim.fs.disk import SimFiles
+from splitbrain.harness.systems.raft.snapshots import is_due
+from splitbrain.raft.core import Record, Saved, replay
+from splitbrain.raft.wal import CorruptLog, Disk, Wal
+
+
+class WriteHistory:
+    """The records that one node has given to its log, over all its incarnations."""
+
+    def __init__(self) -> None:
+        self._recovered = Saved()  # at the last start
+        self._written: list[Record] = []  # since then
+        self._synced_count = 0
+
+    def write(self, records: Sequence[Record]) -> None:
+        """Note records that may reach the disk from now on."""
+        self._written += records
+
+    def confirm(self) -> None:
+        """Note that all records so far are durable."""
+        self._synced_count = len(self._written)
+
+    def latest(self) -> Saved:
+        """Return the state after all writes."""
+        return replay(self._written, self._recovered)
+
+    def recover(self, saved: Saved) -> str:
+        """Continue from a recovered state; return how it contradicts the writes, or ""."""
+        start, written, first = self._recovered, self._written, self._synced_count
+        self._recovered, self._written, self._synced_count = saved, [], 0
+        try:
+            synced = replay(written[:first], start)
+            if any(saved == replay(written[first:end], synced) for end in range(first, len(written) + 1)):
+                return ""
+        except ValueError as error:
+            return f"wrote a log with a gap: {error}"
+        return f"recovered {_describe(saved)}, and had synced {_describe(synced)}"
+
+
+def _describe(saved: Saved) -> str:
+    covered = saved.snapshot.index if saved.snapshot else 0
+    return (
+        f"term {saved.hard_state.term}, a vote for {saved.hard_state.voted_for or 'no node'}, "
+        f"a snapshot up to entry {covered} and {len(saved.entries)} later entries"
+    )
+
+
+class MonitoredWal(Wal):
+    """A log that reports a wrong recovery. The caller confirms a commit once the simulated disk has finished it."""
+
+    def __init__(
+        self, disk: Disk, history: WriteHistory, report: Callable[[str], None], *, segment_bytes: int
+    ) -> None:
+        super().__init__(disk, segment_bytes=segment_bytes)
+        self._history = history
+        self._report = report
+        self._commit_count = 0
+
+    def load(self) -> Saved | None:
+        """Recover, and compare the result with the history of writes."""
+        try:
+            saved = super().load()
+        except CorruptLog as error:
+            self._report(f"cannot read its log from an undamaged disk: {error}")
+            raise
+        if contradiction := self._history.recover(saved or Saved()):
+            self._report(contradiction)
+        return saved
+
+    def commit(self, records: Sequence[Record]) -> None:
+        """Note the records, commit them, and check the files if that is due."""
+        self._history.write(records)
+        super().commit(records)
+        self._commit_count += 1
+        if is_due(self._commit_count):
+            self._recover_copy()
+
+    def _recover_copy(self) -> None:
+        copy = SimFiles(SimpleNamespace(now_us=0), Random(0))  # draws only the durations of its syncs
+        for name in self.disk.names():
+            copy.provide(name, self.disk.read(name))
+        try:
+            saved = Wal(copy).load() or Saved()
+        except CorruptLog as error:
+            self._report(f"could not read its log after a restart: {error}")
+            return
+        if saved != (expected := self._history.latest()):
+            self._report(f"would recover {_describe(saved)}, and has written {_describe(expected)}")
