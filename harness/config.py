@@ -31,6 +31,7 @@ FILE_NAME_BYTES_MAX = 255
 LATE_MAX = 10
 SCENARIO_S_MAX = 1_000_000
 _UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+_IMAGE = re.compile(r"[A-Za-z0-9][A-Za-z0-9._/:@-]*")
 VIA = ("nodes", "leader", "lb", "mixed", "own")
 Depth: TypeAlias = Literal["fast", "whole"]
 
@@ -87,13 +88,18 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         faults: kinds of fault, or compositions of them (`nemesis.plan.composition`); empty for none.
         fault_interval_s: mean time from one fault of a kind to its next.
         fault_intensity: 2 makes faults twice as frequent.
+        failover_s, restart_s: how long the system takes to replace its leader (0: it never does), and to serve clients
+            again after a restart of all nodes. Faults are scaled by them; see `harness.subjects.fitting`.
         require_effect: a run in which some kind of fault had no effect is unknown. By default that holds for the kinds
             that the user names; see `harness.requirements`.
         seed: the root of every random choice; None until the plan is drawn.
         bug: a seeded bug of the system, or None.
         system_options: of the system's nodes, see `harness.systems.tuning`.
+        binaries: a directory with the system's programs; it comes first on the PATH of each node.
+        image: for the cluster `docker`: an image that has the system's programs.
         store: the directory in which run directories are made.
         keys: how many keys are in use at a time.
+        key_skew: each key in use is drawn this many times as often as the next; 1 is uniform.
         ops_per_key: after so many operations a key is retired and a new one taken.
         unique_values: each written value is written once in the whole run.
         op_timeout_ms, attempt_timeout_ms, session_ttl_ms: see `harness.systems.base.ClientOptions`.
@@ -160,6 +166,11 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     ssh_known_hosts: str | None = None
     scenario: ScenarioConfig | None = None
     random_commands: bool = False
+    failover_s: float | None = None
+    restart_s: float | None = None
+    binaries: str | None = None
+    image: str | None = None
+    key_skew: float = 1.0
 
     @property
     def is_scenario(self) -> bool:
@@ -180,6 +191,9 @@ _LIMITS: tuple[tuple[str, str, float, float, str], ...] = (
     ("time_limit_s", "time limit", 1e-3, 86_400, "a number of seconds above 0, at most a day"),
     ("fault_interval_s", "fault interval", 1e-3, 86_400, "a number of seconds above 0, at most a day"),
     ("fault_intensity", "fault intensity", 1e-3, 1_000, "a number from 0.001 to 1000"),
+    ("failover_s", "failover", 0, 3_600, "seconds from 0 to 3600"),
+    ("restart_s", "restart", 0, 3_600, "seconds from 0 to 3600"),
+    ("key_skew", "key skew", 1, 1_000, "a number from 1 to 1000"),
     ("keys", "keys", 1, 100_000, "a whole number from 1 to 100000"),
     ("ops_per_key", "ops per key", 1, 1_000_000, "a whole number from 1 to 1000000"),
     ("op_timeout_ms", "operation timeout", 1, 3_600_000, "milliseconds from 1 to 3600000"),
@@ -297,7 +311,7 @@ def located(config: Config, beside: Path | None = None) -> Config:
         ConfigError: a value is of another kind than its setting, or no operation can be planned with it.
     """
     config = _typed(config)
-    for field in ("store", "compose_file", "ssh_key", "ssh_known_hosts"):
+    for field in ("store", "compose_file", "ssh_key", "ssh_known_hosts", "binaries"):
         path = getattr(config, field) or ""
         if any(len(os.fsencode(part)) > FILE_NAME_BYTES_MAX for part in path.split("/")):
             message = f"{field} has a file name of more than {FILE_NAME_BYTES_MAX} bytes; give a shorter one"
@@ -312,7 +326,15 @@ def located(config: Config, beside: Path | None = None) -> Config:
         workload=absolute(config.workload, beside),
         checkers=tuple(absolute(name, beside) for name in config.checkers),
         compose_file=file_beside(config.compose_file, beside) if config.compose_file else None,
+        binaries=_directory(config, beside),
     )
+
+
+def _directory(config: Config, beside: Path | None) -> str | None:
+    """Return the absolute path of `binaries`; for the cluster `ssh` it names a directory on the hosts."""
+    if config.binaries is None or config.cluster == "ssh":
+        return config.binaries
+    return os.path.normpath(((beside or Path()) / Path(config.binaries).expanduser()).absolute())
 
 
 def validate(config: Config) -> Config:
@@ -338,6 +360,7 @@ def validate(config: Config) -> Config:
         raise ConfigError(
             f"{config.compose_file} is a compose file, but cluster is {config.cluster!r}; add --cluster compose"
         )
+    _validate_source(config)
     limits = [name for name in ("node_cpus", "node_memory_mb") if getattr(config, name) is not None]
     if limits and config.cluster not in ("local", "docker"):
         raise ConfigError(
@@ -356,6 +379,20 @@ def validate(config: Config) -> Config:
             "lower one of them"
         )
     return config
+
+
+def _validate_source(config: Config) -> None:
+    """The cluster must be able to take programs from where the user says."""
+    if config.image is not None and (config.cluster != "docker" or not _IMAGE.fullmatch(config.image)):
+        raise ConfigError(
+            f"image is {config.image!r}; give an image name such as postgres:15, with --cluster docker",
+            setting="image",
+        )
+    if config.binaries is not None and config.cluster in ("sim", "compose"):
+        raise ConfigError(
+            f"binaries is set, but cluster {config.cluster!r} starts no programs from a directory; remove it",
+            setting="binaries",
+        )
 
 
 def _validate_checks(config: Config) -> None:

@@ -2,6 +2,7 @@
 
 A fault that the user names is part of the test: without it the verdict is unknown. One run must show an effect of every
 named kind. A campaign must show one in at least one of its seeds, since any single seed may miss it.
+Faults that hit the leader must also cause a failover (`harness.verdict.exercise`), whoever chose them.
 `Config.require_effect` overrides this: True requires the effect in every run, False in none.
 """
 
@@ -32,12 +33,15 @@ def campaign_faults(config: Config, stated: Collection[str] = ()) -> tuple[str, 
 
 
 def for_single_run(config: Config, stated: Collection[str] = (), *, has_fault_plan: bool = False) -> Config:
-    """Decide `require_effect` for a run that stands alone. A composition may leave out kinds, so it requires none."""
+    """Decide `require_effect` for a run that stands alone. A composition may leave out kinds, so it requires none.
+
+    Where no kind is required it stays None: only False also waives the failover.
+    """
     if config.require_effect is not None:
         return config
     is_composed = any("(" in fault for fault in config.faults)
     is_required = (_names_faults(config, stated) and not is_composed) if config.faults else has_fault_plan
-    return msgspec.structs.replace(config, require_effect=is_required)
+    return msgspec.structs.replace(config, require_effect=is_required or None)
 
 
 def for_campaign(config: Config) -> Config:

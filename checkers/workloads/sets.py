@@ -44,7 +44,9 @@ _NEVER = 1 << 62
 
 
 def check_set(history: History) -> Verdict:
-    """Whether the last ok read of each key has all that was acknowledged before it, and nothing but attempted elements.
+    """Whether the final reads of each key have all that was acknowledged before them, and only attempted elements.
+
+    The final reads are the last ok read, and the last one that each other node answered after all adds had begun.
 
     Raises:
         HistoryError: the history is malformed.
@@ -56,33 +58,55 @@ def check_set(history: History) -> Verdict:
         return _unjudged(SET, calls)
     groups = _by_key(calls)
     for key, calls in groups.items():
-        final = next((call for call in reversed(calls) if call.f == "read" and call.status == "ok"), None)
-        if final is None:
+        finals = _final_reads(calls)
+        if not finals:
             unread.append(key)
-            continue
-        seen = findings.seen(final)
-        if seen is None:
-            continue
-        there = Counter(map(hashable, seen))
-        adds = [(hashable(call.argument), call) for call in calls if call.f in _ADDS]
-        possible = dict.fromkeys(
-            element for element, call in adds if call.status != "fail" and call.call < (final.ret or 0)
-        )
-        acknowledged = dict.fromkeys(
-            element for element, call in adds if call.status == "ok" and (call.ret or 0) < final.call
-        )
-        at = final.complete.index
-        read = f"the last read {final.span} of process {final.process}"
-        missing = f"acknowledged before {read} began, but missing from it"
-        findings.several("lost", [e for e in acknowledged if e not in there], key, at, missing)
-        strange = f"in {read}, but not added before that read ended"
-        findings.several("unexpected", [e for e in there if e not in possible], key, at, strange)
-        twice = [e for e, count in there.items() if count > 1]
-        findings.several("duplicated", twice, key, at, f"more than once in {read}")
-        findings.count("recovered", sum(e in there and e not in acknowledged for e in possible))
+        for final in finals:
+            _check_final_read(final, key, calls, findings, counts=final is finals[0])
     named = f"the set {some(unread)} was never read" if unread and unread != [None] else "no read succeeded"
     cause = f"{named}: there is nothing to check" if unread or not groups else ""
     return findings.verdict(SET, sum(map(len, groups.values())), len(groups), cause)
+
+
+def _final_reads(calls: Sequence[Call]) -> list[Call]:
+    """Return the final reads of one key, the last first, without those that repeat the result of a later one."""
+    last_add = max((call.call for call in calls if call.f in _ADDS), default=-1)
+    by_node: dict[object, Call] = {}
+    for call in reversed(calls):
+        if call.f == "read" and call.status == "ok" and (not by_node or call.call > last_add):
+            by_node.setdefault(call.complete.node, call)
+    finals: list[Call] = []
+    for call in by_node.values():
+        if all(call.result != later.result for later in finals):
+            finals.append(call)
+    return finals
+
+
+def _check_final_read(
+    final: Call, key: Any, calls: Sequence[Call], findings: Findings, *, counts: bool
+) -> None:
+    """Report what a final read lacks or invents; with `counts`, also count the recovered elements."""
+    seen = findings.seen(final)
+    if seen is None:
+        return
+    there = Counter(map(hashable, seen))
+    adds = [(hashable(call.argument), call) for call in calls if call.f in _ADDS]
+    possible = dict.fromkeys(
+        element for element, call in adds if call.status != "fail" and call.call < (final.ret or 0)
+    )
+    acknowledged = dict.fromkeys(
+        element for element, call in adds if call.status == "ok" and (call.ret or 0) < final.call
+    )
+    at = final.complete.index
+    read = f"the last read {final.span} of process {final.process}"
+    missing = f"acknowledged before {read} began, but missing from it"
+    findings.several("lost", [e for e in acknowledged if e not in there], key, at, missing)
+    strange = f"in {read}, but not added before that read ended"
+    findings.several("unexpected", [e for e in there if e not in possible], key, at, strange)
+    twice = [e for e, count in there.items() if count > 1]
+    findings.several("duplicated", twice, key, at, f"more than once in {read}")
+    if counts:
+        findings.count("recovered", sum(e in there and e not in acknowledged for e in possible))
 
 
 @dataclass(slots=True)

@@ -11,7 +11,7 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from splitbrain.harness.campaign.tally import Tally
-from splitbrain.harness.requirements import campaign_faults, for_single_run
+from splitbrain.harness.requirements import for_single_run
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task, failed
 
@@ -56,11 +56,10 @@ class Campaign:
 
     def __post_init__(self) -> None:
         config, stated = self.task.config, self.task.stated or self.stated
+        self.tally = Tally.of(config, stated)
         if self.is_single_run:
             self.task = replace(self.task, config=for_single_run(config, stated))
-            self.tally = Tally(requires_properties=False)
-        else:
-            self.tally = Tally(required_faults=campaign_faults(config, stated))
+            self.tally.required_faults, self.tally.requires_properties = (), False
 
     def run(
         self,

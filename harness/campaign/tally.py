@@ -5,23 +5,29 @@ A campaign is invalid if any seed is. Otherwise it is valid only if it tested wh
     - a seed is unknown, except for a thin one (`Result.is_thin`) among enough others;
     - no seed ran, or it was interrupted;
     - a required kind of fault took effect in no seed (`harness.requirements`);
+    - faults hit the leader, and no seed had a failover (`harness.verdict.exercise`);
     - a `splitbrain.sometimes` held in no seed.
 """
 
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Collection
 from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
 from splitbrain.checkers.words import counted
+from splitbrain.harness.config import Config
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, Valid
+from splitbrain.harness.requirements import campaign_faults
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result
+from splitbrain.harness.verdict.exercise import Exercise
 
 GROUPS_MAX = 500
 SEEDS_KEPT = 1_000  # of each group
 THIN_SHARE_MAX = 0.5
+VERSIONS_MAX = 5
 
 
 @dataclass(slots=True)
@@ -47,6 +53,9 @@ class Tally:
         required_faults: kinds that must take effect in some seed.
         requires_any_fault: at least one fault, of any kind, must take effect.
         requires_properties: every `splitbrain.sometimes` must hold in some seed.
+        requires_failover: faults that hit the leader must cause a failover in some seed.
+        exercise: the sum of what the seeds exercised.
+        server_versions: those that the seeds ran against.
         thin: how many of the unknown seeds are thin.
         stored: how many results have a run directory.
         without_faults: in how many seeds no fault was injected.
@@ -57,6 +66,9 @@ class Tally:
     required_faults: tuple[str, ...] = ()
     requires_any_fault: bool = False
     requires_properties: bool = True
+    requires_failover: bool = False
+    exercise: Exercise = field(default_factory=Exercise)
+    server_versions: list[str] = field(default_factory=list)
     is_interrupted: bool = False
     seeds: int = 0
     by_verdict: Counter[Valid] = field(default_factory=Counter)
@@ -72,6 +84,14 @@ class Tally:
     effects: dict[str, str] = field(default_factory=dict)
     properties: dict[str, bool] = field(default_factory=dict)
     groups: dict[str, Group] = field(default_factory=dict)
+
+    @classmethod
+    def of(cls, config: Config, stated: Collection[str]) -> Tally:
+        """Create the tally for a campaign of a configuration in which the user set the settings `stated`."""
+        return cls(
+            required_faults=campaign_faults(config, stated),
+            requires_failover=config.require_effect is not False,
+        )
 
     def add(self, result: Result) -> Result:
         """Count a result, and return it with only those features that no earlier seed reached."""
@@ -90,6 +110,13 @@ class Tally:
             self.effects[kind] = why and self.effects.get(kind, why)
         for name, held in result.properties.items():
             self.properties[name] = held or self.properties.get(name, False)
+        if result.exercise is not None:
+            self.exercise += result.exercise
+        if (
+            result.server_version not in (None, *self.server_versions)
+            and len(self.server_versions) < VERSIONS_MAX
+        ):
+            self.server_versions.append(str(result.server_version))
         self._group(result)
         new = tuple(dict.fromkeys(feature for feature in result.features if feature not in self.reached))
         self.reached.update(new)
@@ -136,15 +163,23 @@ class Tally:
         ]
         if self.requires_any_fault and "" not in self.effects.values():
             gaps.append(f"no fault had an effect in any of {seeds}")
+        if self.requires_failover and (gap := self.exercise.gap()):
+            gaps.append(f"in {seeds}, {gap}")
         if self.requires_properties and (
             never := [name for name, held in self.properties.items() if not held]
         ):
             gaps.append(f"in none of {seeds} did this hold: {', '.join(never)}")
         if self._is_too_thin:
             gaps.append(
-                f"in {self.thin} of {seeds} some kind of operation never succeeded; raise the rate or the time limit"
+                f"in {self.thin} of {seeds} some kind of operation never succeeded, or the system was mostly "
+                "unavailable; raise the rate or the time limit, or use fewer faults"
             )
         return gaps
+
+    def coverage(self) -> list[str]:
+        """Return lines on what was tested: the versions of the server, and what the seeds exercised."""
+        versions = f"server version: {', '.join(self.server_versions)}" if self.server_versions else ""
+        return [line for line in (versions, self.exercise.summary()) if line]
 
     @property
     def valid(self) -> Valid:

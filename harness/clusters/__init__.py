@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Mapping
 from pathlib import Path
 
-from splitbrain.harness import systems
 from splitbrain.harness.clusters import abilities, compose, docker, local, ssh, suitable
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.clusters.compose import ComposeCluster
@@ -22,6 +21,7 @@ from splitbrain.harness.platforms import require_unix
 from splitbrain.harness.systems.base import Driver, RandomCommandDriver, Service, SimDriver
 from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.systems.maelstrom import MaelstromDriver
+from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.abilities import NETWORK
 from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.plan.schedule import kind_of
@@ -49,7 +49,7 @@ def check(plan: Plan) -> None:
     require(plan.config.cluster)
     if plan.config.cluster != "sim" or plan.config.depth == "whole":
         require_unix("--depth whole" if plan.config.cluster == "sim" else f"cluster {plan.config.cluster!r}")
-    system = systems.by_name(plan.config.system)
+    system = system_of(plan.config)
     _check_driver(plan, system)
     if isinstance(system, ExternalDriver):
         suitable.check(plan, system)

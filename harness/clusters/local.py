@@ -70,7 +70,7 @@ def probe() -> Abilities:
 
 def _known() -> Abilities:
     """The same, as it was when it was last tried."""
-    return remembered.recall("local", probe)
+    return remembered.recall("local", probe, Abilities)
 
 
 def check(plan: Plan) -> None:

@@ -25,6 +25,9 @@ from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of
 
 TOLD_BY_PROTOCOL = ("leader", "deposed")  # the system is asked who leads
+IN_EVERY_IMAGE = frozenset(
+    {"python3", "python", "sh", "bash", "env", "mkdir", "cp", "touch", "sleep", "true"}
+)
 CLOCK_HELP = "use a separate machine for each node (--cluster ssh) and set its clock there"
 DISK_HELP = "inject disk faults below it, with device-mapper or FUSE"
 
@@ -62,43 +65,69 @@ def check(plan: Plan, system: ExternalDriver) -> None:
                 f"the system {system.name} needs the program {program}, which is not an executable file; build "
                 "it, or fix `programs`"
             )
-    programs = _programs(system, plan.nodes) if config.cluster == "local" else list(system.programs)
+    _check_source(plan, system)
+    is_direct = bypasses_libc(plan, system)
     for event in plan.faults:
-        _check_fault(event, plan.nodes, system, programs)
+        if why := why_not(event, plan.nodes, system, is_direct=is_direct):
+            raise ConfigError(
+                f"the system {system.name} cannot be tested with the fault {kind_of(event)!r}: {why}"
+            )
 
 
-def _check_fault(
-    event: FaultEvent, nodes: Sequence[str], system: ExternalDriver, programs: Sequence[Path]
-) -> None:
-    kind, why = kind_of(event), ""
-    contract = system.system
+def bypasses_libc(plan: Plan, system: ExternalDriver) -> bool:
+    """Whether a program of the system makes system calls without the C library, as far as can be seen from here."""
+    programs = programs_of(system, plan.nodes) if plan.config.cluster == "local" else list(system.programs)
+    return system.system.calls_kernel or any(map(asks_kernel, programs))
+
+
+def why_not(event: FaultEvent, nodes: Sequence[str], system: ExternalDriver, *, is_direct: bool) -> str:
+    """Return why a fault cannot affect the system, or ""; `is_direct` is the result of `bypasses_libc`."""
     asked = needs(event.fault, nodes)
-    direct = contract.calls_kernel or any(asks_kernel(program) for program in programs)
-    if kind in contract.unfelt:
-        why = contract.unfelt[kind]
-    elif event.when is not None and event.when.on not in TOLD_BY_PROTOCOL:
-        why = "it is triggered by node events, and splitbrain cannot parse this system's logs"
-    elif any(name in MEMBERSHIP or name == "crash-membership" for name in asked):
-        why = "its adapter cannot change the membership"
-    elif direct and any(library_of(name) for name in asked):
+    if why := system.system.unfelt.get(kind_of(event)):
+        return why
+    if event.when is not None and event.when.on not in TOLD_BY_PROTOCOL:
+        return "it is triggered by node events, and splitbrain cannot parse this system's logs"
+    if any(name in MEMBERSHIP or name == "crash-membership" for name in asked):
+        return "its adapter cannot change the membership"
+    if is_direct and any(library_of(name) for name in asked):
         help_ = CLOCK_HELP if any(name in CLOCK for name in asked) else DISK_HELP
-        why = f"its program makes system calls without libc, which bypasses the LD_PRELOAD shim; {help_}"
-    if why:
-        raise ConfigError(f"the system {system.name} cannot be tested with the fault {kind!r}: {why}")
+        return f"its program makes system calls without libc, which bypasses the LD_PRELOAD shim; {help_}"
+    return ""
 
 
-def _programs(system: ExternalDriver, nodes: Sequence[str]) -> list[Path]:
-    """What its nodes run, on this machine."""
-    found, own = [], {program.name: program for program in system.programs}
+def programs_of(system: ExternalDriver, nodes: Sequence[str]) -> list[Path]:
+    """Return the files that the nodes run on this machine, or raise `SetupError` if one is missing."""
+    found = []
     for name in system.commands(nodes):
-        path = own.get(name) or shutil.which(name, path=system.system.environment.get("PATH"))
+        path = system.which(name, nodes)
         if path is None:
             packages = " ".join(system.system.packages)
-            help_ = (
-                f"on Debian: apt-get install {packages}" if packages else "install it, or give its full path"
-            )
+            install = f"on Debian: apt-get install {packages}" if packages else "install it"
             raise SetupError(
-                f"the system {system.name} needs the program {name}, which is not installed; {help_}"
+                f"the system {system.name} needs the program {name}, which is not installed; {install}, or "
+                "give its directory with --binaries"
             )
-        found.append(Path(path))
+        found.append(path)
     return found
+
+
+def _check_source(plan: Plan, system: ExternalDriver) -> None:
+    """Reject a run whose programs would come from nowhere, or silently from another place than the user chose."""
+    config, service = plan.config, system.service
+    if config.cluster not in ("local", "docker"):
+        return
+    commands = [name for name in system.commands(plan.nodes) if "/" not in name]
+    if config.binaries is not None:
+        if commands and not any(shutil.which(name, path=config.binaries) for name in commands):
+            raise ConfigError(
+                f"binaries is {config.binaries}, which has no program {' or '.join(commands)}; give the "
+                "directory that holds the server",
+                setting="binaries",
+            )
+        return
+    missing = [name for name in commands if name not in IN_EVERY_IMAGE]
+    if missing and config.cluster == "docker" and not (service.install or service.programs or service.image):
+        raise ConfigError(
+            f"the system {system.name} needs the program {missing[0]}, and its adapter names no package that "
+            "installs it in a container; give --binaries DIR or --image NAME"
+        )

@@ -23,7 +23,7 @@ from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
 from splitbrain.harness.own_code import short
-from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan import Plan, timing_of
 from splitbrain.harness.plan.search import stated_in
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.run.progress import LiveProgress, PlainProgress
@@ -64,8 +64,12 @@ def _add_system_options(add: AddArgument, defaults: configs.Config) -> None:
     )  # fmt: skip
     add(
         "--system-option", action="append", metavar="NAME=VALUE", dest="system_options",
-        help="an option of the system's nodes, repeatable; docs/raft.md lists those of the Raft store",
+        help="an option of the Raft store's nodes (docs/raft.md), or an attribute of an adapter; repeatable",
     )  # fmt: skip
+    add(
+        "--binaries", metavar="DIR", help="take the system's programs from this directory (default: the PATH)"
+    )
+    add("--image", metavar="NAME", help="docker: take the system's programs from this image")
     add("--bug", metavar="NAME", help="enable a seeded bug; see `splitbrain bugs`")
     add(
         "--scenario", metavar="FILE.py:NAME",
@@ -124,6 +128,10 @@ def _add_workload_options(add: AddArgument, defaults: configs.Config) -> None:
     )
     add("--keys", type=int, metavar="N", help=f"number of keys in use at a time (default {defaults.keys})")
     add(
+        "--key-skew", type=float, metavar="X",
+        help="use each key X times as often as the next (default 1: uniform)",
+    )  # fmt: skip
+    add(
         "--ops-per-key",
         type=int,
         metavar="N",
@@ -170,6 +178,15 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--fault-intensity", type=float, metavar="X", dest="fault_intensity",
         help="2 makes faults twice as frequent (default 1)",
+    )  # fmt: skip
+    add(
+        "--failover", type=durations.in_seconds, metavar="TIME", dest="failover_s",
+        help="how long the system takes to replace its leader, or 0 if it never does; faults, timeouts and the "
+        "length of the run are scaled by it (default: from the adapter, or measured)",
+    )  # fmt: skip
+    add(
+        "--restart", type=durations.in_seconds, metavar="TIME", dest="restart_s",
+        help="how long the system takes to serve clients after a restart of all nodes (default: likewise)",
     )  # fmt: skip
     add(
         "--fault-plan", type=Path, metavar="FILE",
@@ -278,13 +295,17 @@ def _headline(plan: Plan) -> str:
         return f"[bold]seed {plan.seed}[/]: scenario {escape(short(config.system))}, faults: {faults}"
     bug = f", seeded bug {config.bug}" if config.bug else ""
     source = "from a fault plan" if plan.faults else "none"
+    fit = ""
+    if config.faults and timing_of(config) is not None:
+        failover = f"a failover of {config.failover_s:g} s" if config.failover_s else "no failover"
+        fit = f", for {failover} and a restart of {config.restart_s or 0:g} s"
     depth = " (whole)" if config.depth == "whole" else ""
     return (
         f"[bold]seed {plan.seed}[/]: {escape(short(config.system))} on {config.cluster}{depth}, "
         f"{counted(config.nodes, 'node')}, workload "
         f"{escape(short(config.workload))}, {counted(config.concurrency, 'client')}, {config.rate_hz:g} ops/s for "
         f"{config.time_limit_s:g} s, {counted(len(plan.faults), 'fault')} planned ("
-        f"{escape(', '.join(config.faults)) or source}){bug}"
+        f"{escape(', '.join(config.faults)) or source}){bug}{fit}"
     )
 
 
@@ -310,7 +331,7 @@ def print_summary(execution: Execution, console: Console, again: str = "") -> No
     )
     console.print()
     told = (line for check in execution.checks for line in report.told(check))
-    for line in (*told, *report.proofs(result)):
+    for line in (*told, *report.proofs(result), *report.coverage(result, execution.checks)):
         console.print(line, highlight=False, markup=False, soft_wrap=True)
     console.print()
     console.print(

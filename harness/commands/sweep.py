@@ -23,6 +23,7 @@ from splitbrain.harness.errors import ConfigError, CutShort
 from splitbrain.harness.seeds import seed_range
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.fitting import fitted
 from splitbrain.harness.subjects.settings import load_test
 
 SEEDS_DEFAULT = "0:100"
@@ -154,7 +155,9 @@ def _open(args: argparse.Namespace, until_s: float | None) -> ResultsFile:
     stated = _stated(args)
     is_drawn = config.cluster == "sim" and config.system == systems.RAFT and stated is not None
     # What cannot be run is told once, and not for each seed. Faults that seeds draw fit the other settings.
-    without = replace(config, faults=()) if is_drawn and "faults" not in (stated or ()) else config
+    draws_faults = is_drawn and "faults" not in (stated or ())
+    config = config if draws_faults else fitted(config, run.stated_by(args))
+    without = replace(config, faults=()) if draws_faults else config
     subject = subject_of(config)
     subject.validate(subject.draw(Task(without, first)))
     return results_file.create(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from typing import Any, Self
 
+import msgspec
 from rich.console import Group as Rows
 from rich.live import Live
 from rich.progress_bar import ProgressBar
@@ -84,6 +85,7 @@ class SweepDisplay:
                 ]
         if len(groups) > GROUPS_SHOWN:
             lines.append(f"and {len(groups) - GROUPS_SHOWN} more kinds in the results file")
+        lines += map(one_line, self.tally.coverage())
         return [*lines, *(f"unknown: {one_line(gap)}" for gap in self.tally.gaps()), self._progress()]
 
     def to_json(self) -> dict[str, Any]:
@@ -97,6 +99,8 @@ class SweepDisplay:
             "invalid": tally.by_verdict["invalid"],
             "unknown": tally.by_verdict["unknown"],
             "untested": tally.gaps(),
+            "exercised": msgspec.to_builtins(tally.exercise),
+            "server_versions": tally.server_versions,
             "sim_seconds": round(tally.sim_seconds, 3),
             "states_reached": len(tally.reached),
             "recovered_ms_max": tally.recovered_ms_max,

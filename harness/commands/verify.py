@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 from rich.markup import escape
 
-from splitbrain.harness import clusters, systems
+from splitbrain.harness import clusters
 from splitbrain.harness import config as configs
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import compose
@@ -22,6 +22,7 @@ from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError
 from splitbrain.harness.interrupts import interruptible
 from splitbrain.harness.systems.external import ExternalDriver
+from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verify import Finding, Verifier
 
 MARKS = {"ok": "[green]ok     [/]", "wrong": "[bold red]FAILED [/]", "unknown": "[yellow]unknown[/]"}
@@ -42,6 +43,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="for --cluster ssh: a host, once for each node; for compose: a service of --file, or a running container",
     )  # fmt: skip
     add("--file", metavar="FILE", dest="compose_file", help="for --cluster compose, as in `splitbrain run`")
+    add(
+        "--binaries", metavar="DIR", help="take the system's programs from this directory (default: the PATH)"
+    )
+    add("--image", metavar="NAME", help="for --cluster docker: take the system's programs from this image")
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
@@ -49,11 +54,11 @@ def main(args: argparse.Namespace) -> int:
     """Start the system, try each mistake, say what was found."""
     options = {
         "system": args.system, "cluster": args.cluster, "nodes": args.nodes, "hosts": args.hosts, "faults": [],
-        "compose_file": args.compose_file,
+        "compose_file": args.compose_file, "binaries": args.binaries, "image": args.image,
         "time_limit_s": 1.0, "rate_hz": 1.0,
     }  # fmt: skip
     config = compose.with_nodes(configs.load(None, options))
-    system = systems.by_name(config.system)
+    system = system_of(config)
     if not isinstance(system, ExternalDriver):
         raise ConfigError(
             f"system {args.system} is built in, and has no adapter to verify; give FILE.py:CLASS"

@@ -14,7 +14,6 @@ from splitbrain.harness.errors import Valid
 from splitbrain.harness.nightly.corpus import Saved
 from splitbrain.harness.nightly.evidence import CONFIDENCE, Evidence
 from splitbrain.harness.nightly.settings import Suite
-from splitbrain.harness.requirements import campaign_faults
 from splitbrain.harness.subjects.base import Result, reason_in
 
 PROBLEMS_MAX = 100
@@ -112,9 +111,10 @@ class SuiteCampaign:
     def __init__(self, suite: Suite) -> None:
         config = suite.config
         self.suite = suite
-        required = campaign_faults(config, suite.stated)
-        has_default_faults = bool(config.faults) and not required and config.require_effect is not False
-        self.tally = Tally(required_faults=required, requires_any_fault=has_default_faults)
+        self.tally = Tally.of(config, suite.stated)
+        self.tally.requires_any_fault = (
+            bool(config.faults) and not self.tally.required_faults and config.require_effect is not False
+        )
         self.first_failure_s: float | None = None
         self._failed_starts = 0
         self._last_signature = ""

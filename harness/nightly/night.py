@@ -12,6 +12,7 @@ import itertools
 import time
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -21,18 +22,19 @@ import splitbrain
 from splitbrain.checkers.words import counted
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.loop import run_tasks
-from splitbrain.harness.errors import SetupError
+from splitbrain.harness.errors import SetupError, SplitbrainError
 from splitbrain.harness.nightly import corpus, schedule, trials
 from splitbrain.harness.nightly.corpus import Failure
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
 from splitbrain.harness.nightly.recheck import Recheck
-from splitbrain.harness.nightly.settings import Settings
+from splitbrain.harness.nightly.settings import Settings, Suite
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.performed import performed
 from splitbrain.harness.record import files, store
 from splitbrain.harness.record.version import checkout_commit
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task
+from splitbrain.harness.subjects.fitting import fitted
 
 #: The shares of the budget by which the rechecks, the fresh seeds and the shrinking end. The rest measures rates.
 RECHECKS_END, FRESH_END, SHRINKING_END = 0.5, 0.8, 0.95
@@ -92,6 +94,7 @@ class _NightRunner:
 
     def run(self) -> None:
         self._checkpoint(at_once=True)
+        self._fit_suites()
         own = self._load_corpus()
         self._run_saved_plans(own)
         self._run_trials(own, self._time_at(RECHECKS_END))
@@ -110,6 +113,22 @@ class _NightRunner:
         self._write_evidence()
         self._night.ended = True
         self._night.seconds = time.monotonic() - self._started_s
+
+    def _fit_suites(self) -> None:
+        """Fit the faults of each suite on real nodes to its system, which may have to be measured first."""
+        for campaign in self._night.campaigns:
+            suite = campaign.suite
+            if suite.config.cluster == "sim" or suite.config.scenario is not None:
+                continue
+            try:
+                config = fitted(suite.config, suite.stated, partial(self._log_of, suite))
+            except SplitbrainError as error:
+                self._night.trouble(f"suite {suite.name}: {error}")
+            else:
+                campaign.suite = self._suites[suite.name] = replace(suite, config=config)
+
+    def _log_of(self, suite: Suite, line: str) -> None:
+        self._log(f"suite {suite.name}: {line}")
 
     # -- saved failures -------------------------------------------------------------------------------------------
 

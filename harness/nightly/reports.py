@@ -121,7 +121,8 @@ def markdown(night: Night) -> str:
         "|---|---|---:|---:|---:|---:|",
     ]
     lines += [_row(campaign) for campaign in night.campaigns]
-    lines += ["", *(line for campaign in night.campaigns for line in _unclear(campaign))]
+    lines += ["", *(line for campaign in night.campaigns for line in _coverage(campaign))]
+    lines += [line for campaign in night.campaigns for line in _unclear(campaign)]
     again = shell_command("splitbrain", "nightly", *night.arguments, "--seed", str(night.seed))
     commit = f" The tested commit is {_code(night.commit)}." if night.commit else ""
     lines.append(f"{_code(again)} runs the same seeds again.{commit}")
@@ -227,6 +228,11 @@ def _row(campaign: SuiteCampaign) -> str:
     tally = campaign.tally
     counts = f"{tally.seeds} | {tally.ops} | {tally.faults} | {tally.wall_seconds / 60:.1f}"
     return f"| `{campaign.suite.name}` | {campaign.tally.valid} | {counts} |"
+
+
+def _coverage(campaign: SuiteCampaign) -> list[str]:
+    lines = campaign.tally.coverage()
+    return [f"`{campaign.suite.name}`: {_plain('; '.join(lines))}", ""] if lines else []
 
 
 def _unclear(campaign: SuiteCampaign) -> Iterator[str]:
@@ -348,6 +354,8 @@ def to_json(night: Night) -> dict[str, Any]:
                 "first_failure_s": campaign.first_failure_s and round(campaign.first_failure_s, 3),
                 "unclear": campaign.unclear,
                 "without_evidence": campaign.without_evidence,
+                "exercised": msgspec.to_builtins(campaign.tally.exercise),
+                "server_versions": campaign.tally.server_versions,
             }
             for campaign in night.campaigns
         ],

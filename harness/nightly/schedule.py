@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from splitbrain.harness.nightly.findings import SuiteCampaign
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.nightly.trials import SEED_MAX
+from splitbrain.harness.plan import timing_of
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.subjects.base import Task
 
@@ -44,11 +45,14 @@ def fresh_tasks(
 def task_of(suite: Suite, *, is_long: bool) -> Task:
     """Return the template of a suite's tasks. A long run lasts as the suite says.
 
-    In the simulator the seed draws the length of a short one, since some workloads need more time than others.
+    In the simulator the seed draws the length of a short one, since some workloads need more time than others. A
+    system whose recovery times are known gets no short runs: its faults would not fit into them.
     """
     config, stated = suite.config, None
     if config.scenario is None and suite.is_simulated:
         stated = tuple(name for name in suite.stated if name != "time_limit_s") + ("time_limit_s",) * is_long
-    elif config.scenario is None and not is_long:
-        config = replace(config, time_limit_s=min(config.time_limit_s, SHORT_S))
+    elif config.scenario is None:
+        stated = suite.stated if config.cluster != "sim" else None
+        if not is_long and timing_of(config) is None:
+            config = replace(config, time_limit_s=min(config.time_limit_s, SHORT_S))
     return Task(config, 0, suite=suite.name, stated=stated)

@@ -14,6 +14,10 @@ share = 2                    # of the time, beside the other suites
 workload = "register"
 faults = ["partition", "kill"]
 
+[suites.pg.versions]         # one suite for each entry: pg-12.3 and pg-13.2
+"12.3" = { binaries = "/opt/pg12/bin" }
+"13.2" = { binaries = "/opt/pg13/bin" }
+
 [suites.election]
 scenario = "test_election.py:test_one_leader"    # an asyncio test, with the settings of its decorator
 """
@@ -40,6 +44,7 @@ from splitbrain.harness.plan.search import stated_in
 from splitbrain.harness.subjects import settings as subject_settings
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.fitting import with_applicable_faults
 from splitbrain.harness.toml_files import line_of
 
 DEFAULT_FILE = Path("splitbrain.toml")
@@ -48,6 +53,7 @@ BUDGET = "10m"
 ARTIFACTS_SIZE = "100MB"  # what a GitLab of one's own takes where nobody has changed it
 TIME_LIMIT_S = 20.0  # of one run, where a suite does not say otherwise
 SUITE_NAME_CHARS_MAX = 60
+_OF_TODAY = ("bug", "hosts", "ssh_key", "ssh_known_hosts", "binaries", "image")
 _NAME = re.compile(rf"[A-Za-z0-9][A-Za-z0-9._-]{{0,{SUITE_NAME_CHARS_MAX - 1}}}")
 
 
@@ -88,7 +94,7 @@ class Suite(msgspec.Struct, frozen=True):
         config = replace(
             paths.with_files_of(plan.config, today),
             system_options=plan.config.system_options | today.system_options,
-            **{name: getattr(today, name) for name in ("bug", "hosts", "ssh_key", "ssh_known_hosts")},
+            **{name: getattr(today, name) for name in _OF_TODAY},
         )
         if config.scenario is not None and today.scenario is not None:
             config = replace(config, scenario=replace(config.scenario, arg=today.scenario.arg))
@@ -152,6 +158,7 @@ def _suites_by_file(folder: Path) -> dict[Path, list[str]]:
             suites = configs.read_toml(file).get("suites")
             if isinstance(suites, dict) and suites:
                 found[file] = list(suites)
+                found[file] += _with_versions(file, suites)
     return found
 
 
@@ -191,16 +198,19 @@ def read(
             f"{file}: artifacts is {told.artifacts!r}, which holds other files; give a separate folder, since "
             "old runs are removed there"
         )
-    if unknown := next((name for name in only if name not in told.suites), None):
-        raise ConfigError(f"{file}: there is no suite {unknown!r}; it has {', '.join(told.suites)}")
+    suites = _with_versions(file, told.suites)
+    if unknown := next((name for name in only if name not in told.suites and name not in suites), None):
+        raise ConfigError(f"{file}: there is no suite {unknown!r}; it has {', '.join(suites)}")
     if unexplained := next((name for name, reason in told.accept.items() if not reason.strip()), None):
         raise ConfigError(
             f"{file}: accept has no reason for {unexplained!r}; say why this failure is acceptable"
         )
-    parts = _parts_of([name for name in told.suites if not only or name in only], shard)
+    parts = _parts_of(
+        [name for name, (table, _) in suites.items() if not only or {name, table} & {*only}], shard
+    )
     return Settings(
         suites=tuple(
-            replace(_suite(file, name, told.suites[name], artifacts), part=part, parts=count)
+            replace(_suite(file, name, *suites[name], artifacts), part=part, parts=count)
             for name, (part, count) in parts.items()
         ),
         budget_s=configs.seconds(budget if budget is not None else str(told.budget), "budget"),
@@ -209,9 +219,34 @@ def read(
         artifacts_size=bytes_of(str(told.artifacts_size), f"{file}: artifacts_size"),
         runs_max=told.runs,
         folder=where,
-        other_suites=frozenset(told.suites).union(*_suites_by_file(where).values()),
+        other_suites=frozenset(suites).union(*_suites_by_file(where).values()),
         accepted=told.accept,
     )
+
+
+def _with_versions(file: Path, tables: Mapping[str, Any]) -> dict[str, tuple[str, Mapping[str, Any]]]:
+    """Return each suite with the name of its table and its settings; a table with `versions` makes one for each.
+
+    >>> _with_versions(Path(), {"pg": {"nodes": 1, "versions": {"13": {"image": "postgres:13"}}}})
+    {'pg-13': ('pg', {'nodes': 1, 'image': 'postgres:13'})}
+    """
+    suites: dict[str, tuple[str, Mapping[str, Any]]] = {}
+    for table, given in tables.items():
+        shared = dict(given) if isinstance(given, dict) else {}
+        versions = shared.pop("versions", {"": {}})
+        if not (
+            versions and isinstance(versions, dict) and all(isinstance(v, dict) for v in versions.values())
+        ):
+            raise ConfigError(
+                f"{file}: suite {table!r}: versions is {versions!r}; give the settings of each version, as "
+                f'versions = {{ "1.2" = {{ binaries = "DIR" }} }}{line_of(file, "versions", table)}'
+            )
+        for version, own in versions.items():
+            name = f"{table}-{version}" if version else table
+            if name in suites:
+                raise ConfigError(f"{file}: two suites are named {name!r}; rename one of them")
+            suites[name] = table, shared | own
+    return suites
 
 
 def _parts_of(suites: Sequence[str], shard: str | None) -> dict[str, tuple[int, int]]:
@@ -232,17 +267,17 @@ def _parts_of(suites: Sequence[str], shard: str | None) -> dict[str, tuple[int, 
     return {suites[place]: (part, len(range(place, count, len(suites))))}
 
 
-def _suite(file: Path, name: str, given: Mapping[str, Any], artifacts: Path) -> Suite:
+def _suite(file: Path, name: str, table: str, given: Mapping[str, Any], artifacts: Path) -> Suite:
     where = f"{file}: suite {name!r}"
     if not _NAME.fullmatch(name):
         raise ConfigError(
             f"{where}: a name has 1 to {SUITE_NAME_CHARS_MAX} ASCII letters, digits, dots, dashes and underscores, and "
-            f"begins with a letter or a digit; give another{line_of(file, None, name)}"
+            f"begins with a letter or a digit; give another{line_of(file, None, table)}"
         )
     share = given.get("share", 1)
     if isinstance(share, bool) or not isinstance(share, int | float) or not 0 < share <= 1e6:
         raise ConfigError(
-            f"{where}: share is {share!r}; give a number above 0, at most 1000000{line_of(file, 'share', name)}"
+            f"{where}: share is {share!r}; give a number above 0, at most 1000000{line_of(file, 'share', table)}"
         )
     if "store" in given:
         raise ConfigError(f"{where}: nightly runs are stored in the artifacts folder; remove store")
@@ -255,11 +290,16 @@ def _suite(file: Path, name: str, given: Mapping[str, Any], artifacts: Path) -> 
         )
     try:
         config = subject_settings.load(None, options, beside=file.resolve().parent)
+        stated = stated_in(options)
+        if config.cluster != "sim" and "time_limit_s" not in given:  # a slow system gets longer runs
+            stated = tuple(setting for setting in stated if setting != "time_limit_s")
         # What the machine lacks is told by this suite's runs, and others go on.
         with contextlib.suppress(SetupError):
             subject = subject_of(config)
-            subject.validate(subject.draw(Task(config, 0)))
-        return Suite(name, float(share), config, stated_in(options))
+            subject.validate(
+                subject.draw(Task(with_applicable_faults(config, stated, lambda _note: None), 0))
+            )
+        return Suite(name, float(share), config, stated)
     except ConfigError as error:
-        line = line_of(file, error.setting, name) if error.setting else ""
+        line = line_of(file, error.setting, table) if error.setting else ""
         raise ConfigError(f"{where}: {error}{line}") from None

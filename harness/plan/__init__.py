@@ -14,6 +14,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -31,6 +32,7 @@ from splitbrain.nemesis.plan.composition import parse
 from splitbrain.nemesis.plan.faults import FaultError
 from splitbrain.nemesis.plan.schedule import FaultEvent, check_plan, hint
 from splitbrain.nemesis.plan.schedule import draw as draw_faults
+from splitbrain.nemesis.plan.timing import Timing
 
 PLAN_VERSION = 1
 SLOW_START_MS = 200.0  # of real connections, behind which real time-outs have grown
@@ -46,6 +48,9 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         final: reads after everything was healed, in order, retried until they succeed.
         liveness: what is to be shown of liveness before that; None where nothing is.
         is_replay: the plan repeats a run on real nodes, so all its faults must be injected, in their order.
+        shares_operations: an operation whose worker is busy goes to any free one, so that clients stay on the same
+            keys when the system falls behind.
+        reads_every_node: the final reads cover only the keys that were used, and are repeated on each node.
     """
 
     version: int
@@ -59,6 +64,8 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     final: tuple[PlannedOp, ...]
     liveness: LivenessPlan | None = None
     is_replay: bool = False
+    shares_operations: bool = False
+    reads_every_node: bool = False
 
 
 def draw(config: Config, seed: int | None = None) -> Plan:
@@ -102,7 +109,16 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         ops=tuple(PlannedOp(*op) for op in ops),
         final=tuple(PlannedOp(*op) for op in final),
         liveness=liveness.draw(config, nodes, streams, longer) if config.liveness else None,
+        shares_operations=config.cluster != "sim" and workloads.has_interchangeable_clients(config),
+        reads_every_node=config.cluster != "sim",
     )
+
+
+def timing_of(config: Config) -> Timing | None:
+    """Return the recovery times of the system; None if the configuration has none."""
+    if config.failover_s is None and config.restart_s is None:
+        return None
+    return Timing(1000 * (config.failover_s or 0.0), 1000 * (config.restart_s or 0.0))
 
 
 def _draw_faults(
@@ -110,7 +126,11 @@ def _draw_faults(
 ) -> tuple[FaultEvent, ...]:
     kinds = tuple(dict.fromkeys((*config.faults, *brought)))
     limit_ms = config.time_limit_s * 1000
-    rhythm = {"interval_ms": config.fault_interval_s * 1000, "intensity": config.fault_intensity}
+    rhythm: dict[str, Any] = {
+        "interval_ms": config.fault_interval_s * 1000,
+        "intensity": config.fault_intensity,
+        "timing": timing_of(config),
+    }
     if not config.liveness:
         return draw_faults(kinds, nodes, limit_ms, streams.stream, **rhythm)
     # No quiet time before the end: the healing of the core is to find the cluster in the middle of its troubles.

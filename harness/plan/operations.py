@@ -24,6 +24,27 @@ class PlannedOp(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     key: Any = None
     value: Any = None
 
+    @property
+    def is_read(self) -> bool:
+        """Whether the operation only reads."""
+        return self.f == "read" or (self.f == "txn" and all(step[0] == "r" for step in _steps(self.value)))
+
+
+def keys_of(f: str, key: Any, value: Any) -> set[str]:
+    """Return the keys that an operation touches, as text; a transaction without a key names them in its value.
+
+    >>> keys_of("read", "k1", None), keys_of("txn", None, [["r", "k2", None]])
+    ({'k1'}, {'k2'})
+    """
+    if key is not None:
+        return {str(key)}
+    return {str(step[1]) for step in _steps(value) if len(step) > 1} if f == "txn" else set()
+
+
+def _steps(value: Any) -> list[Any]:
+    steps = value if isinstance(value, list | tuple) else ()
+    return [step if isinstance(step, list | tuple) and step else ("",) for step in steps]
+
 
 class LivenessPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """What is to be shown after load and faults; see `harness.plan.liveness`.

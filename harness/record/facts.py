@@ -29,6 +29,8 @@ class FaultRecord:
         is_late: its time was over before its turn came.
         requested_ms: when its injection and its heal were requested.
         leader: the node that was last seen to lead at its injection.
+        hit_leader: it separated that node from a majority that was running, which calls for a failover.
+        killed: the nodes that it killed.
     """
 
     event: FaultEvent
@@ -41,6 +43,8 @@ class FaultRecord:
     is_late: bool = False
     requested_ms: tuple[int, int] | None = None
     leader: str | None = None
+    hit_leader: bool = False
+    killed: tuple[str, ...] = ()
 
     @property
     def kind(self) -> str:
@@ -68,6 +72,8 @@ class RunRecord:
         liveness: what became of the demand for progress; None where there was none.
         requests: what the operations asked of the log: index of the invocation, client, number.
         log: the committed log where that was asked for, or a sentence why there is none.
+        nodes: the names of the nodes.
+        leader_changes: how often another node became the leader; None if no leader was ever seen.
         events: what the nodes were heard to do, the first ones.
         replicas: what the nodes told of their states, compared; None where the system does not tell.
     """
@@ -89,3 +95,5 @@ class RunRecord:
     log: CommittedRequests | str = "the run was interrupted"
     events: Sequence[ClusterEvent] = ()
     replicas: Replicas | None = None
+    nodes: tuple[str, ...] = ()
+    leader_changes: int | None = None

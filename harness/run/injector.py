@@ -29,7 +29,9 @@ from splitbrain.nemesis.live.nemesis import Nemesis, NemesisError
 from splitbrain.nemesis.live.proof import NOTHING, Begun, Evidence, Prover, merge
 from splitbrain.nemesis.live.reactive import Reactor
 from splitbrain.nemesis.plan.faults import name_of
+from splitbrain.nemesis.plan.impacts import Impact
 from splitbrain.nemesis.plan.schedule import FaultEvent
+from splitbrain.nemesis.plan.timing import Timing
 from splitbrain.nemesis.target import ClusterEvent, EventTarget
 
 EVENTS_MAX = 20_000
@@ -50,15 +52,24 @@ class Injector:
         faults: one record for each planned fault, then one for each that was set off.
         problems: sentences.
         events: what the cluster did, the first `EVENTS_MAX`.
+        leader_changes: how often another node became the leader; None while no leader was seen.
     """
 
-    def __init__(self, cluster: Cluster, recorder: Recorder, planned: Sequence[FaultEvent]) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        recorder: Recorder,
+        planned: Sequence[FaultEvent],
+        timing: Timing | None = None,
+    ) -> None:
+        self._timing = timing
         self.nemesis = Nemesis(cluster)
         self.faults = [FaultRecord(event) for event in planned]
         self.problems: list[str] = []
         self._cluster = cluster
         self._recorder = recorder
         self.events: list[ClusterEvent] = []
+        self.leader_changes: int | None = None
         self._leader: str | None = None
         self._roles = Roles(cluster.nodes)
         self._begun: dict[str, Begun] = {}
@@ -73,7 +84,7 @@ class Injector:
     async def perform(self, sleep_until: SleepUntil, until_ms: float = 0.0) -> None:
         """Inject and heal as planned; on real nodes, what is behind its time may come until then."""
         if getattr(self._cluster, "kind", "sim") != "sim":
-            pace = Pace(self.start, self.stop, self._now_ms, self._silent_ms, self._look)
+            pace = Pace(self.start, self.stop, self._now_ms, self._silent_ms, self._look, self._timing)
             await pace.perform(tuple(self.faults), until_ms)
             return
         for at_ms, starts, record in self._steps():
@@ -177,6 +188,8 @@ class Injector:
             record.started_ns = self._cluster.now_ns()
             if injected.impact is not None:
                 self._begun[event.id] = self._prover.begin(injected.impact)
+                record.killed = (*injected.impact.killed, *injected.impact.dies_at_end)
+                record.hit_leader = _is_cut_off(self._leader, injected.impact, self._cluster.nodes)
             record.evidence = _told(injected.details)
         value = {"event": event.id, "description": injected.description, **injected.details}
         self._recorder.record("nemesis", "info", f, value=value)
@@ -215,6 +228,8 @@ class Injector:
         if len(self.events) < EVENTS_MAX:
             self.events.append(happened)
         if happened.kind == "leader":
+            is_change = self._leader not in (None, happened.node)
+            self.leader_changes = (self.leader_changes or 0) + is_change
             self._leader = happened.node
         self._reactor.on_event(happened)
 
@@ -239,6 +254,15 @@ class Injector:
 
     def _now_ms(self) -> float:
         return self._cluster.now_ns() / NS_PER_MS
+
+
+def _is_cut_off(node: str | None, impact: Impact, nodes: Sequence[str]) -> bool:
+    """Whether a fault leaves a majority of the nodes running, but unable to hear from this one."""
+    down = {*impact.killed, *impact.paused}
+    blocked = {dst for (src, dst), rule in impact.rules.links.items() if src == node and rule.blocked}
+    others = [other for other in nodes if other != node and other not in down]
+    unreached = others if node in down else [other for other in others if other in blocked]
+    return node is not None and 2 * len(unreached) > len(nodes)
 
 
 def _told(details: object) -> Evidence:

@@ -7,6 +7,8 @@ Rules of this module
     3. While the system answers nobody no further fault is injected, nor for a while after. What is in force heals as
        planned. That lasts `PATIENCE_MS` at most: a system that never recovers is to be found, not spared.
     4. A fault lasts as long as it took to inject, at least, and until `look` has seen it.
+    5. A plan that was drawn for the system's `Timing` already leaves time for each recovery. Only a longer outage stops
+       its clock, and its faults are never shortened: they would end before the failover.
 
 Theory of operation
     Events come at times of the plan. Its clock is that of the run, but stands still while the system is given time, and
@@ -20,11 +22,13 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
 from splitbrain.harness.record.facts import FaultRecord
+from splitbrain.nemesis.plan.timing import Timing
 
 OUTAGE_MS = 1_500.0  # without an answer for so long, the system is given time
 OUTAGE_SHARE = 0.1  # of the time of all faults: in a short run it is given time sooner
 REST_MS = 1_000.0  # after the first answer
 PATIENCE_MS = 15_000.0
+PATIENCE = 4.0  # in recovery times, if that is longer
 HELD_MS_MIN = 50.0
 PAUSE_MS_MIN = 100.0  # between two of a kind, where the plan has one
 POLL_S = 0.02
@@ -44,11 +48,19 @@ class Pace:
         now_ms: the time of the run.
         silent_ms: how long clients have been waiting without any answer.
         look: returns once enough was seen of a fault in force.
+        timing: the recovery times for which the plan was drawn.
     """
 
     def __init__(
-        self, start: Step, stop: Step, now_ms: Callable[[], float], silent_ms: Callable[[], float], look: Step
+        self,
+        start: Step,
+        stop: Step,
+        now_ms: Callable[[], float],
+        silent_ms: Callable[[], float],
+        look: Step,
+        timing: Timing | None = None,
     ) -> None:
+        self._recovery_ms = timing.recovery_ms if timing is not None else 0.0
         self._start, self._stop, self._look = start, stop, look
         self._now_ms = now_ms
         self._silent_ms = silent_ms
@@ -67,7 +79,8 @@ class Pace:
         self._end_ms = max(self._planned_ms, until_ms)
         self._clock = self._seen_ms = self._now_ms()
         tasks = [asyncio.create_task(self._go(lane)) for lane in lanes(records)]
-        watch = asyncio.create_task(self._watch(min(OUTAGE_MS, OUTAGE_SHARE * self._end_ms)))
+        outage_ms = max(min(OUTAGE_MS, OUTAGE_SHARE * self._end_ms), self._recovery_ms)
+        watch = asyncio.create_task(self._watch(outage_ms))
         try:
             await asyncio.gather(*tasks)
         finally:
@@ -86,6 +99,8 @@ class Pace:
                 continue
             began_ms = self._now_ms()
             held_ms = (event.stop_ms - event.start_ms) / self._speed(event.start_ms, began_ms)
+            if self._recovery_ms:
+                held_ms = min(event.stop_ms - event.start_ms, self._end_ms - began_ms)
             await self._start(record)
             took_ms = self._now_ms() - began_ms
             await self._until(
@@ -126,7 +141,9 @@ class Pace:
             now_ms, is_out = self._now_ms(), self._silent_ms() > outage_ms
             if is_out:
                 whole_from_ms = now_ms + min(REST_MS, outage_ms)
-            self._stands = now_ms < whole_from_ms and stood_ms < PATIENCE_MS
+            self._stands = now_ms < whole_from_ms and stood_ms < max(
+                PATIENCE_MS, PATIENCE * self._recovery_ms
+            )
             if self._stands:
                 stood_ms += POLL_S * 1000
             elif not is_out:

@@ -5,6 +5,9 @@ Theory of operation
     the worker is free; one coroutine injects and heals the planned faults. After the time limit everything is
     healed, the cluster gets a while to recover, and the final reads are made, each until it succeeds.
 
+    On real nodes the workers share one queue where the workload allows it (`Plan.shares_operations`), and the final
+    reads are repeated on each node (`Plan.reads_every_node`).
+
     The same coroutines run on the simulator's virtual time and on a real event loop.
 
 Rules of this module
@@ -38,9 +41,9 @@ from splitbrain.harness.components import Components, resolve
 from splitbrain.harness.errors import CutShort, Interrupted, NodeCrash
 from splitbrain.harness.generators.base import Event, Kind
 from splitbrain.harness.generators.simulate import GeneratorError
-from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan import Plan, timing_of
 from splitbrain.harness.plan.liveness import RETRY_PAUSE_S, LivenessRecord, among_members
-from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
+from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp, keys_of
 from splitbrain.harness.record.facts import FaultRecord, RunRecord
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.run import by_test
@@ -55,6 +58,8 @@ FINAL_TIMEOUT_S = 30.0  # unless the system says how long it takes to get ready
 FINAL_NEVER_S = 3.0  # where no such operation succeeded in the whole run
 FINAL_PAUSE_S = 0.1  # between attempts there, at first
 FINAL_PAUSE_MAX_S = 2.0
+NODE_READS_MAX = 500  # final reads on each node; of more keys, every n-th is read
+NODE_FAILURES_MAX = 3
 SILENT_MIN = 3
 NO_ANSWERS = ("refused", "timeout")  # of operations that failed: nobody took them
 PROGRESS_INTERVAL_S = 0.25
@@ -110,6 +115,8 @@ def run(
     runner.result.end_ns = cluster.now_ns()
     runner.result.facts = cluster.facts()
     runner.result.events = runner.injector.events
+    runner.result.nodes = plan.nodes
+    runner.result.leader_changes = runner.injector.leader_changes
     return runner.result
 
 
@@ -124,7 +131,7 @@ class _Runner:
         self.recorder = recorder
         self.progress = progress
         self.settings = components.settings
-        self.injector = Injector(cluster, recorder, plan.faults)
+        self.injector = Injector(cluster, recorder, plan.faults, timing_of(plan.config))
         self.result = RunRecord(faults=self.injector.faults)
         self.limit_ns = int(plan.config.time_limit_s * 1e9)
         self.live: Any = None
@@ -164,6 +171,8 @@ class _Runner:
         try:
             if self.live is not None:
                 await self._drive(workers)
+            elif self.plan.shares_operations:
+                await self._perform_shared(workers)
             else:
                 await asyncio.gather(
                     *(worker.perform_all(mine) for worker, mine in zip(workers, ops, strict=True))
@@ -183,6 +192,29 @@ class _Runner:
         except BaseException:
             faults.cancel()  # nothing may be injected any more while everything is healed
             raise
+
+    async def _perform_shared(self, workers: list[_Worker]) -> None:
+        """Start the operations in their order, each on its own worker if that is free, else on the longest idle."""
+        idle = dict.fromkeys(range(len(workers)))
+        busy: dict[asyncio.Task[Any], int] = {}
+        try:
+            for started, op in enumerate(self.plan.ops):
+                await self.sleep_until(op.at_us)
+                if not idle:
+                    await asyncio.wait(busy, return_when=asyncio.FIRST_COMPLETED)
+                for task in [task for task in busy if task.done()]:
+                    task.result()
+                    idle[busy.pop(task)] = None
+                if self.time_is_up():
+                    self.result.skipped += len(self.plan.ops) - started
+                    break
+                index = op.worker if op.worker in idle else next(iter(idle))
+                del idle[index]
+                busy[asyncio.create_task(workers[index].perform_asked(op))] = index
+            await asyncio.gather(*busy)
+        finally:
+            for task in busy:
+                task.cancel()
 
     async def _drive(self, workers: list[_Worker]) -> None:
         if isinstance(self.live, by_test.Conductor):
@@ -212,10 +244,33 @@ class _Runner:
         await asyncio.sleep(self.plan.config.recovery_s)
         if isinstance(self.cluster, Recovering):
             await self.cluster.recover()
+        final = self._final_of_used_keys() if self.plan.reads_every_node else self.plan.final
         ops: list[list[PlannedOp]] = [[] for _ in workers]
-        for op in self.plan.final:
+        for op in final:
             ops[op.worker].append(op)
         await asyncio.gather(*(worker.read_finally(mine) for worker, mine in zip(workers, ops, strict=True)))
+        if self.plan.reads_every_node and len(self.plan.nodes) > 1:
+            await self._read_every_node(workers, [op for op in final if op.is_read])
+
+    def _final_of_used_keys(self) -> list[PlannedOp]:
+        """Leave out the final operations on keys that were planned, but that the load never reached."""
+        unused = {key for op in self.plan.ops for key in keys_of(op.f, op.key, op.value)}
+        for op in self.recorder.ops:
+            if op.type == "invoke":
+                unused -= keys_of(op.f, op.key, op.value)
+        return [
+            op for op in self.plan.final if not (keys := keys_of(op.f, op.key, op.value)) or keys - unused
+        ]
+
+    async def _read_every_node(self, workers: list[_Worker], reads: list[PlannedOp]) -> None:
+        """Repeat the final reads on each node: one that lost its data may not have been asked since."""
+        sample = reads[:: -(-len(reads) // NODE_READS_MAX)] if reads else []
+
+        async def visit(index: int) -> None:
+            for node in self.plan.nodes[index :: len(workers)]:
+                await workers[index].read_at(node, sample)
+
+        await asyncio.gather(*map(visit, range(len(workers))))
 
     async def _export_log(self) -> None:
         if not self.plan.final:
@@ -343,6 +398,17 @@ class _Worker:
                     "system did not recover"
                 )
                 return  # the next ones would wait as long for the same reason
+
+    async def read_at(self, node: str, ops: list[PlannedOp]) -> None:
+        """Perform reads on this node alone, until it has rejected several in a row, as a follower may."""
+        self._nodes, self._home = self._runner.plan.nodes, node
+        self._options = msgspec.structs.replace(self._options, keeps_home=True, follows_leader=False)
+        await self._retire()
+        failures = 0
+        for op in ops:
+            failures = 0 if await self._perform(op) == "ok" else failures + 1
+            if failures >= NODE_FAILURES_MAX:
+                return
 
     async def _read_finally(self, op: PlannedOp) -> str:
         """How much was tried in vain; "" where it succeeded."""

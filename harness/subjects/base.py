@@ -12,6 +12,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.own_code import short
 from splitbrain.harness.verdict.checks import Check, merged
+from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.harness.verdict.signature import CRASH, Signature, by_relevance, normalize, signature
 
 if TYPE_CHECKING:
@@ -75,6 +76,7 @@ class Result(msgspec.Struct, frozen=True):
         other_signatures: those of further checks that failed in the same run.
         command: for a seed that is not valid, the command line that repeats it.
         server_version: see `System.server_version`.
+        exercise: what the run exercised; None for a scenario.
     """
 
     seed: int
@@ -98,6 +100,7 @@ class Result(msgspec.Struct, frozen=True):
     other_signatures: tuple[str, ...] = ()
     command: str = ""
     server_version: str | None = None
+    exercise: Exercise | None = None
 
     @property
     def signatures(self) -> tuple[str, ...]:
@@ -111,8 +114,9 @@ class Result(msgspec.Struct, frozen=True):
 
     @property
     def is_thin(self) -> bool:
-        """Whether the run is unknown only because some kind of operation never succeeded, as in a very short run."""
-        return [name for name, valid in self.checks.items() if valid != "valid"] == ["stats"]
+        """Whether the run is unknown only because it tested too little: an operation never succeeded, or an outage."""
+        failed = {name for name, valid in self.checks.items() if valid != "valid"}
+        return bool(failed) and failed <= {"stats", "availability"}
 
     @property
     def reason(self) -> str:

@@ -19,6 +19,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.errors import JSON_VALID, DisagreementError, InternalError, SetupError, Valid
 from splitbrain.harness.interrupts import UNINTERRUPTED
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.load import varied_load
 from splitbrain.harness.plan.search import varied
 from splitbrain.harness.plan.swarm import swarmed
 from splitbrain.harness.record import store
@@ -30,6 +31,7 @@ from splitbrain.harness.run.runner import Progress
 from splitbrain.harness.subjects import shrinking
 from splitbrain.harness.subjects.base import Reduction, Result, StoredRun, Task, effects_of, result_of
 from splitbrain.harness.subjects.coverage import Observer
+from splitbrain.harness.verdict import exercise
 from splitbrain.harness.verdict.checks import Check
 
 
@@ -93,6 +95,8 @@ class ClusterSubject:
 def config_of(task: Task) -> Config:
     """Return the configuration of a task's seed, with the settings that the seed draws."""
     config = for_campaign(task.config)
+    if task.stated is not None and config.cluster != "sim":
+        return varied_load(config, task.seed, task.stated)
     if task.stated is not None:
         return varied(config, task.seed, task.stated)
     return swarmed(config, task.seed) if task.swarm else config
@@ -114,7 +118,9 @@ def summarize(execution: Execution) -> Result:
 
 def _result_of(plan: Plan, checks: Sequence[Check]) -> Result:
     result = result_of(plan.seed, checks, plan.config.system)
-    return replace(result, effects=effects_of(fault_kinds(plan.config), checks))
+    return replace(
+        result, effects=effects_of(fault_kinds(plan.config), checks), exercise=exercise.of_checks(checks)
+    )
 
 
 def _run_simulated(plan: Plan, task: Task) -> Result:

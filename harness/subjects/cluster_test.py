@@ -26,6 +26,7 @@ from splitbrain.harness.scenario.context import eventually
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.subjects.base import Reduction, StoredRun, Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
+from splitbrain.harness.subjects.fitting import changed_settings, fitted
 from splitbrain.harness.subjects.settings import load_test
 from splitbrain.harness.systems.contract import Refused
 from splitbrain.harness.verdict.checks import Check
@@ -121,7 +122,10 @@ class ClusterTestSubject(ClusterSubject):
         """Return the plan of a task, without operations."""
         if task.plan is not None:
             return task.plan
-        return replace(plans.draw(checked(for_campaign(task.config)), task.seed), ops=(), final=())
+        # The time limit is that of the test, and its faults must come before it ends.
+        stated = {*changed_settings(task.config), "faults", "time_limit_s", "fault_interval_s"}
+        config = fitted(checked(for_campaign(task.config)), stated)
+        return replace(plans.draw(config, task.seed), ops=(), final=())
 
     def shrink(self, plan: Plan, seconds: float | None, stored: StoredRun | None = None) -> Reduction | None:  # noqa: ARG002 - of the protocol
         """Return None: the test decides what happens, not the plan."""

@@ -19,6 +19,7 @@ from splitbrain.harness.seeds import fresh_seed
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
+from splitbrain.harness.subjects.fitting import changed_settings, declares_no_failover, fitted
 from splitbrain.harness.verdict.results import Run, run_of
 
 
@@ -32,6 +33,10 @@ def draw(config: Config, stated: Collection[str] = (), fault_plan: Path | None =
             None,
         )
     config = for_single_run(config, stated)
+    if fault_plan is None:
+        config = fitted(config, stated)
+    elif config.failover_s is None and declares_no_failover(config):
+        config = replace(config, failover_s=0.0)
     plan = subject_of(config).draw(Task(config, config.seed if config.seed is not None else fresh_seed()))
     return plans.with_faults(plan, fault_plan) if fault_plan is not None else plan
 
@@ -53,7 +58,9 @@ def run(test: Config | Plan, *, store_in: str | Path | None = None, generator: A
     Raises:
         SplitbrainError: the test names something that there is not, or the environment fails.
     """
-    plan = prepare(test if isinstance(test, Plan) else draw(test if test.is_scenario else checked(test)))
+    if isinstance(test, Config):
+        test = draw(test if test.is_scenario else checked(test), changed_settings(test))
+    plan = prepare(test)
     run_dir = store.create(Path(store_in if store_in is not None else plan.config.store), plan)
     subject = subject_of(plan.config) if generator is None else ClusterSubject(generator)
     return run_of(subject.execute(plan, run_dir, QuietProgress()).result, run_dir)

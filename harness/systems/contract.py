@@ -25,6 +25,7 @@ What an operation does is its outcome. This table is the only one:
     it returns                                     ok      it was done; a read returns what it read
     it returns False, and is no read               fail    its condition did not hold: certainly nothing was done
     it raises `Refused`, or one of `refusals`      fail    refused before anything was done; the next node is asked
+    it raises one of `aborts`                      fail    rolled back; the client stays on its connection
     `connect` raises                               fail    nothing was sent; the next node is asked
     it raises anything else, or is late            info    nobody knows; of an operation that only reads, fail
 
@@ -85,6 +86,8 @@ class Node(NamedTuple):
 class System:
     """What a user writes; see the module. Only `port`, `start`, `leads`, `connect` and some operations are needed.
 
+    `--system-option NAME=VALUE` sets any attribute of a subclass that is a string, a number or a boolean.
+
     Attributes:
         name: how reports call it; by default the class's name in small letters.
         port: where each node listens to clients. Faults of the network are proved by connections to it.
@@ -93,8 +96,12 @@ class System:
         packages: Debian packages that bring its programs. Images of nodes get them; elsewhere the error names them.
         install: commands of the shell, as root, that bring its programs into an image where packages do not.
         environment: variables for its programs.
+        search_path: directories in which its programs are looked for after those of the PATH.
         user: whom its programs must be run as, if they refuse to be run as root.
         refusals: exceptions of the driver that mean: refused before anything was done.
+        aborts: exceptions of the driver that mean: rolled back, by a node that goes on serving.
+        failover_s: how long it takes to replace a leader; 0 if it never does. None has it measured.
+        restart_s: how long it takes to serve clients again after a restart of all nodes. None has it measured.
         ready_timeout_s: how long a new cluster may take until every node is ready and one leads.
         look_timeout_s: how long `leads` may take.
         keep: patterns of files in the directory of a node that are kept with the run, beside its output.
@@ -109,8 +116,12 @@ class System:
     packages: Sequence[str] = ()
     install: str = ""
     environment: Mapping[str, str] = {}
+    search_path: Sequence[str] = ()
     user: str = ""
     refusals: tuple[type[BaseException], ...] = ()
+    aborts: tuple[type[BaseException], ...] = ()
+    failover_s: float | None = None
+    restart_s: float | None = None
     ready_timeout_s: float = 60.0
     look_timeout_s: float = 1.0
     keep: Sequence[str] = ()
@@ -190,12 +201,14 @@ class Operation(NamedTuple):
         arguments: these, made of the operation's value and the settings of the workload.
         told: what is recorded as the value, made of what was returned and the operation's value; None for nothing.
         reads: it changes nothing, so that an unknown outcome is none.
+        holds: after it has succeeded the connection holds something (True), or no longer does (False).
     """
 
     method: str
     arguments: Callable[[Any, Mapping[str, Any]], Sequence[Any]] = lambda value, _settings: (value,)
     told: Callable[[Any, Any], Any] = lambda _returned, _value: None
     reads: bool = False
+    holds: bool | None = None
 
 
 def _no_arguments(_value: Any, _settings: Mapping[str, Any]) -> Sequence[Any]:
@@ -252,17 +265,17 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
     "total-queue": {**QUEUE, "drain": Operation("drain", _no_arguments, _elements)},
     "session": {"append": Operation("add"), "read": _read("elements", _elements)},
     "lock": {
-        "acquire": Operation("acquire", _no_arguments),
-        "release": Operation("release", _no_arguments),
+        "acquire": Operation("acquire", _no_arguments, holds=True),
+        "release": Operation("release", _no_arguments, holds=False),
     },
     "lock-set": {
         "add": Operation("add_locked", lambda value, had: (value, had["ttl_ms"], had["fencing"])),
         "read": _read("elements", _elements),
     },
     "lease": {
-        "hold": Operation("hold", lambda _value, had: (had["ttl_ms"],), _as_returned),
+        "hold": Operation("hold", lambda _value, had: (had["ttl_ms"],), _as_returned, holds=True),
         "renew": Operation("renew", _no_arguments, _as_returned),
-        "drop": Operation("drop", _no_arguments, _as_returned),
+        "drop": Operation("drop", _no_arguments, _as_returned, holds=False),
         "look": _read("holder"),
     },
     "watch": {
@@ -272,13 +285,14 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
             lambda value, had: (value == 0, had["wait_ms"]),
             _as_returned,
             reads=True,
+            holds=True,
         ),
     },
     "log": {
         "send": Operation("send", told=lambda offset, value: [offset, value]),
-        "poll": Operation("poll", told=_as_returned, reads=True),
+        "poll": Operation("poll", told=_as_returned, reads=True, holds=True),
         "txn": Operation("log_txn", told=_as_returned),
-        "assign": Operation("assign", told=_as_returned, reads=True),
+        "assign": Operation("assign", told=_as_returned, reads=True, holds=True),
     },
     "causal-reverse": MEMBERS,
     "long-fork": MEMBERS,
@@ -290,7 +304,8 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
 def operation_of(workload: str, f: str) -> Operation:
     """How that operation is asked; one of a workload of the user's own by the method of its name, key and value."""
     known = OPERATIONS.get(workload, {}).get(f)
-    return known or Operation(f.replace("-", "_"), told=_as_returned, reads=f.startswith("read"))
+    # An unknown operation may leave anything on the connection.
+    return known or Operation(f.replace("-", "_"), told=_as_returned, reads=f.startswith("read"), holds=True)
 
 
 def serves(system: type[System] | System, workload: str) -> bool:

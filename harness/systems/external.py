@@ -12,6 +12,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
+import json
+import shutil
 import sys
 import traceback
 from collections.abc import Iterable, Mapping, Sequence
@@ -21,6 +23,7 @@ from typing import Any
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.base import ClientOptions, Outcome
 from splitbrain.harness.systems.contract import OPERATIONS, Node, System, operation_of, serves
+from splitbrain.harness.systems.options import options_of, with_options
 from splitbrain.harness.transport import Transport
 from splitbrain.nemesis.linux.programs import Order
 
@@ -39,19 +42,24 @@ class ExternalService:
         ready_timeout_s, look_timeout_s: the time limits for a new cluster, and for a node to say whether it leads.
         tells_digests: whether the system reports the contents of a node.
         reports_version: whether it has the method `server_version`.
+        binaries, image: the directory or the image from which the user takes the programs, if any.
     """
 
     status_path = leader_path = ""
     refusal = b""
 
-    def __init__(self, system: System, place: str) -> None:
+    def __init__(
+        self, system: System, place: str, binaries: str | None = None, image: str | None = None
+    ) -> None:
         self.system = system
         self.place = place
         self.name = system.name
-        self.install = " && ".join(filter(None, (_apt(system.packages), system.install)))
+        self.binaries, self.image = binaries, image
+        steps = () if binaries or image else (_apt(system.packages), system.install)
+        self.install = " && ".join(filter(None, steps))
         self.client_port = system.port
         self.keep = tuple(system.keep)
-        self.programs = tuple(Path(program).expanduser().absolute() for program in system.programs)
+        self.programs = tuple(_located(Path(program), binaries) for program in system.programs if not image)
         self.ready_timeout_s = system.ready_timeout_s
         self.look_timeout_s = system.look_timeout_s
         self.tells_digests = type(system).digests is not System.digests
@@ -79,14 +87,16 @@ class ExternalService:
         """Ask the system for a node's commands and files; raise `ConfigError` if that fails."""
         system = self.system
         # Where programs are on this machine, and where they were brought to on others.
-        path = [str(program.parent) for program in self.programs]
+        path = [self.binaries] if self.binaries else []
+        path += [str(program.parent) for program in self.programs]
         path.append(str(Path(node.data).parent / PROGRAMS))
         try:
             commands, prepare = _lines(system.start(node), "start"), _lines(system.prepare(node))
             files, environment = dict(system.files(node)), dict(system.environment)
             return Order(
-                node.data, commands, prepare, files, environment, system.user, list(dict.fromkeys(path))
-            )
+                node.data, commands, prepare, files, environment, system.user, list(dict.fromkeys(path)),
+                list(system.search_path),
+            )  # fmt: skip
         except Exception as error:
             where = traceback.extract_tb(error.__traceback__)[-1]
             raise ConfigError(
@@ -109,6 +119,13 @@ class ExternalService:
         return term
 
 
+def _located(program: Path, binaries: str | None) -> Path:
+    """Return the program of that name in the user's directory, or else the file that the adapter names."""
+    if binaries is not None and (Path(binaries) / program.name).is_file():
+        return Path(binaries) / program.name
+    return program.expanduser().absolute()
+
+
 def _apt(packages: Sequence[str]) -> str:
     if not packages:
         return ""
@@ -126,17 +143,35 @@ def _lines(commands: Any, needed: str = "") -> list[list[str]]:
 
 
 class ExternalDriver:
-    """The `harness.systems.base.Driver` of a system that a `System` subclass describes."""
+    """The `harness.systems.base.Driver` of a system that a `System` subclass describes.
 
-    def __init__(self, system: System, place: str) -> None:
+    Attributes:
+        tunables: the options of the adapter, each with its value.
+    """
+
+    def __init__(
+        self, system: System, place: str, binaries: str | None = None, image: str | None = None
+    ) -> None:
         self.system = system
+        self.tunables: Mapping[str, Sequence[Any]] = {
+            name: (value,) for name, value in options_of(system).items()
+        }
         self.name = system.name
         self.bugs: Mapping[str, Any] = {}
         self.contracts: Mapping[str, Any] = {
             name: OPERATIONS[name] for name in OPERATIONS if serves(system, name)
         }
-        self.service = ExternalService(system, place)
+        self.service = ExternalService(system, place, binaries, image)
         self.programs = self.service.programs
+
+    def with_options(self, options: Mapping[str, Any]) -> ExternalDriver:
+        """Return a driver whose adapter has these options, also in the clients' process."""
+        place = json.dumps([self.service.place, dict(options)])
+        return ExternalDriver(with_options(self.system, options), place)
+
+    def from_source(self, binaries: str | None, image: str | None) -> ExternalDriver:
+        """Return a driver that takes the system's programs from this directory or image."""
+        return ExternalDriver(self.system, self.service.place, binaries, image)
 
     def client(
         self, transport: Transport, nodes: tuple[str, ...], home: str, client_id: str, options: ClientOptions
@@ -157,10 +192,17 @@ class ExternalDriver:
 
     def commands(self, nodes: Sequence[str]) -> list[str]:
         """Return the names of the programs that its nodes start."""
+        lines = (line for order in self._orders(nodes) for line in (*order.prepare, *order.commands))
+        return list(dict.fromkeys(line[0] for line in lines))
+
+    def which(self, command: str, nodes: Sequence[str]) -> Path | None:
+        """Return the file that a node on this machine runs for a command; None if there is none."""
+        found = shutil.which(command, path=self._orders(nodes)[0].search_path())
+        return None if found is None else Path(found)
+
+    def _orders(self, nodes: Sequence[str]) -> list[Order]:
         addresses = {node: f"10.0.0.{number}" for number, node in enumerate(nodes, start=1)}
-        place = Node(nodes[0], addresses[nodes[0]], "/nowhere", addresses)
-        order = self.service.order(place)
-        return list(dict.fromkeys(line[0] for line in (*order.prepare, *order.commands)))
+        return [self.service.order(Node(node, addresses[node], "/nowhere", addresses)) for node in nodes]
 
 
 class ExternalClient:
@@ -173,7 +215,7 @@ class ExternalClient:
         self._transport = transport
         self._options = options
         self._id = client_id
-        self._nodes = (*nodes[at:], *nodes[:at])
+        self._nodes = (home,) if options.keeps_home else (*nodes[at:], *nodes[:at])
         self._is_open = False
 
     async def invoke(self, f: str, key: Any, value: Any) -> Outcome:
@@ -182,7 +224,8 @@ class ExternalClient:
         if not self._is_open:
             self._is_open = True
             options = self._options
-            opened = "open", self._id, self._nodes, timeout_s, options.workload, options.settings
+            returns = not options.follows_leader
+            opened = "open", self._id, self._nodes, timeout_s, options.workload, options.settings, returns
             await self._transport.request(self._nodes[0], opened, timeout_s)
         try:
             async with asyncio.timeout(timeout_s + GRACE_S):

@@ -1,4 +1,6 @@
-"""The process in which the clients of a `System` run: `python -m splitbrain.harness.systems.serving PLACE [KEYS]`.
+"""The process in which the clients of a `System` run: `python -m splitbrain.harness.systems.serving SYSTEM [KEYS]`.
+
+SYSTEM is the name of the system, or a JSON list of that name and its options.
 
 It runs in the network of the nodes, so that any driver reaches them, and has the one instance of the user's class.
 
@@ -8,7 +10,9 @@ output, `[number, answer]`, in any order.
     look NODE                        {"term": 3} or {"term": null}, or {"error": sentence} while it is not ready
     digests NODE                     {"digests": {position: digest or {name: digest}}}, or {"error": sentence}
     version NODE                     {"version": text}, or {"error": sentence}
-    open CLIENT NODES SECONDS WORKLOAD SETTINGS   no answer; NODES in the order in which they are asked
+    open CLIENT NODES SECONDS WORKLOAD SETTINGS [RETURNS]
+                                     no answer; NODES in the order in which they are asked. Unless RETURNS is false,
+                                     the client goes back to the first one after it was rejected there
     do CLIENT OPERATION KEY VALUE    {"type": ok, fail or info, "value": ..., "error": ..., "node": ...}
     close CLIENT                     no answer
     tap ADDRESS PORT                 where a proxy to that node listens (`wiretap`), for `splitbrain verify`
@@ -46,11 +50,13 @@ from typing import TYPE_CHECKING, Any, TextIO
 
 from splitbrain.harness.systems.adapters import system_at
 from splitbrain.harness.systems.contract import Node, Operation, System, operation_of
+from splitbrain.harness.systems.options import with_options
 from splitbrain.harness.systems.wiretap import ADDRESS, Wiretap
 
 if TYPE_CHECKING:
     from splitbrain.harness.systems.base import Digest
 
+RETURN_S = 1.0
 HANGING_MAX = 300
 ERROR_CHARS = 120
 TOLD_MAX = 200  # different errors that are logged with their trace
@@ -84,7 +90,11 @@ async def call(threads: ThreadPoolExecutor, function: Callable[..., Any], *argum
 
 
 class Client:
-    """Performs operations on one node until that refuses, then on the next; see the table in `contract`."""
+    """Performs operations on its own node; see the table in `contract`.
+
+    When that node rejects an operation the client moves to the next one, and returns after `RETURN_S`: a node that was
+    down must be asked again. It stays while its connection holds a lock, a lease or a position.
+    """
 
     def __init__(
         self,
@@ -94,8 +104,14 @@ class Client:
         workload: str,
         settings: Mapping[str, Any],
         keys: str = "",
+        *,
+        returns: bool = True,
     ) -> None:
         self._keys = keys
+        self._home_first = list(nodes)
+        self._returns = returns
+        self._left_home_s = 0.0
+        self._held: set[str] = set()  # the keys for which the connection holds something
         self.threads = ThreadPoolExecutor(1)
         self.turn = asyncio.Lock()
         self.is_left = False  # nobody waits for what it does
@@ -112,6 +128,7 @@ class Client:
         operation = operation_of(self._workload, f)
         deadline = time.monotonic() + self._timeout_s
         error = "no time was left"
+        await self._return_home()
         for _ in self._nodes:
             if time.monotonic() >= deadline:
                 break
@@ -130,8 +147,16 @@ class Client:
                     return outcome | {"node": node.name}
                 error = outcome["error"]
             await self.close()
+            if node == self._home_first[0]:
+                self._left_home_s = time.monotonic()
             self._nodes = [*self._nodes[1:], node]
         return {"type": "fail", "error": error, "node": self._nodes[0].name}
+
+    async def _return_home(self) -> None:
+        is_away = self._nodes[0] != self._home_first[0]
+        if is_away and self._returns and not self._held and time.monotonic() - self._left_home_s >= RETURN_S:
+            await self.close()
+            self._nodes = list(self._home_first)
 
     async def _open(self, node: Node) -> None:
         if not self._is_open:
@@ -148,12 +173,16 @@ class Client:
             returned = await call(self.threads, method, self._connection, own_key, *arguments)
         except Exception as error:  # noqa: BLE001 - the table
             short = errors.short(error)
+            if isinstance(error, self._system.aborts):
+                return {"type": "fail", "error": short}
             if self._system.is_refusal(error):
                 return {"type": "refused", "error": short}
             await self.close()
             return {"type": "fail" if operation.reads else "info", "error": short}
         if returned is False and not operation.reads:
             return {"type": "fail", "error": "mismatch"}
+        if operation.holds is not None:
+            (self._held.add if operation.holds else self._held.discard)(str(key))
         told = operation.told(returned, value)
         if self._keys and key is None and _is_txn(told):
             told = [[f, asked[1], had] for asked, (f, _, had) in zip(value, told, strict=True)]
@@ -174,6 +203,7 @@ class Client:
         """End the connection, if there is one; what goes wrong there is of no account."""
         if self._is_open:
             self._is_open = False
+            self._held.clear()
             connection, self._connection = self._connection, None
             try:
                 await call(self.threads, self._system.close, connection)
@@ -221,9 +251,11 @@ class Server:
         """Begin to do what is asked."""
         number, what, *rest = json.loads(line)
         if what == "open":
-            name, nodes, timeout_s, workload, settings = rest
+            name, nodes, timeout_s, workload, settings, *returns = rest
             places = [Node(*node) for node in nodes]
-            self._clients[name] = Client(self._system, places, timeout_s, workload, settings, self._keys)
+            self._clients[name] = Client(
+                self._system, places, timeout_s, workload, settings, self._keys, returns=all(returns)
+            )
             return
         if what == "close":
             client = self._clients.pop(rest[0])
@@ -443,7 +475,8 @@ def main() -> None:
 
 async def _main(place: str, answers: TextIO, keys: str = "") -> None:
     try:
-        await serve(system_at(place), answers, keys)
+        name, options = json.loads(place) if place.startswith("[") else (place, {})
+        await serve(with_options(system_at(name), options), answers, keys)
     finally:
         sys.stderr.flush()
         os._exit(0)  # whatever still hangs

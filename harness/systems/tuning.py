@@ -16,6 +16,7 @@ from splitbrain.harness import systems
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.base import Driver
+from splitbrain.harness.systems.external import ExternalDriver
 
 
 @runtime_checkable
@@ -32,7 +33,7 @@ def tuned(system: Driver, options: Mapping[str, Any]) -> Driver:
     """Return the driver with these options; raise `ConfigError` for an unknown option or a bad value."""
     if not options:
         return system
-    if not isinstance(system, TunableDriver):
+    if not isinstance(system, TunableDriver) or not system.tunables:
         raise ConfigError(f"the system {system.name} has no options; remove --system-option")
     unknown = next((name for name in options if name not in system.tunables), None)
     if unknown is not None:
@@ -47,4 +48,10 @@ def tuned(system: Driver, options: Mapping[str, Any]) -> Driver:
 
 def system_of(config: Config) -> Driver:
     """Return the driver that the configuration names, with its options, or raise `ConfigError`."""
-    return tuned(systems.by_name(config.system), config.system_options)
+    system = tuned(systems.by_name(config.system), config.system_options)
+    if config.binaries is None and config.image is None:
+        return system
+    if not isinstance(system, ExternalDriver):
+        name = "binaries" if config.binaries is not None else "image"
+        raise ConfigError(f"the system {system.name} is part of splitbrain; remove --{name}", setting=name)
+    return system.from_source(config.binaries, config.image)

@@ -7,6 +7,7 @@
     replicas       nodes at one position of the system's history held the same, where the system tells what they hold
     stats          every kind of operation succeeded at least once (else nothing was tested)
     availability   the system answered for enough of the run (`verdict.availability`), else hardly anything was tested
+    exercised      faults that hit the leader caused a failover; its details are the figures of `verdict.exercise`
     liveness       where it was asked for: a healed majority made progress in time, see `harness.plan.liveness`
     online         the same, as far as it was seen while the history was recorded (`--online`)
     linearizable-with-log
@@ -42,7 +43,7 @@ from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.requirements import fault_kinds
-from splitbrain.harness.verdict import availability, effect
+from splitbrain.harness.verdict import availability, effect, exercise
 from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.linearizable import check_model, crashed, details
@@ -75,7 +76,8 @@ def check_run(
         check_harness(record),
         *check_online(recorder, config),
         *check_log(ops, components, record, confirm=confirm),
-        check_availability(spans, config, record),
+        available := check_availability(spans, config, record),
+        check_exercise(ops, config, record, availability.Availability(**available.details)),
     ]
     if config.faults or record.faults:
         checks.append(check_effect(spans, config, record))
@@ -181,6 +183,16 @@ def check_availability(spans: Sequence[Span], config: Config, record: RunRecord)
     outages = availability.outages_of(spans, load_ns)
     lines = tuple(availability.too_little(found, outages, record.faults, load_ns))
     return Check("availability", "unknown" if lines else "valid", lines, msgspec.to_builtins(found))
+
+
+def check_exercise(
+    ops: Sequence[Op], config: Config, record: RunRecord, available: availability.Availability
+) -> Check:
+    """Did the faults that hit the leader cause a failover? A seed of a campaign only notes it if they did not."""
+    figures = exercise.measure(ops, config, record, available)
+    gap = figures.gap()
+    valid: Valid = "unknown" if gap and config.require_effect is not False else "valid"
+    return Check(exercise.CHECK, valid, (gap,) if gap else (), msgspec.to_builtins(figures))
 
 
 def check_effect(spans: Sequence[Span], config: Config, record: RunRecord) -> Check:

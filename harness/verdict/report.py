@@ -16,6 +16,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.verdict import exercise
 from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import NEVER_NS, Overlaps, Span, spans_of, to_json
 from splitbrain.harness.verdict.signature import signature
@@ -145,6 +146,13 @@ def proofs(result: dict[str, Any]) -> list[str]:
     return lines
 
 
+def coverage(result: dict[str, Any], checks: Sequence[Check]) -> list[str]:
+    """Return lines on what was tested: the version of the server, and what the run exercised."""
+    version, figures = result["facts"].get("server_version"), exercise.of_checks(checks)
+    lines = [f"server version: {version}" if version else "", figures.summary() if figures else ""]
+    return [one_message(line) for line in lines if line]
+
+
 def _steps(line: str) -> list[str]:
     what, before, steps = line.partition(BEFORE)
     return [what, "just before:", *(f"  {step}" for step in steps.split("; "))] if before else [what]
@@ -161,7 +169,7 @@ def text(result: dict[str, Any], checks: Sequence[Check]) -> str:
             lines += [f"{check.name}: {check.valid}", *(f"  {line}" for line in shown), ""]
         else:
             lines.append(f"{check.name}: {check.valid}")
-    lines += ["", *_figures(result), "", *_fault_lines(result["fault_events"])]
+    lines += ["", *_figures(result), *coverage(result, checks), "", *_fault_lines(result["fault_events"])]
     lines += ["", f"replay: {files.command('replay', result['run_dir'])}", f"seed:   {result['seed']}"]
     return "\n".join(map(one_message, lines))
 

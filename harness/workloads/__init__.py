@@ -61,6 +61,7 @@ _ALL: tuple[Workload, ...] = (
     MultiRegisterWorkload(),
     MembershipWorkload(),
 )
+_STATEFUL = (LeaseWorkload, LockWorkload, LogWorkload, WatchWorkload)
 WORKLOADS: Mapping[str, Workload] = {workload.name: workload for workload in _ALL}
 
 
@@ -94,6 +95,14 @@ def contract_of(name: str) -> str:
     """Whose operations the workload of that name asks for: those of its own name, or of another workload."""
     workload = by_name(name)
     return str(getattr(workload, "contract", "")) or workload.name
+
+
+def has_interchangeable_clients(config: Config) -> bool:
+    """Whether any client may perform any operation: none holds a lock, a lease, a position or a role of its own."""
+    workload = WORKLOADS.get(config.workload)
+    if workload is None or isinstance(workload, _STATEFUL):
+        return False
+    return not settings_of(config).get("readers")
 
 
 def checkers_of(config: Config) -> tuple[CheckerCall, ...]:

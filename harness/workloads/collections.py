@@ -46,7 +46,7 @@ class _Collection:
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
         """Puts and takes over the time limit, then one look at every key, or all that is left in it."""
         del settings
-        keys = Keys(config.keys, config.ops_per_key, streams)
+        keys = Keys.of(config, streams)
         rng = streams.stream("workload/kinds")
         elements = count(1)
 

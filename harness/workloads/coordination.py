@@ -49,7 +49,7 @@ class LogWorkload:
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
         """Sends, polls, transactions of both and assignments; then everything is polled once."""
-        keys = Keys(config.keys, config.ops_per_key, streams)
+        keys = Keys.of(config, streams)
         rng = streams.stream("workload/kinds")
         values = count(1)
 
@@ -124,7 +124,7 @@ class LockSetWorkload:
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
         """Three adds for each read, then a read of every set."""
         del settings
-        keys = Keys(config.keys, config.ops_per_key, streams)
+        keys = Keys.of(config, streams)
         rng = streams.stream("workload/kinds")
         elements = count(1)
 

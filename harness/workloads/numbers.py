@@ -44,7 +44,7 @@ class BankWorkload:
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
         """As many reads as transfers, then a read of every bank."""
-        keys = Keys(config.keys, config.ops_per_key, streams, "bank")
+        keys = Keys.of(config, streams, "bank")
         rng = streams.stream("workload/kinds")
 
         def operation() -> Any:
@@ -77,7 +77,7 @@ class CounterWorkload:
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
         """As many reads as additions, then a read of every counter."""
-        keys = Keys(config.keys, config.ops_per_key, streams)
+        keys = Keys.of(config, streams)
         rng = streams.stream("workload/kinds")
 
         def operation() -> Any:

@@ -15,6 +15,7 @@ Theory of operation
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Sequence
 from itertools import count
 from typing import Any
@@ -68,16 +69,34 @@ def finals(keys: Sequence[Any], config: Config, f: str = "read") -> list[OpTuple
 class Keys:
     """Keys in use: one is drawn for each operation, each is retired after its share, and a fresh one takes its place.
 
-    The length of one key's history, and with it the cost of checking it, is bounded so.
+    The length of one key's history, and with it the cost of checking it, is bounded so. With a `skew` above 1, each
+    key in use is drawn that many times as often as the next.
     """
 
-    def __init__(self, in_use: int, ops_per_key: int, streams: Streams, prefix: str = "k") -> None:
+    def __init__(
+        self, in_use: int, ops_per_key: int, streams: Streams, prefix: str = "k", *, skew: float = 1.0
+    ) -> None:
+        self._skew = skew
         self._rng = streams.stream("workload/keys")
         self._share = ops_per_key
         self._prefix = prefix
         self._numbers = count(1)
         self.used: list[str] = []
         self._live = [self._fresh() for _ in range(in_use)]
+
+    @classmethod
+    def of(cls, config: Config, streams: Streams, prefix: str = "k") -> Keys:
+        """Create the keys that a configuration asks for."""
+        return cls(config.keys, config.ops_per_key, streams, prefix, skew=config.key_skew)
+
+    def _place(self) -> int:
+        """Draw the index of a key in use."""
+        count = len(self._live)
+        if self._skew == 1:
+            return below(self._rng, count)
+        # The inverse of a geometric distribution that ends at `count`.
+        rest = 1 - self._rng.random() * (1 - self._skew**-count)
+        return min(count - 1, int(-math.log(rest, self._skew)))
 
     def _fresh(self) -> list[Any]:
         # Within 10 % of the share, so that keys do not all change at once.
@@ -89,7 +108,7 @@ class Keys:
 
     def next(self) -> str:
         """The key of the next operation."""
-        place = below(self._rng, len(self._live))
+        place = self._place()
         name, left, used = self._live[place]
         if not used:
             self.used.append(name)

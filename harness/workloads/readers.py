@@ -28,7 +28,7 @@ def _reads_and(
     write: str, reads: float, config: Config, streams: Streams
 ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
     """Reads, in this share of all, and writes of values that are new each time; then a read of every key."""
-    keys = Keys(config.keys, config.ops_per_key, streams)
+    keys = Keys.of(config, streams)
     rng = streams.stream("workload/kinds")
     values = count(1)
 
@@ -194,7 +194,7 @@ class MultiRegisterWorkload:
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
         """As many reads as writes, then a read of every group."""
-        keys = Keys(config.keys, config.ops_per_key, streams, "g")
+        keys = Keys.of(config, streams, "g")
         rng = streams.stream("workload/kinds")
         values = count(1)
         names = [f"r{n}" for n in range(settings["registers"])]

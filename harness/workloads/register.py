@@ -25,6 +25,7 @@ from splitbrain.checkers.catalogue import CheckerCall
 from splitbrain.harness.config import Config
 from splitbrain.harness.seeds import Streams, below, between, pick
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings
+from splitbrain.harness.workloads.planning import Keys, finals
 
 VALUES = 20  # 0 to 19; few enough that values repeat, enough that a wrong one is seldom right by chance
 RECENT = 3  # how far back a cas looks for what it expects
@@ -53,7 +54,7 @@ class RegisterWorkload:
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
         """Operations over the time limit, then one read of every key."""
         arrivals = streams.stream("workload/arrivals")
-        keys = _Keys(config, streams.stream("workload/keys"))
+        keys = Keys.of(config, streams)
         values = _Values(unique=config.unique_values, rng=streams.stream("workload/values"))
         kinds = streams.stream("workload/kinds")
         ops: list[OpTuple] = []
@@ -73,37 +74,7 @@ class RegisterWorkload:
             else:
                 ops.append((int(at_us), worker, "cas", key, values.cas(key)))
             at_us += between(arrivals, 0, gap_us)
-        final: list[OpTuple] = [
-            (0, i % config.concurrency, "read", key, None) for i, key in enumerate(keys.all_used)
-        ]
-        return ops, final
-
-
-class _Keys:
-    """Which key comes next: drawn from those in use, each retired after its share."""
-
-    def __init__(self, config: Config, rng: random.Random) -> None:
-        self._rng = rng
-        self._ops_per_key = config.ops_per_key
-        self._used: dict[str, None] = {}  # in order of first use
-        self._count = 0
-        self._live = [self._fresh() for _ in range(config.keys)]
-
-    @property
-    def all_used(self) -> list[str]:
-        return list(self._used)
-
-    def _fresh(self) -> tuple[str, int]:
-        self._count += 1
-        # Within 10 % of the limit, so that keys do not all change at once.
-        return f"k{self._count}", max(1, int(self._ops_per_key * between(self._rng, 0.9, 1.1)))
-
-    def next(self) -> str:
-        slot = below(self._rng, len(self._live))
-        name, left = self._live[slot]
-        self._used[name] = None
-        self._live[slot] = (name, left - 1) if left > 1 else self._fresh()
-        return name
+        return ops, finals(keys.used, config)
 
 
 class _Values:

@@ -47,7 +47,7 @@ class _Transactions:
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
         """Transactions over the time limit, then a read of every key."""
-        keys = Keys(config.keys, config.ops_per_key, streams)
+        keys = Keys.of(config, streams)
         rng = streams.stream("workload/kinds")
         counts: Counter[str] = Counter()
 

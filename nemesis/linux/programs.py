@@ -48,6 +48,7 @@ class Order:
         environment: variables.
         user: whom programs see themselves as where they would be root; "" for nobody else.
         path: directories in which programs are looked for first.
+        last_path: those in which they are looked for after the PATH.
     """
 
     directory: str
@@ -57,6 +58,12 @@ class Order:
     environment: dict[str, str] = field(default_factory=dict)
     user: str = ""
     path: list[str] = field(default_factory=list)
+    last_path: list[str] = field(default_factory=list)
+
+    def search_path(self) -> str:
+        """Return the PATH of the programs on this machine."""
+        inherited = self.environment.get("PATH") or os.environ.get("PATH", os.defpath)
+        return os.pathsep.join([*self.path, inherited, *self.last_path])
 
     def encode(self) -> str:
         """As one argument that no shell changes."""
@@ -73,8 +80,7 @@ def run(order: Order) -> int:
     directory = Path(order.directory)
     directory.mkdir(parents=True, exist_ok=True)
     os.chdir(directory)
-    os.environ.update(order.environment)
-    os.environ["PATH"] = os.pathsep.join([*order.path, os.environ.get("PATH", os.defpath)])
+    os.environ.update({**order.environment, "PATH": order.search_path()})
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1)  # whose parent ends stays in the tree of the node
     if order.user and os.geteuid() == 0:
         _become(order.user)

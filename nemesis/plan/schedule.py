@@ -1,7 +1,7 @@
 """When what goes wrong: a plan of fault events, drawn from a seed before the run.
 
 Rules of this module
-    1. Each kind draws from its own stream: adding a kind to a run does not change what the others do.
+    1. Each kind draws from its own stream: adding a kind to a run does not change which faults the others draw.
     2. Events of one kind never overlap each other, but for the steps of a kind that has such; events of different
        kinds may, and should, unless they are put together otherwise (`nemesis.plan.composition`).
     3. Every fault heals before the end: the last `quiet_ms` of a run are without faults, so that the system
@@ -15,6 +15,9 @@ Theory of operation
     the next one shortly after a new leader can have been elected. Bugs such as the one of Figure 8 of the
     Raft paper need leaders that die just after they were elected, several times in a row.
 
+    With a `Timing`, lengths are multiples of the system's failover time. The first episode of a kind that can hit the
+    leader does so, and the first episodes of the kinds follow one another. Later ones drift, and some overlap.
+
 >>> from random import Random
 >>> events = draw(["kill", "partition"], ("n1", "n2", "n3"), 60_000, lambda name: Random(f"7/{name}"))
 >>> events == decode(encode(events))
@@ -23,9 +26,11 @@ True
 
 from __future__ import annotations
 
+import math
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain
 from random import Random
 from typing import NamedTuple, get_args
 
@@ -46,13 +51,16 @@ from splitbrain.nemesis.plan.faults import (
 )
 from splitbrain.nemesis.plan.impacts import check
 from splitbrain.nemesis.plan.kinds import FAULTS, FLAPS, FaultKind, Moves, Series, kind
+from splitbrain.nemesis.plan.timing import Timing, is_disruptive
 from splitbrain.nemesis.plan.trigger import Trigger
 from splitbrain.nemesis.target import CrashPoint, DamageKind, Distribution, EventKind
 
 Stream = Callable[[str], Random]
 
 INTERVAL_MS = 9_000.0
+FIRST_SHARE_MAX = 0.6  # of a run, for one episode
 EPISODES = ("single", "single", "burst", "storm")
+TIMED_EPISODES = ("single", "single", "single", "burst", "storm")
 LENGTH_MS_MIN = 100.0
 
 
@@ -112,6 +120,7 @@ def draw(
     interval_ms: float = INTERVAL_MS,
     intensity: float = 1.0,
     quiet_ms: float | None = None,
+    timing: Timing | None = None,
 ) -> Plan:
     """The fault events of a run, sorted by start.
 
@@ -123,12 +132,17 @@ def draw(
         interval_ms: mean time from one episode of a kind to its next.
         intensity: 2 makes episodes twice as frequent.
         quiet_ms: how long before the end everything is healed; if not given a tenth of the run, at most 10 s.
+        timing: how fast the system recovers; without it, faults suit the reference Raft.
     """
     chosen = [parse(one) if isinstance(one, str) else one for one in dict.fromkeys(kinds)]
     known = [kind(name) for name in kinds_in(chosen)]
     _check_arguments(known, nodes, duration_ms, interval_ms, intensity)
     end_ms = duration_ms - (quiet_at_end_ms(duration_ms) if quiet_ms is None else quiet_ms)
-    drawer = _Drawer(nodes, stream, interval_ms, intensity)
+    drawer = (
+        _Drawer(nodes, stream, interval_ms, intensity)
+        if timing is None
+        else _TimedDrawer(nodes, stream, interval_ms, intensity, timing, known)
+    )
     events = drawer.events(Together("any", tuple(chosen)), 0.0, end_ms)
     return tuple(sorted(events, key=lambda event: (event.start_ms, event.stop_ms, event.id)))
 
@@ -229,10 +243,9 @@ class _Drawer:
 
     def events(self, composition: Composition, start_ms: float, end_ms: float) -> Iterator[FaultEvent]:
         """The events between two times."""
-        # In a short run the episodes move closer together, so that each kind still happens a few times.
-        mean_ms = min(self._interval_ms, (end_ms - start_ms) / 3) / self._intensity
+        span_ms = end_ms - start_ms
         if isinstance(composition, str):
-            episodes = self._episodes(kind(composition), mean_ms)
+            episodes = self._episodes(kind(composition), span_ms)
             yield from self._place(episodes, start_ms, end_ms)
         elif composition.manner == "any":
             for part in composition.parts:
@@ -244,7 +257,7 @@ class _Drawer:
                     part, start_ms + number * length_ms, start_ms + (number + 1) * length_ms
                 )
         else:
-            yield from self._place(self._mixed(composition, mean_ms), start_ms, end_ms)
+            yield from self._place(self._mixed(composition, span_ms), start_ms, end_ms)
 
     def _random(self, name: str) -> Random:
         """A stream for each use of a name."""
@@ -252,14 +265,16 @@ class _Drawer:
         number = self._streams[name]
         return self._stream(f"nemesis/{name}" if number == 1 else f"nemesis/{name}#{number}")
 
-    def _mixed(self, composition: Together, mean_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+    def _mixed(self, composition: Together, span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
         names = [str(part) for part in composition.parts]
-        parts = [self._episodes(kind(name), mean_ms) for name in names]
+        parts = [self._episodes(kind(name), span_ms) for name in names]
         for turn in deck(self._random(str(composition)), range(len(parts))):
             yield next(parts[turn])
 
-    def _episodes(self, one: FaultKind, mean_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
-        """Endless episodes of one kind."""
+    def _episodes(self, one: FaultKind, span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+        """Endless episodes of one kind, for a run or a phase of this length."""
+        # In a short run the episodes move closer together, so that each kind still happens a few times.
+        mean_ms = min(self._interval_ms, span_ms / 3) / self._intensity
         random = self._random(one.name)
         singles = one.draw(self._nodes, random)
         flaps = one.draw_flap(self._nodes, random) if one.draw_flap else singles
@@ -294,12 +309,7 @@ class _Drawer:
                 if to_ms > end_ms:
                     return
                 stop_ms = max(int(to_ms), int(from_ms) + 1)
-                script: Iterable[tuple[Fault, Trigger | None]]
-                if one.draw_script:
-                    script = one.draw_script(self._nodes, random, length_ms)
-                else:
-                    script = [(next(episode.faults), one.draw_trigger(random) if one.draw_trigger else None)]
-                for fault, when in script:
+                for fault, when in self._script(one, episode, random, length_ms):
                     self._numbers[one.name] += 1
                     yield FaultEvent(
                         id=f"{one.name}-{self._numbers[one.name]}",
@@ -310,6 +320,78 @@ class _Drawer:
                         kind=one.name,
                     )
                 now_ms = max(to_ms, float(stop_ms))  # whole milliseconds must not overlap either
+
+    def _script(
+        self, one: FaultKind, episode: _Episode, random: Random, length_ms: float
+    ) -> Iterable[tuple[Fault, Trigger | None]]:
+        """The faults that are injected or armed together, each with its trigger."""
+        if one.draw_script:
+            return one.draw_script(self._nodes, random, length_ms)
+        return [(next(episode.faults), one.draw_trigger(random) if one.draw_trigger else None)]
+
+
+class _TimedDrawer(_Drawer):
+    """Draws episodes that fit the failover and restart times of a system."""
+
+    def __init__(
+        self,
+        nodes: Sequence[str],
+        stream: Stream,
+        interval_ms: float,
+        intensity: float,
+        timing: Timing,
+        kinds: Sequence[FaultKind],
+    ) -> None:
+        super().__init__(nodes, stream, interval_ms, intensity)
+        self._timing = timing
+        self._order = [one.name for one in kinds if is_disruptive(one)]
+
+    def _episodes(self, one: FaultKind, span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+        random, timing = self._random(one.name), self._timing
+        singles = one.draw(self._nodes, random)
+        flaps = one.draw_flap(self._nodes, random) if one.draw_flap else singles
+        storms = one.storm.draw(self._nodes, random) if one.storm else flaps
+        mean_ms = min(self._interval_ms, span_ms) / self._intensity
+        share = (self._order.index(one.name) / len(self._order)) if one.name in self._order else 0.0
+        taken_ms: float | None = None  # by the episode before
+        for drawn in chain(["first"], deck(random, TIMED_EPISODES)):
+            episode = ("storm" if one.storm else "burst") if one.only_flaps else drawn
+            if one.is_lasting or one.draw_trigger:  # armed for long enough that its trigger can occur
+                faults, times = singles, [(0.0, min(timing.slot_ms, mean_ms) * uniform(random, 0.6, 0.9))]
+                if one.only_with is not None:
+                    times = [(0.0, 0.9 * mean_ms)]
+            elif episode == "storm" and one.storm:
+                faults, times = storms, self._series(one.storm.series, random)
+            elif episode in ("burst", "storm") and one.draw_flap:
+                faults, times = flaps, self._series(FLAPS, random)
+            else:
+                faults, times = flaps if episode == "first" else singles, [(0.0, timing.length_ms(random))]
+            # A run that is too short for the system still has each kind once.
+            factor = min(1.0, FIRST_SHARE_MAX * span_ms / sum(map(sum, times)))
+            times = [(gap_ms * factor, length_ms * factor) for gap_ms, length_ms in times]
+            length_ms = sum(map(sum, times))
+            if taken_ms is None:
+                gap_ms = (share + uniform(random, 0.05, 0.15)) * min(mean_ms, span_ms - length_ms)
+                gap_ms = min(gap_ms, 0.99 * (span_ms - length_ms))
+            else:
+                gap_ms = max(mean_ms - taken_ms, 0.2 * mean_ms) * uniform(random, 0.6, 1.4)
+            taken_ms = length_ms
+            yield one, _Episode(gap_ms, times, faults), random
+
+    def _series(self, series: Series | Moves, random: Random) -> list[tuple[float, float]]:
+        scale = self._timing.scale
+        mean_ms = self._timing.slot_ms / scale if isinstance(series, Moves) else math.inf
+        times = _series(series, random, mean_ms)
+        return self._timing.shortened([(gap_ms * scale, length_ms * scale) for gap_ms, length_ms in times])
+
+    def _script(
+        self, one: FaultKind, episode: _Episode, random: Random, length_ms: float
+    ) -> Iterable[tuple[Fault, Trigger | None]]:
+        scale = self._timing.scale
+        return [
+            (fault, when and msgspec.structs.replace(when, hold_ms=round(when.hold_ms * scale)))
+            for fault, when in super()._script(one, episode, random, length_ms / scale)
+        ]
 
 
 def _single(random: Random, mean_ms: float) -> list[tuple[float, float]]:

@@ -29,7 +29,6 @@ from collections.abc import Callable, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Any, TypeVar
 
-from splitbrain.harness import systems
 from splitbrain.harness.clusters import abilities
 from splitbrain.harness.clusters.base import LOAD_BALANCER
 from splitbrain.harness.clusters.docker import containers, images, promised, system_image
@@ -44,6 +43,7 @@ from splitbrain.harness.errors import ConfigError, SetupError, SplitbrainError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.base import Service
 from splitbrain.harness.systems.external import ExternalService
+from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux import damage as damages
 from splitbrain.nemesis.linux import power, tree
@@ -88,7 +88,9 @@ def probe() -> Abilities:
 
 def _known() -> Abilities:
     """The same, as it was when it was last tried with this image and this engine."""
-    return remembered.recall(f"docker {images.node_image()} {os.environ.get('DOCKER_HOST')}", probe)
+    return remembered.recall(
+        f"docker {images.node_image()} {os.environ.get('DOCKER_HOST')}", probe, Abilities
+    )
 
 
 async def _tried(box: Box) -> Abilities:
@@ -118,7 +120,12 @@ def check(plan: Plan) -> None:
     with contextlib.closing(engine()) as client:
         promised.check(client, limits_of(plan))
         images.ensure(client, _say, balancer=plan.config.via == "lb")
-        system_image.ensure(client, systems.by_name(plan.config.system).service, _say)
+        system_image.ensure(client, system_of(plan.config).service, _say)
+        for prefix in system_image.installation(plan.config.binaries):
+            if not containers.sees_our_files(client, prefix):
+                raise ConfigError(
+                    f"binaries are mounted from {prefix}, which the Docker engine does not see; give --image instead"
+                )
         place = Path(tempfile.gettempdir()).resolve()
         if (kinds := shims.needed(plan)) and not containers.sees_our_files(client, place):
             raise ConfigError(
@@ -152,6 +159,7 @@ class DockerCluster(RealCluster):
         super().__init__(plan, service, directory, backends.choose(_known()))
         self._client = engine()
         self._box = Box(self._client)
+        self._box.shared = system_image.installation(plan.config.binaries)
         self._scratch: Path | None = None
         self._is_direct = False
         self._made: set[str] = set()  # nodes whose container was started once

@@ -224,9 +224,11 @@ class Box:
     Attributes:
         name: of the run, and of its network; containers are called NAME-NODE.
         bridge: the device of that network, on the machine of the engine.
+        shared: directories of this machine that every container sees at the same path, read-only.
     """
 
     def __init__(self, client: Any) -> None:
+        self.shared: Sequence[Path] = ()
         number = uuid.uuid4().hex[:8]
         self.name = f"splitbrain-{number}"
         self.bridge = f"sb-{number}"
@@ -374,6 +376,7 @@ class Box:
             options["mem_limit"] = options["memswap_limit"] = limits.memory_mb << 20
         types = importlib.import_module("docker").types
         binds = {str(here): {"bind": str(there), "mode": "rw"} for here, there in (mounts or {}).items()}
+        binds |= {str(path): {"bind": str(path), "mode": "ro"} for path in self.shared}
         self._containers[node] = self._client.containers.create(
             image, list(argv), name=f"{self.name}-{node}", hostname=node, cap_add=["NET_ADMIN"], init=True,
             labels=self._labels, environment={**(environment or {}), RUN_VARIABLE: self.name}, volumes=binds,

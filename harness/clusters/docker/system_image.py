@@ -3,6 +3,7 @@
 Rules of this module
     1. It is tagged by what it is made of, so that it is built once, and again when the adapter or splitbrain changes.
     2. The user that nodes run as has a name in it: some programs want to know it.
+    3. With `--image`, the user's image is the base, and gets what a node needs: Python, tc, iptables and splitbrain.
 """
 
 from __future__ import annotations
@@ -16,10 +17,40 @@ from typing import Any
 
 from splitbrain.harness.clusters.docker import builder, images
 from splitbrain.harness.clusters.real import scratch
-from splitbrain.harness.errors import SetupError
+from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.systems.external import ExternalService
 
 NAME = "splitbrain-system"
+_ON_USER_IMAGE = """FROM {node} AS node
+FROM {image}
+USER root
+RUN command -v python3 && command -v tc && command -v iptables \\
+ || {{ apt-get update && apt-get install -y --no-install-recommends python3 iproute2 iptables; }}
+RUN python3 -c "import sys; sys.exit(sys.version_info < (3, 11) and 'a node needs Python 3.11 or newer')"
+COPY --from=node {root} {root}
+ENV PYTHONPATH={root} PYTHONUNBUFFERED=1
+RUN mkdir -p /data /run/splitbrain-control && chown 10001:10001 /data /run/splitbrain-control
+VOLUME /data
+ENTRYPOINT []
+"""
+_SYSTEM_PREFIXES = (Path("/"), Path("/usr"))
+
+
+def installation(binaries: str | None) -> tuple[Path, ...]:
+    """Return what a container must see of this machine to run these binaries: a `bin` comes with its `lib`.
+
+    Raises:
+        ConfigError: they are part of the operating system, which would hide that of the container.
+    """
+    if binaries is None:
+        return ()
+    directory = Path(binaries)
+    prefix = directory.parent if directory.name in ("bin", "sbin") else directory
+    if prefix in _SYSTEM_PREFIXES:
+        raise ConfigError(
+            f"binaries is {binaries}, which cannot be mounted in a container; give a separate installation, or --image"
+        )
+    return (prefix,)
 
 
 def image_of(service: object) -> str:
@@ -34,9 +65,11 @@ def image_of(service: object) -> str:
 
 def _recipe(service: ExternalService) -> str:
     copies = "".join(f"COPY {program.name} /usr/local/bin/\n" for program in service.programs)
+    base = f"FROM {images.node_image()}\nUSER root\n"
+    if service.image is not None:
+        base = _ON_USER_IMAGE.format(image=service.image, node=images.node_image(), root=images.ROOT)
     return (
-        f"FROM {images.node_image()}\nUSER root\n"
-        "RUN grep -q :10001: /etc/passwd || echo splitbrain:x:10001:10001::/data:/bin/sh >>/etc/passwd\n"
+        f"{base}RUN grep -q :10001: /etc/passwd || echo splitbrain:x:10001:10001::/data:/bin/sh >>/etc/passwd\n"
         f"RUN {service.install or 'true'}\n{copies}USER 10001:10001\n"
     )
 
@@ -58,7 +91,10 @@ def ensure(client: Any, service: object, say: images.Say) -> None:
     Raises:
         SetupError: it cannot be built; with the last words of the step that failed.
     """
-    if not isinstance(service, ExternalService) or images.problem(client, image_of(service)) is None:
+    if not isinstance(service, ExternalService):
+        return
+    # The tag of a user's image may point to another build by now; the engine's cache makes an unchanged one quick.
+    if service.image is None and images.problem(client, image_of(service)) is None:
         return
     try:
         with (
@@ -67,6 +103,9 @@ def ensure(client: Any, service: object, say: images.Say) -> None:
         ):
             builder.build(client, context, image_of(service), {}, {images.NAME_LABEL: NAME})
     except builder.BuildError as error:
-        raise SetupError(
-            f"cluster 'docker': no image for {service.name}: {error}; fix `packages` or `install` of the system"
-        ) from None
+        remedy = (
+            "fix `packages` or `install` of the system"
+            if service.image is None
+            else "give an image of Debian 12 or newer, or one that has Python 3.11, tc and iptables"
+        )
+        raise SetupError(f"cluster 'docker': no image for {service.name}: {error}; {remedy}") from None

@@ -137,6 +137,7 @@ class RealCluster(ABC):
             -math.inf,
             {},
         )  # when the nodes were last asked, and what they said
+        self._claims = leaders.Claims(service.leader_term)
         self._up: set[str] = set()  # those that run, unless they died by themselves
         self._paused: set[str] = set()
         self._joins: set[str] = set()  # nodes that come back as new ones
@@ -144,8 +145,7 @@ class RealCluster(ABC):
         self._starts = 0
         self._deaths: list[str] = []
         self._server_version = ""
-        self._stopped_by_disk = 0
-        self._stopped_by_fault = 0
+        self._stopped_by_disk = self._stopped_by_fault = 0
         self._shims: ShimFiles | None = None
         self._sick_disks: set[str] = set()
         self._excused: set[str] = set()  # whose end is no surprise: a crash point, a damaged disk
@@ -244,6 +244,7 @@ class RealCluster(ABC):
                     self._service, self._client_command, self._node_addresses(), self.log_file("clients")
                 )
             await self._get_ready()
+            self._claims.is_leaderless = self._clients is not None and len(self._claims) > 1
             self._server_version = await self._clients.server_version() if self._clients is not None else ""
         except BaseException as error:
             await self._heal_quietly()
@@ -323,7 +324,7 @@ class RealCluster(ABC):
             statuses = await self._statuses()
             everybody = all(status is not None for status in statuses.values())
             # A seeded bug may be that nobody can be elected.
-            if everybody and (not elected or self._leader_of(statuses) or self._plan.config.bug):
+            if everybody and (not elected or self._claims.leader(statuses) or self._plan.config.bug):
                 return
             for node in self._nodes:
                 await self._is_up(node)
@@ -347,7 +348,7 @@ class RealCluster(ABC):
         while time.monotonic() < deadline_s:
             up = [node for node in self._nodes if await self._is_up(node)]
             statuses = await self._statuses()
-            if up and all(statuses[node] is not None for node in up) and self._leader_of(statuses):
+            if up and all(statuses[node] is not None for node in up) and self._claims.leader(statuses):
                 return
             await asyncio.sleep(READY_POLL_S)
 
@@ -368,15 +369,7 @@ class RealCluster(ABC):
 
     async def leader(self) -> str | None:
         """The node that leads in the highest term, of those that think they lead and say so in time."""
-        return self._leader_of(await self._statuses())
-
-    def _leader_of(self, statuses: dict[str, Any]) -> str | None:
-        best: tuple[int, str] | None = None
-        for node, status in statuses.items():
-            term = self._service.leader_term(status) if status is not None else None
-            if term is not None and (best is None or term > best[0]):
-                best = (term, node)
-        return best[1] if best is not None else None
+        return self._claims.leader(await self._statuses())
 
     async def _statuses(self) -> dict[str, Any]:
         answers = await asyncio.gather(*(self._status(node) for node in self._nodes))
@@ -513,6 +506,7 @@ class RealCluster(ABC):
         """The means that were used, and whether they bit."""
         return {
             "server_version": self._server_version or None,
+            "is_leaderless": self._claims.is_leaderless,
             "network_backend": msgspec.to_builtins(self._backend),
             "packets_met_by_faults": sum(self._met.values()),
             "packets_met_by_link": {f"{src}->{dst}": n for (src, dst), n in sorted(self._met.items())},
@@ -642,7 +636,7 @@ class RealCluster(ABC):
     async def members(self) -> Members | None:
         """What the leader says."""
         statuses = await self._statuses()
-        leader = self._leader_of(statuses)
+        leader = self._claims.leader(statuses)
         if leader is None or statuses.get(leader) is None:
             return None
         return self._member_service().members(statuses[leader])

@@ -28,17 +28,11 @@ def deaf(pids: Sequence[int], library: str) -> str:
                 continue
             exe = Path(f"/proc/{pid}/exe").readlink()
             maps = Path(f"/proc/{pid}/maps").read_text(encoding="utf-8", errors="replace")
-            seen = Path(f"/proc/{pid}/exe").stat()
         except OSError:  # it has just ended
             continue
-        if library not in maps or _asks_kernel(f"/proc/{pid}/exe", seen.st_dev, seen.st_ino):
+        if library not in maps or asks_kernel(Path(f"/proc/{pid}/exe")):
             return exe.name
     return ""
-
-
-@functools.lru_cache(64)
-def _asks_kernel(program: str, _device: int, _inode: int) -> bool:
-    return asks_kernel(Path(program))
 
 
 def asks_kernel(program: Path) -> bool:
@@ -47,6 +41,16 @@ def asks_kernel(program: Path) -> bool:
     >>> asks_kernel(Path("/bin/sh"))
     False
     """
+    try:
+        status = program.stat()
+    except OSError:
+        return False
+    return _scan(program, (status.st_dev, status.st_ino, status.st_mtime_ns))
+
+
+@functools.lru_cache(64)
+def _scan(program: Path, _identity: tuple[int, int, int]) -> bool:
+    """Read a program once for each version of the file: a server can have hundreds of megabytes."""
     try:
         with program.open("rb") as file:
             head = file.read(LOOK_BYTES)

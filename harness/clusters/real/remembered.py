@@ -1,6 +1,6 @@
-"""What a machine can do to a network, remembered from the last time that it was tried.
+"""Slow measurements, remembered for a day: what a machine can do to a network, and how fast a system recovers.
 
-Trying it takes a second or two, and gives the same answer until something of the machine changes. So the answer is kept
+Measuring takes seconds, and gives the same answer until something of the machine changes. So the answer is kept
 in the user's cache, under a name that is made of all that it depends on: the boot, the kernel's modules, who we are and
 what we may, the tools, and the code that asks. `splitbrain doctor` always tries anew.
 """
@@ -15,24 +15,26 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 
 import splitbrain
 from splitbrain.nemesis.linux import backend
-from splitbrain.nemesis.linux.backend import Abilities
+
+T = TypeVar("T")
 
 TOOLS = ("tc", "iptables", "ip", "nsenter", "unshare")
 AGE_S_MAX = 86_400.0
-KEPT_MAX = 20
+KEPT_MAX = 50
 
 
-def recall(what: str, attempt: Callable[[], Abilities]) -> Abilities:
+def recall(what: str, attempt: Callable[[], T], kind: type[T]) -> T:
     """The answer that is remembered for this, or else that of an attempt."""
     file = _directory() / f"abilities-{_name(what)}.json"
     with contextlib.suppress(OSError, msgspec.DecodeError):
         if time.time() - file.stat().st_mtime < AGE_S_MAX:
-            return msgspec.json.decode(file.read_bytes(), type=Abilities)
+            return msgspec.json.decode(file.read_bytes(), type=kind)
     found = attempt()
     with contextlib.suppress(OSError):  # no home, or none that can be written: it is tried again next time
         file.parent.mkdir(parents=True, exist_ok=True)

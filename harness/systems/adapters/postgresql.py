@@ -5,15 +5,19 @@ from __future__ import annotations
 from splitbrain.harness.systems.adapters.sql import TABLE, Db, Sql, opened
 from splitbrain.harness.systems.contract import Node, System
 
-PLACES = ":".join(f"/usr/lib/postgresql/{version}/bin" for version in range(20, 12, -1))  # Debian's
+DEBIAN_PLACES = tuple(f"/usr/lib/postgresql/{version}/bin" for version in range(20, 11, -1))
 
 
 class PostgreSQL(Sql, System):
     """A commit waits for one standby, if there are any. Clients are served by the primary."""
 
-    port, user, packages = 5432, "postgres", ("postgresql",)
-    environment = {"PATH": f"{PLACES}:/usr/local/bin:/usr/bin:/bin"}  # noqa: RUF012 - nobody changes it
-    isolation, servers = "serializable", "read-write"
+    port = 5432
+    user = "nobody"
+    packages = ("postgresql",)
+    search_path = DEBIAN_PLACES
+    failover_s = 0.0
+    isolation = "serializable"
+    servers = "read-write"
 
     def files(self, _node: Node) -> dict[str, str]:
         return {"hba.conf": "host all all all trust\nhost replication all all trust\n"}
@@ -26,12 +30,13 @@ class PostgreSQL(Sql, System):
 
     def start(self, node: Node) -> list[str]:
         standbys = ",".join(name for name, address in node.nodes.items() if address != node.first)
-        own = ["--hba_file=hba.conf", "--unix_socket_directories=", "--recovery_init_sync_method=syncfs"]
+        own = ["--hba_file=hba.conf", "--unix_socket_directories="]
         waits = f"--synchronous_standby_names={standbys and f'ANY 1 ({standbys})'}"
         return ["postgres", "-D", "db", *own, f"--listen_addresses={node.address}", waits]
 
     def form(self, node: Node) -> None:
-        self.connect(node, 5).execute(TABLE)
+        with self.connect(node, 5) as db:
+            db.execute(TABLE)
 
     def leads(self, node: Node) -> bool:
         with opened(node.address, self.port, self.look_timeout_s) as db:
@@ -48,13 +53,13 @@ class PostgreSQL(Sql, System):
 class RepeatableRead(PostgreSQL):
     """Snapshot isolation, by its right name."""
 
-    isolation = r"repeatable\ read"
+    isolation = "repeatable read"
 
 
 class ReadCommitted(PostgreSQL):
     """What PostgreSQL does unless it is asked for more."""
 
-    isolation = r"read\ committed"
+    isolation = "read committed"
 
 
 class StandbyReads(RepeatableRead):

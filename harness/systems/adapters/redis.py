@@ -7,8 +7,9 @@ from typing import Any
 
 import redis
 
-from splitbrain.harness.systems.contract import Node, System
+from splitbrain.harness.systems.contract import Node, Refused, System
 
+SENTINEL_PORT = 26379
 CAS = "return redis.call('get', KEYS[1]) == ARGV[1] and redis.call('set', KEYS[1], ARGV[2]) and 1 or 0"
 
 
@@ -28,18 +29,38 @@ class Redis(System):
         }
 
     def start(self, _node: Node) -> list[list[str]]:
-        return [[self.server, "redis.conf"], [self.server, "sentinel.conf", "--sentinel", "--port", "26379"]]
+        sentinel = [self.server, "sentinel.conf", "--sentinel", "--port", str(SENTINEL_PORT)]
+        return [[self.server, "redis.conf"], sentinel]
+
+    def form(self, node: Node) -> None:
+        """Wait until a failover is possible: each sentinel must have discovered the others and every replica."""
+        for address in node.nodes.values():
+            with _to(address, self.look_timeout_s, SENTINEL_PORT) as sentinel:
+                known: Any = sentinel.sentinel_master("main")
+                replicas: Any = sentinel.sentinel_slaves("main")
+            linked = sum(replica.get("master-link-status") == "ok" for replica in replicas)
+            if min(known["num-other-sentinels"], linked) < len(node.nodes) - 1:
+                raise Refused(f"the sentinel at {address} has not discovered all nodes yet")
 
     def leads(self, node: Node) -> bool:
-        return bool(_to(node.address, self.look_timeout_s).role()[0] == b"master")
+        with _to(node.address, self.look_timeout_s) as db:
+            return bool(db.role()[0] == b"master")
 
     def server_version(self, node: Node) -> str:
         info: Any = _to(node.address, self.look_timeout_s).info("server")
         return str(info.get("valkey_version") or info["redis_version"])
 
     def connect(self, node: Node, timeout_s: float) -> redis.Redis:
-        primary: Any = _to(node.address, timeout_s, 26379).sentinel_get_master_addr_by_name("main")
+        with _to(node.address, timeout_s, SENTINEL_PORT) as sentinel:
+            primary: Any = sentinel.sentinel_get_master_addr_by_name("main")
         return _to(primary[0], timeout_s)
+
+    def add(self, db: redis.Redis, key: str, element: Any) -> None:
+        db.rpush(key, json.dumps(element))
+
+    def elements(self, db: redis.Redis, key: str) -> list[Any]:
+        stored: Any = db.lrange(key, 0, -1)
+        return [json.loads(element) for element in stored]
 
     def read(self, db: redis.Redis, key: str) -> Any:
         return json.loads(db.get(key) or "null")
@@ -54,7 +75,7 @@ class Redis(System):
 
 
 class Valkey(Redis):
-    """Its twin."""
+    """The fork of Redis, with the same protocol."""
 
     server, packages = "valkey-server", ("valkey-server",)
 

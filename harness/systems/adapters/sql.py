@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Any
 
@@ -31,7 +32,8 @@ def opened(
 ) -> Db:
     """A connection in which each statement is a transaction; `servers` as libpq's `target_session_attrs`."""
     where = f"host={address} port={port} user={user} target_session_attrs={servers}"
-    level = f"-c default_transaction_isolation={isolation}" if isolation else None
+    escaped = re.sub(r"\\? ", r"\\ ", isolation)
+    level = f"-c default_transaction_isolation={escaped}" if isolation else None
     db = Db.connect(f"{where} connect_timeout={max(2, round(timeout_s))}", autocommit=True, options=level)
     db.timeout_s = timeout_s
     return db
@@ -46,6 +48,7 @@ class Sql:
         errors.DeadlockDetected,
         errors.ReadOnlySqlTransaction,
     )
+    aborts: tuple[type[BaseException], ...] = (errors.SerializationFailure, errors.DeadlockDetected)
 
     def read(self, db: Db, key: str) -> Any:
         found = db.execute("select value from kv where key = %s", [key]).fetchone()

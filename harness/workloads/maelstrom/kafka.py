@@ -47,7 +47,7 @@ class Kafka(Workload):
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
         """As many sends as polls, and now and then an assignment; then everything is polled."""
         del settings
-        keys = Keys(config.keys, config.ops_per_key, streams, "")
+        keys = Keys.of(config, streams, "")
         rng = streams.stream("workload/kinds")
         messages = count(1)
 

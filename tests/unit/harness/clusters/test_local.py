@@ -154,14 +154,14 @@ def test_what_the_machine_can_is_tried_again_only_where_something_changed(monkey
         return abilities(netem="unknown qdisc")
 
     for _ in range(2):
-        assert remembered.recall("local", attempt) == abilities(netem="unknown qdisc")
+        assert remembered.recall("local", attempt, Abilities) == abilities(netem="unknown qdisc")
     assert len(tried) == 1
-    remembered.recall("docker another-image", attempt)
+    remembered.recall("docker another-image", attempt, Abilities)
     monkeypatch.setenv("PATH", "/nowhere")
     monkeypatch.setattr(remembered, "TOOLS", ("another",))
-    remembered.recall("local", attempt)
+    remembered.recall("local", attempt, Abilities)
     assert len(tried) == 3
     (tmp_path / "splitbrain").rename(tmp_path / "old")
     (tmp_path / "splitbrain").write_text("no directory")
-    remembered.recall("local", attempt)
+    remembered.recall("local", attempt, Abilities)
     assert len(tried) == 4

@@ -1,0 +1,176 @@
+"""Fits the settings that the user did not set to the system under test.
+
+The defaults suit the reference Raft. For any other system, `fitted` takes the failover and restart times from the
+user, from the adapter, or from a measurement, and derives the pauses between faults, the timeouts and the length of a
+run from them. The result is an ordinary configuration: plans store it, and `command_of` repeats it.
+
+Measured times are rounded up to coarse steps and remembered for a day, so that a seed draws the same plan again.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import sys
+from collections.abc import Callable, Collection
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from splitbrain.harness import clusters, workloads
+from splitbrain.harness import plan as plans
+from splitbrain.harness.clusters import suitable
+from splitbrain.harness.clusters.real import remembered
+from splitbrain.harness.components import resolve
+from splitbrain.harness.config import DEFAULT_FAULTS, OPERATIONS_MAX, Config
+from splitbrain.harness.own_code import MAELSTROM
+from splitbrain.harness.requirements import fault_kinds
+from splitbrain.harness.run import calibration
+from splitbrain.harness.systems.external import ExternalDriver
+from splitbrain.harness.systems.tuning import system_of
+from splitbrain.nemesis.plan.kinds import kind
+from splitbrain.nemesis.plan.timing import Timing, is_disruptive
+
+Log = Callable[[str], None]
+
+SLOTS_MIN = 6  # episodes in a run, of all disruptive kinds together
+TIME_LIMIT_S_MAX = 600
+OP_TIMEOUT_MS_MAX = 5_000
+LIVENESS_RECOVERIES = 4
+STEPS = (1.0, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0)  # in each power of ten
+STEP_S_MIN = 0.5
+CALIBRATION_OPS = 100
+
+
+def _to_stderr(line: str) -> None:
+    sys.stderr.write(f"{line}\n")
+
+
+def fitted(config: Config, stated: Collection[str], log: Log = _to_stderr) -> Config:
+    """Return the configuration with defaults that fit its system; `stated` are the settings that the user set.
+
+    Raises:
+        SplitbrainError: a measurement was necessary, and the system cannot run here.
+    """
+    if config.is_scenario or config.system.startswith(MAELSTROM):
+        return config
+    config = with_applicable_faults(config, stated, log)
+    kinds = (*fault_kinds(config), *workloads.by_name(config.workload).faults)
+    if kinds and isinstance(system := system_of(config), ExternalDriver):
+        config = _with_times(config, system, log)
+    timing = plans.timing_of(config)
+    if timing is None or not kinds:
+        return config
+    derived = _derived(config, timing, max(1, sum(is_disruptive(kind(name)) for name in kinds)))
+    return replace(config, **{name: value for name, value in derived.items() if name not in stated})
+
+
+def changed_settings(config: Config) -> tuple[str, ...]:
+    """Return the settings that differ from their defaults; a program that makes a `Config` has set those."""
+    defaults = Config()
+    return tuple(
+        name for name in Config.__struct_fields__ if getattr(config, name) != getattr(defaults, name)
+    )
+
+
+def declares_no_failover(config: Config) -> bool:
+    """Whether the adapter says that its system never replaces a leader."""
+    system = None if config.is_scenario else system_of(config)
+    return isinstance(system, ExternalDriver) and system.system.failover_s == 0
+
+
+def _derived(config: Config, timing: Timing, disruptive_kinds: int) -> dict[str, Any]:
+    """Return the settings that follow from the times. None is shorter than its default."""
+    slot_s = timing.slot_ms / 1000
+    longest_s = min(TIME_LIMIT_S_MAX, OPERATIONS_MAX // config.rate_hz)
+    return {
+        "fault_interval_s": max(config.fault_interval_s, math.ceil(slot_s * disruptive_kinds)),
+        "time_limit_s": max(
+            config.time_limit_s, min(longest_s, math.ceil(slot_s * max(SLOTS_MIN, disruptive_kinds + 1)))
+        ),
+        "op_timeout_ms": max(config.op_timeout_ms, min(OP_TIMEOUT_MS_MAX, round(timing.failover_ms / 4))),
+        "liveness_bound_s": max(
+            config.liveness_bound_s, LIVENESS_RECOVERIES * timing.recovery_ms / 1000 * config.liveness
+        ),
+    }
+
+
+def with_applicable_faults(config: Config, stated: Collection[str], log: Log) -> Config:
+    """Leave out the default faults that cannot apply, each with a note. Faults that the user named stay."""
+    if config.faults != DEFAULT_FAULTS or "faults" in stated:
+        return config
+    system = system_of(config)
+    reasons = dict(system.system.unfelt) if isinstance(system, ExternalDriver) else {}
+    for name in config.faults:
+        if config.nodes < kind(name).nodes_min:
+            reasons[name] = f"it needs {kind(name).nodes_min} nodes"
+        if name in reasons:
+            log(f"note: the default fault {name} is left out: {reasons[name]}")
+    return replace(config, faults=tuple(name for name in config.faults if name not in reasons))
+
+
+def _with_times(config: Config, system: ExternalDriver, log: Log) -> Config:
+    adapter = system.system
+    config = replace(
+        config,
+        failover_s=_first_of(config.failover_s, 0.0 if config.nodes == 1 else adapter.failover_s),
+        restart_s=_first_of(config.restart_s, adapter.restart_s),
+    )
+    if config.failover_s is not None and config.restart_s is not None:
+        return config
+    # Faults that the user named are validated now, rather than after a minute of measuring.
+    clusters.check(plans.draw(replace(config, rate_hz=CALIBRATION_OPS / config.time_limit_s), 0))
+    plan = plans.draw(replace(config, faults=(), liveness=False, time_limit_s=1, rate_hz=CALIBRATION_OPS), 0)
+
+    def measure() -> Timing:
+        log(
+            f"measuring how long {system.name} takes to fail over and to restart; --failover and --restart skip this"
+        )
+        return Timing(*map(_rounded_up_ms, calibration.measure(plan, resolve(plan.config), adapter)))
+
+    timing = remembered.recall(_identity(plan, system), measure, Timing)
+    if config.failover_s is None and not timing.failover_ms:
+        log(
+            f"note: no node replaced the paused leader of {system.name} within {adapter.ready_timeout_s:g} s, so it "
+            "is tested as a system without failover"
+        )
+    return replace(
+        config,
+        failover_s=_first_of(config.failover_s, timing.failover_ms / 1000),
+        restart_s=_first_of(config.restart_s, timing.restart_ms / 1000),
+    )
+
+
+def _first_of(given: float | None, otherwise: float | None) -> float | None:
+    return given if given is not None else otherwise
+
+
+def _rounded_up_ms(time_ms: float) -> float:
+    """Round a measured time up to the next step.
+
+    >>> [_rounded_up_ms(time_ms) for time_ms in (0, 80, 700, 1210, 11_300)]
+    [0.0, 500.0, 800.0, 1500.0, 15000.0]
+    """
+    if not time_ms:
+        return 0.0
+    time_ms = max(time_ms, 1000 * STEP_S_MIN)
+    power = 10.0 ** math.floor(math.log10(time_ms))
+    return next(step * power for step in STEPS if step * power >= time_ms)
+
+
+def _identity(plan: plans.Plan, system: ExternalDriver) -> str:
+    """Describe everything on which the times depend: the settings, the adapter's code and the programs."""
+    config = plan.config
+    files = [
+        getattr(sys.modules.get(base.__module__), "__file__", None) for base in type(system.system).__mro__
+    ]
+    files += [config.system.partition(".py:")[0] + ".py", config.compose_file, *system.programs]
+    files += suitable.programs_of(system, plan.nodes) if config.cluster == "local" else []
+    stamps = []
+    for file in filter(None, files):
+        with contextlib.suppress(OSError):
+            stamps.append((str(file), Path(file).stat().st_mtime_ns))
+    names = ("system", "system_options", "cluster", "nodes", "hosts", "image", "binaries", "node_cpus", "failover_s",
+             "restart_s")  # fmt: skip
+    return repr(([getattr(config, name) for name in names], stamps))

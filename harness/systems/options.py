@@ -1,0 +1,41 @@
+"""The options of a `System`: the attributes of its class that `--system-option` can set."""
+
+from __future__ import annotations
+
+import copy
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from splitbrain.harness.systems.contract import System
+
+_KINDS: Mapping[type, str] = {bool: "true or false", int: "a whole number", float: "a number", str: "a word"}
+
+
+def options_of(system: System) -> dict[str, Any]:
+    """Return the public strings, numbers and booleans of an adapter, without those that every `System` has."""
+    names = [name for name in dir(type(system)) if not name.startswith("_") and not hasattr(System, name)]
+    return {name: getattr(system, name) for name in names if type(getattr(type(system), name)) in _KINDS}
+
+
+def with_options(system: System, options: Mapping[str, Any]) -> System:
+    """Return a copy of the adapter with these options, or raise `ValueError` for a value of the wrong type.
+
+    >>> class Db(System):
+    ...     level, replicas = "strong", 3
+    >>> with_options(Db(), {"level": 1}).level
+    '1'
+    >>> with_options(Db(), {"replicas": "many"})
+    Traceback (most recent call last):
+    ValueError: replicas is "many"; give a whole number
+    """
+    if not options:
+        return system
+    changed = copy.copy(system)
+    for name, value in options.items():
+        kind = type(getattr(type(system), name))
+        is_convertible = (kind, type(value)) in ((float, int), (str, int), (str, float))
+        if type(value) is not kind and not is_convertible:
+            raise ValueError(f"{name} is {json.dumps(value, default=str)}; give {_KINDS[kind]}")
+        setattr(changed, name, kind(value))
+    return changed

@@ -1,0 +1,166 @@
+"""What a run exercised: leader changes, restarts, answers by node, contention and outage.
+
+A fault can be active and still test nothing. If the leader is cut off again and again and no other node ever takes
+over, the code that a partition test is about has not run. The figures of several runs add up, so that a sweep or a
+nightly run is judged as a whole.
+
+>>> run = Exercise(leader_hits=12, leader_changes=0)
+>>> run.gap()[:66]
+'faults cut off, paused or killed the leader 12 times, and no other'
+>>> (run + Exercise(leader_changes=1)).gap()
+''
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+
+import msgspec
+
+from splitbrain.checkers import Op
+from splitbrain.checkers.words import counted
+from splitbrain.harness.config import Config
+from splitbrain.harness.plan.operations import keys_of
+from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.verdict.availability import Availability
+from splitbrain.harness.verdict.checks import Check
+
+CHECK = "exercised"
+#: Faults of unknown fit may all be shorter than a failover by chance; this many are not.
+LEADER_HITS_MIN = 10
+NODES_SHOWN = 9
+
+
+class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The figures of one run, or the sum of several.
+
+    Attributes:
+        failover_s: the failover time for which the faults were drawn; 0 for a system without one, None if unknown.
+        leader_changes: how often another node became the leader; None if the system has no single leader.
+        leader_hits: how many faults separated the leader from a running majority.
+        restarts: how often a fault killed a node.
+        answers: how many operations each node answered.
+        concurrent_pairs: the pairs of operations that were in flight together under load.
+        contending_pairs: those of them that shared a key.
+        load_s: the time under load.
+        outage_s: the part of it in outages of two seconds or more.
+    """
+
+    failover_s: float | None = None
+    leader_changes: int | None = None
+    leader_hits: int = 0
+    restarts: int = 0
+    answers: dict[str, int] = {}
+    concurrent_pairs: int = 0
+    contending_pairs: int = 0
+    load_s: float = 0.0
+    outage_s: float = 0.0
+    longest_outage_s: float = 0.0
+
+    def __add__(self, other: Exercise) -> Exercise:
+        changes = [count for count in (self.leader_changes, other.leader_changes) if count is not None]
+        return Exercise(
+            failover_s=self.failover_s if other.failover_s is None else other.failover_s,
+            leader_changes=sum(changes) if changes else None,
+            leader_hits=self.leader_hits + other.leader_hits,
+            restarts=self.restarts + other.restarts,
+            answers={
+                node: self.answers.get(node, 0) + other.answers.get(node, 0)
+                for node in self.answers | other.answers
+            },
+            concurrent_pairs=self.concurrent_pairs + other.concurrent_pairs,
+            contending_pairs=self.contending_pairs + other.contending_pairs,
+            load_s=self.load_s + other.load_s,
+            outage_s=self.outage_s + other.outage_s,
+            longest_outage_s=max(self.longest_outage_s, other.longest_outage_s),
+        )
+
+    def gap(self) -> str:
+        """Return why the faults missed their point, or ""."""
+        failover_s = self.failover_s
+        hits_min = LEADER_HITS_MIN if failover_s is None else 1
+        if failover_s == 0 or self.leader_changes != 0 or self.leader_hits < hits_min:
+            return ""
+        remedy = (
+            "give the system's failover time with --failover"
+            if failover_s is None
+            else f"a failover should take {failover_s:g} s: raise --time-limit or --failover"
+        )
+        return (
+            f"faults cut off, paused or killed the leader {counted(self.leader_hits, 'time')}, and no other node "
+            f"ever took over, so no failover was tested; {remedy}, or --failover 0 if the system has none"
+        )
+
+    def summary(self) -> str:
+        """Return the figures as one line; "" if there was no load."""
+        if not self.load_s:
+            return ""
+        events = [counted(self.restarts, "restart")]
+        if self.leader_changes is not None:
+            events.insert(0, counted(self.leader_changes, "leader change"))
+        parts = [", ".join(events)]
+        if any(self.answers.values()):
+            shown = [f"{node} {count}" for node, count in self.answers.items()]
+            parts.append(f"answers: {', '.join(shown[:NODES_SHOWN] + ['...'] * (len(shown) > NODES_SHOWN))}")
+        parts.append(
+            f"{self.contending_pairs / self.concurrent_pairs:.0%} of {self.concurrent_pairs} concurrent pairs "
+            "shared a key"
+            if self.concurrent_pairs
+            else "no concurrent operations"
+        )
+        parts.append(
+            f"unavailable {self.outage_s / self.load_s:.0%} of the time, at most {self.longest_outage_s:.1f} s at once"
+            if self.outage_s
+            else "no long outage"
+        )
+        return f"exercised: {'; '.join(parts)}"
+
+
+def of_checks(checks: Sequence[Check]) -> Exercise | None:
+    """Return the figures among the checks of a run; None for a run without clients, such as a scenario."""
+    return next((Exercise(**check.details) for check in checks if check.name == CHECK), None)
+
+
+def measure(ops: Sequence[Op], config: Config, record: RunRecord, availability: Availability) -> Exercise:
+    """Return the figures of a run."""
+    load_ns = min(record.end_ns, int(config.time_limit_s * 1e9))
+    answers = Counter(
+        op.node for op in ops if op.node is not None and (op.type == "ok" or op.error == "mismatch")
+    )
+    concurrent, contending = _pairs(ops, load_ns)
+    return Exercise(
+        # A user's test may end in the middle of any fault, however well that fits.
+        failover_s=None if record.is_test_driven and config.failover_s else config.failover_s,
+        leader_changes=None if record.facts.get("is_leaderless") else record.leader_changes,
+        leader_hits=sum(fault.hit_leader for fault in record.faults),
+        restarts=sum(len(fault.killed) for fault in record.faults),
+        answers=dict.fromkeys(record.nodes, 0) | answers,
+        concurrent_pairs=concurrent,
+        contending_pairs=contending,
+        load_s=round(load_ns / 1e9, 3),
+        outage_s=round(availability.share_out_in_all * load_ns / 1e9, 3),
+        longest_outage_s=round(availability.longest_outage_s, 3),
+    )
+
+
+def _pairs(ops: Sequence[Op], load_ns: int) -> tuple[int, int]:
+    """Count the pairs of operations that were in flight together, and those that shared a key."""
+    in_flight: dict[int | str, set[str]] = {}
+    by_key: dict[str, set[int | str]] = {}
+    concurrent = contending = 0
+    for op in ops:
+        if op.time_ns >= load_ns:
+            break
+        if op.type == "invoke":
+            keys = keys_of(op.f, op.key, op.value) or {""}  # without a key there is one object
+            users = [by_key.setdefault(key, set()) for key in keys]
+            concurrent += len(in_flight)
+            contending += len(users[0] if len(users) == 1 else set().union(*users))
+            in_flight[op.process] = keys
+            for processes in users:
+                processes.add(op.process)
+        else:
+            for key in in_flight.pop(op.process, ()):
+                by_key[key].discard(op.process)
+    return concurrent, contending

@@ -1,0 +1,81 @@
+"""How fast a system reacts to faults, and the fault lengths that follow from that.
+
+The lengths in `nemesis.plan.kinds` suit the reference Raft, which replaces a leader in 0.2 s. A system that needs 10 s
+would never fail over under them, and one that needs 10 s to restart would never be up. A schedule that is drawn with a
+`Timing` has faults that outlast a failover, and pauses in which the system recovers and then serves clients.
+
+>>> slow = Timing(failover_ms=10_000, restart_ms=4_000)
+>>> slow.scale, slow.slot_ms
+(50.0, 45000.0)
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+from typing import NamedTuple
+
+from splitbrain.nemesis.draws import uniform
+from splitbrain.nemesis.plan.kinds import FaultKind
+
+REFERENCE_FAILOVER_MS = 200.0
+UNIT_MS_MIN = 1_000.0  # on real nodes, injecting and healing alone take tens of milliseconds
+LENGTHS = (1.5, 2.5)  # in failovers: the new leader must also have time to accept writes
+SERVING = 1.5  # in recoveries: for this long clients are served between two episodes
+SERIES_MAX = 4.0  # in recoveries: the longest series of short faults
+
+
+class Timing(NamedTuple):
+    """The times that a system needs to recover.
+
+    Attributes:
+        failover_ms: from the loss of the leader until clients are served again; 0 if the system has no failover.
+        restart_ms: from the start of all nodes until clients are served again.
+    """
+
+    failover_ms: float
+    restart_ms: float
+
+    @property
+    def unit_ms(self) -> float:
+        """The time of which fault lengths are multiples."""
+        return max(self.failover_ms, UNIT_MS_MIN)
+
+    @property
+    def recovery_ms(self) -> float:
+        """The longest that the system should need after a fault is healed."""
+        return max(self.unit_ms, self.restart_ms)
+
+    @property
+    def scale(self) -> float:
+        """How many times slower the system is than the reference Raft."""
+        return self.unit_ms / REFERENCE_FAILOVER_MS
+
+    @property
+    def slot_ms(self) -> float:
+        """The mean time for one episode: a fault, the recovery, and a time of service."""
+        return sum(LENGTHS) / 2 * self.unit_ms + (1 + SERVING) * self.recovery_ms
+
+    def length_ms(self, random: Random) -> float:
+        """Draw the length of a fault that outlasts a failover."""
+        return self.unit_ms * uniform(random, *LENGTHS)
+
+    def shortened(self, times_ms: Sequence[tuple[float, float]]) -> list[tuple[float, float]]:
+        """Return the first faults of a series, as (gap, length): those that fit into an episode, and at least two."""
+        kept: list[tuple[float, float]] = []
+        total_ms = 0.0
+        for gap_ms, length_ms in times_ms:
+            total_ms += gap_ms + length_ms
+            if len(kept) >= 2 and gap_ms >= 0 and total_ms > SERIES_MAX * self.recovery_ms:
+                break
+            kept.append((gap_ms, length_ms))
+        return kept
+
+
+def is_disruptive(kind: FaultKind) -> bool:
+    """Whether a fault of this kind can make a system unavailable until it has recovered."""
+    is_degrading = kind.category == "clock" or kind.name in _DEGRADING
+    return not is_degrading and kind.only_with is None
+
+
+_DEGRADING = frozenset({"latency", "jitter", "distance", "duplicate", "reorder", "stragglers", "slow"})
