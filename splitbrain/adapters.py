@@ -2,5 +2,7 @@
 
 from splitbrain.harness.systems.adapters.guarded import Guarded, OneKey
 from splitbrain.harness.systems.adapters.leases import Leases
+from splitbrain.harness.systems.adapters.transactions import Transactions
+from splitbrain.harness.systems.contract import Aborted, client_state, time_left_s
 
-__all__ = ["Guarded", "Leases", "OneKey"]
+__all__ = ["Aborted", "Guarded", "Leases", "OneKey", "Transactions", "client_state", "time_left_s"]

@@ -43,8 +43,10 @@ TOTAL_QUEUE = "total-queue"
 _EMPTY_WORDS = (":exhausted", "exhausted", ":empty", "empty")
 
 
-def check_queue(history: History, *, fifo: bool = False) -> Verdict:
+def check_queue(history: History, *, fifo: bool = False, redelivery: bool = False) -> Verdict:
     """Whether nothing is dequeued that was not put in before, or twice; with `fifo`, nor out of order.
+
+    With `redelivery`, an element that was put in may come out any number of times.
 
     Raises:
         HistoryError: the history is malformed.
@@ -66,6 +68,8 @@ def check_queue(history: History, *, fifo: bool = False) -> Verdict:
                 continue
             for element in _taken(call):
                 taken_out += 1
+                if redelivery and inside[element] > 0:
+                    continue
                 inside[element] -= 1
                 if inside[element] < 0:
                     of = f" from {some([key])}" if key is not None else ""
@@ -162,23 +166,30 @@ class _Lasting:
         return self._last
 
 
-def check_total_queue(history: History) -> Verdict:
-    """Whether what went in came out once.
+def check_total_queue(history: History, *, redelivery: bool = False) -> Verdict:
+    """Whether what went in came out once; with `redelivery`, at least once.
 
     Raises:
         HistoryError: the history is malformed.
     """
     findings = Findings()
     groups = _by_key(history)
-    causes = [cause for key, calls in groups.items() if (cause := _total(key, calls, findings))]
+    causes = [
+        cause
+        for key, calls in groups.items()
+        if (cause := _total(key, calls, findings, redelivery=redelivery))
+    ]
     cause = causes[0] if causes else "" if groups else "nothing was enqueued: there is nothing to check"
     return findings.verdict(TOTAL_QUEUE, sum(map(len, groups.values())), len(groups), cause)
 
 
-def _total(key: Any, calls: Sequence[Call], findings: Findings) -> str:
+def _total(key: Any, calls: Sequence[Call], findings: Findings, *, redelivery: bool) -> str:
     """Judge one queue; a sentence where that is not possible."""
     drained = max((call.call for call in calls if _drains(call)), default=-1)
     left, strange, recovered = _matched(calls, drained)
+    if redelivery:
+        findings.count("redelivered", len(strange["duplicated"]))
+        strange["duplicated"] = []
     last = max(
         (call.complete.index for call in calls if call.f != "enqueue" and call.status == "ok"), default=0
     )

@@ -18,7 +18,7 @@ from splitbrain.harness.clusters.abilities import library_of
 from splitbrain.harness.clusters.real.linked import asks_kernel
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.systems.contract import OPERATIONS
+from splitbrain.harness.systems.contract import OPERATIONS, operation_of
 from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.nemesis.abilities import CLOCK, MEMBERSHIP
 from splitbrain.nemesis.linux.backend import needs
@@ -41,12 +41,12 @@ def check(plan: Plan, system: ExternalDriver) -> None:
         SetupError: its program is not here.
     """
     config = plan.config
-    workload = workloads.contract_of(config.workload)
-    asked = OPERATIONS.get(workload) or dict.fromkeys(op.f for op in (*plan.ops, *plan.final))
-    if not workloads.settings_of(config).get("cas", True):
-        asked = {f: None for f in asked if f != "cas"}
-    if why := system.why_not(workload, asked):
-        raise ConfigError(why)
+    _check_workload(plan, system)
+    if (count := system.service.node_count) not in (0, len(plan.nodes)):
+        raise ConfigError(
+            f"nodes is {len(plan.nodes)}, but the system {system.name} runs on exactly {count}; give --nodes {count}",
+            setting="nodes",
+        )
     if not 0 < system.system.port < 1 << 16:
         raise ConfigError(
             f"the system {system.name} has no port; set the port on which nodes accept clients: port = 7878"
@@ -72,6 +72,18 @@ def check(plan: Plan, system: ExternalDriver) -> None:
             raise ConfigError(
                 f"the system {system.name} cannot be tested with the fault {kind_of(event)!r}: {why}"
             )
+
+
+def _check_workload(plan: Plan, system: ExternalDriver) -> None:
+    config = plan.config
+    workload = workloads.contract_of(config.workload)
+    asked = OPERATIONS.get(workload) or dict.fromkeys(op.f for op in (*plan.ops, *plan.final))
+    if not workloads.settings_of(config).get("cas", True):
+        asked = {f: None for f in asked if f != "cas"}
+    planned = {op.f for op in plan.ops}
+    needed = [f for f in asked if f in planned or not operation_of(workload, f).is_optional]
+    if why := system.why_not(workload, needed):
+        raise ConfigError(why)
 
 
 def bypasses_libc(plan: Plan, system: ExternalDriver) -> bool:

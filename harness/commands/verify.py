@@ -21,10 +21,12 @@ from splitbrain.harness.clusters.real import RealCluster, scratch
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError
 from splitbrain.harness.interrupts import interruptible
+from splitbrain.harness.subjects.fitting import adapted
 from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verify import Finding, Verifier
 
+NODES = 3
 MARKS = {"ok": "[green]ok     [/]", "wrong": "[bold red]FAILED [/]", "unknown": "[yellow]unknown[/]"}
 
 
@@ -37,7 +39,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="your adapter as FILE.py:CLASS, or a name from `splitbrain systems`",
     )
     add("--cluster", default="local", help="where nodes run: local, docker, ssh, compose (default local)")
-    add("--nodes", type=int, default=3, metavar="N", help="number of nodes (default 3)")
+    add(
+        "--nodes", type=int, metavar="N", help=f"number of nodes (default {NODES}, or what the adapter needs)"
+    )
     add(
         "--node", action="append", metavar="[USER@]HOST[:PORT][=ADDRESS]", dest="hosts",
         help="for --cluster ssh: a host, once for each node; for compose: a service of --file, or a running container",
@@ -53,7 +57,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def main(args: argparse.Namespace) -> int:
     """Start the system, try each mistake, say what was found."""
     options = {
-        "system": args.system, "cluster": args.cluster, "nodes": args.nodes, "hosts": args.hosts, "faults": [],
+        "nodes": NODES if args.nodes is None else args.nodes,
+        "system": args.system, "cluster": args.cluster, "hosts": args.hosts, "faults": [],
         "compose_file": args.compose_file, "binaries": args.binaries, "image": args.image,
         "time_limit_s": 1.0, "rate_hz": 1.0,
     }  # fmt: skip
@@ -69,7 +74,8 @@ def main(args: argparse.Namespace) -> int:
             f"the system {system.name} supports no workload; implement the methods of one, see "
             "docs/own-system.md"
         )
-    plan = plans.draw(msgspec.structs.replace(config, workload=served[0]))
+    stated = ("faults",) if args.nodes is None else ("faults", "nodes")
+    plan = plans.draw(adapted(msgspec.structs.replace(config, workload=served[0]), stated))
     clusters.check(plan)
     console = Console(stderr=args.json)
     findings: list[Finding] = []

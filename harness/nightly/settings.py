@@ -44,7 +44,7 @@ from splitbrain.harness.plan.search import stated_in
 from splitbrain.harness.subjects import settings as subject_settings
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.fitting import with_applicable_faults
+from splitbrain.harness.subjects.fitting import adapted
 from splitbrain.harness.toml_files import line_of
 
 DEFAULT_FILE = Path("splitbrain.toml")
@@ -296,9 +296,7 @@ def _suite(file: Path, name: str, table: str, given: Mapping[str, Any], artifact
         # What the machine lacks is told by this suite's runs, and others go on.
         with contextlib.suppress(SetupError):
             subject = subject_of(config)
-            subject.validate(
-                subject.draw(Task(with_applicable_faults(config, stated, lambda _note: None), 0))
-            )
+            subject.validate(subject.draw(Task(adapted(config, stated, lambda _note: None), 0)))
         return Suite(name, float(share), config, stated)
     except ConfigError as error:
         line = line_of(file, error.setting, table) if error.setting else ""

@@ -55,7 +55,7 @@ def fitted(config: Config, stated: Collection[str], log: Log = _to_stderr) -> Co
     """
     if config.is_scenario or config.system.startswith(MAELSTROM):
         return config
-    config = with_applicable_faults(config, stated, log)
+    config = adapted(config, stated, log)
     kinds = (*fault_kinds(config), *workloads.by_name(config.workload).faults)
     if kinds and isinstance(system := system_of(config), ExternalDriver):
         config = _with_times(config, system, log)
@@ -74,12 +74,6 @@ def changed_settings(config: Config) -> tuple[str, ...]:
     )
 
 
-def declares_no_failover(config: Config) -> bool:
-    """Whether the adapter says that its system never replaces a leader."""
-    system = None if config.is_scenario else system_of(config)
-    return isinstance(system, ExternalDriver) and system.system.failover_s == 0
-
-
 def _derived(config: Config, timing: Timing, disruptive_kinds: int) -> dict[str, Any]:
     """Return the settings that follow from the times. None is shorter than its default."""
     slot_s = timing.slot_ms / 1000
@@ -96,7 +90,21 @@ def _derived(config: Config, timing: Timing, disruptive_kinds: int) -> dict[str,
     }
 
 
-def with_applicable_faults(config: Config, stated: Collection[str], log: Log) -> Config:
+def adapted(config: Config, stated: Collection[str], log: Log = _to_stderr) -> Config:
+    """Apply the part of `fitted` that needs no times: the adapter's defaults, and the faults that can apply."""
+    if config.is_scenario or config.system.startswith(MAELSTROM):
+        return config
+    if isinstance(system := system_of(config), ExternalDriver):
+        defaults = system.system.workload_defaults.get(config.workload, {})
+        config = replace(config, workload_options={**defaults, **config.workload_options})
+        if system.service.node_count and "nodes" not in stated and not config.hosts:
+            config = replace(config, nodes=system.service.node_count)
+        if config.failover_s is None and system.system.failover_s == 0:
+            config = replace(config, failover_s=0.0)
+    return _with_applicable_faults(config, stated, log)
+
+
+def _with_applicable_faults(config: Config, stated: Collection[str], log: Log) -> Config:
     """Leave out the default faults that cannot apply, each with a note. Faults that the user named stay."""
     if config.faults != DEFAULT_FAULTS or "faults" in stated:
         return config

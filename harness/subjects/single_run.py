@@ -19,7 +19,7 @@ from splitbrain.harness.seeds import fresh_seed
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
-from splitbrain.harness.subjects.fitting import changed_settings, declares_no_failover, fitted
+from splitbrain.harness.subjects.fitting import adapted, changed_settings, fitted
 from splitbrain.harness.verdict.results import Run, run_of
 
 
@@ -33,10 +33,7 @@ def draw(config: Config, stated: Collection[str] = (), fault_plan: Path | None =
             None,
         )
     config = for_single_run(config, stated)
-    if fault_plan is None:
-        config = fitted(config, stated)
-    elif config.failover_s is None and declares_no_failover(config):
-        config = replace(config, failover_s=0.0)
+    config = fitted(config, stated) if fault_plan is None else adapted(config, (*stated, "faults"))
     plan = subject_of(config).draw(Task(config, config.seed if config.seed is not None else fresh_seed()))
     return plans.with_faults(plan, fault_plan) if fault_plan is not None else plan
 

@@ -25,7 +25,7 @@ What an operation does is its outcome. This table is the only one:
     it returns                                     ok      it was done; a read returns what it read
     it returns False, and is no read               fail    its condition did not hold: certainly nothing was done
     it raises `Refused`, or one of `refusals`      fail    refused before anything was done; the next node is asked
-    it raises one of `aborts`                      fail    rolled back; the client stays on its connection
+    it raises `Aborted`, or one of `aborts`        fail    rolled back; the client stays on its connection
     `connect` raises                               fail    nothing was sent; the next node is asked
     it raises anything else, or is late            info    nobody knows; of an operation that only reads, fail
 
@@ -46,13 +46,55 @@ Theory of operation
 
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Callable, Mapping, Sequence
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, ClassVar, NamedTuple
 
 
 class Refused(Exception):
     """The operation was refused before anything was done: it certainly did not happen, and never will."""
+
+
+class Aborted(Exception):
+    """The operation was rolled back by a node that goes on serving: it did not happen, and never will."""
+
+
+class ClientContext:
+    """What belongs to one client process of the history, whichever connection it uses.
+
+    Attributes:
+        state: for the adapter's own use, such as the position in a log.
+        deadline_s: when the current operation times out, by `time.monotonic`.
+    """
+
+    def __init__(self) -> None:
+        self.state: dict[str, Any] = {}
+        self.deadline_s = math.inf
+
+
+#: Set while an operation runs.
+current_client: ContextVar[ClientContext] = ContextVar("current_client")
+
+
+def _client() -> ClientContext:
+    """Return the client of the current operation. A caller outside a run is one client for each thread."""
+    client = current_client.get(None)
+    if client is None:
+        current_client.set(client := ClientContext())
+    return client
+
+
+def client_state() -> dict[str, Any]:
+    """Return a dictionary that belongs to the client of the current operation, and outlives its reconnections."""
+    return _client().state
+
+
+def time_left_s() -> float:
+    """Return the time until the current operation times out; after that, its result is not recorded."""
+    return _client().deadline_s - time.monotonic()
 
 
 class Node(NamedTuple):
@@ -100,6 +142,9 @@ class System:
         user: whom its programs must be run as, if they refuse to be run as root.
         refusals: exceptions of the driver that mean: refused before anything was done.
         aborts: exceptions of the driver that mean: rolled back, by a node that goes on serving.
+        node_count: the only number of nodes that it supports, which is then the default; 0 for any.
+        roles: the role of each node, if they differ; their number is the `node_count`.
+        workload_defaults: for a workload, the options that describe what the system promises.
         failover_s: how long it takes to replace a leader; 0 if it never does. None has it measured.
         restart_s: how long it takes to serve clients again after a restart of all nodes. None has it measured.
         ready_timeout_s: how long a new cluster may take until every node is ready and one leads.
@@ -120,6 +165,9 @@ class System:
     user: str = ""
     refusals: tuple[type[BaseException], ...] = ()
     aborts: tuple[type[BaseException], ...] = ()
+    node_count: int = 0
+    roles: Sequence[str] = ()
+    workload_defaults: Mapping[str, Mapping[str, Any]] = {}
     failover_s: float | None = None
     restart_s: float | None = None
     ready_timeout_s: float = 60.0
@@ -134,6 +182,14 @@ class System:
             cls.name = cls.__name__.lower()
 
     # -- nodes ----------------------------------------------------------------------------------------------------
+
+    def role_of(self, node: Node) -> str:
+        """Return the role of a node, from `roles`."""
+        return self.roles[node.number - 1]
+
+    def addresses_of(self, role: str, node: Node) -> list[str]:
+        """Return the addresses of all nodes with this role, in the cluster of `node`."""
+        return [address for address, own in zip(node.nodes.values(), self.roles, strict=True) if own == role]
 
     def files(self, node: Node) -> Mapping[str, str]:
         """Files to be written below the node's directory before its first start: path and text."""
@@ -202,6 +258,7 @@ class Operation(NamedTuple):
         told: what is recorded as the value, made of what was returned and the operation's value; None for nothing.
         reads: it changes nothing, so that an unknown outcome is none.
         holds: after it has succeeded the connection holds something (True), or no longer does (False).
+        is_optional: an option of the workload leaves it out, so a system can serve the workload without it.
     """
 
     method: str
@@ -209,6 +266,7 @@ class Operation(NamedTuple):
     told: Callable[[Any, Any], Any] = lambda _returned, _value: None
     reads: bool = False
     holds: bool | None = None
+    is_optional: bool = False
 
 
 def _no_arguments(_value: Any, _settings: Mapping[str, Any]) -> Sequence[Any]:
@@ -285,14 +343,13 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
             lambda value, had: (value == 0, had["wait_ms"]),
             _as_returned,
             reads=True,
-            holds=True,
         ),
     },
     "log": {
         "send": Operation("send", told=lambda offset, value: [offset, value]),
-        "poll": Operation("poll", told=_as_returned, reads=True, holds=True),
-        "txn": Operation("log_txn", told=_as_returned),
-        "assign": Operation("assign", told=_as_returned, reads=True, holds=True),
+        "poll": Operation("poll", told=_as_returned, reads=True),
+        "txn": Operation("log_txn", told=_as_returned, is_optional=True),
+        "assign": Operation("assign", told=_as_returned, reads=True),
     },
     "causal-reverse": MEMBERS,
     "long-fork": MEMBERS,
@@ -315,5 +372,7 @@ def serves(system: type[System] | System, workload: str) -> bool:
 
 def missing(system: type[System] | System, workload: str) -> list[str]:
     """The methods that a workload of splitbrain asks for and the system does not have."""
-    wanted = dict.fromkeys(operation.method for operation in OPERATIONS[workload].values())
+    wanted = dict.fromkeys(
+        operation.method for operation in OPERATIONS[workload].values() if not operation.is_optional
+    )
     return [method for method in wanted if not callable(getattr(system, method, None))]

@@ -42,6 +42,7 @@ class ExternalService:
         ready_timeout_s, look_timeout_s: the time limits for a new cluster, and for a node to say whether it leads.
         tells_digests: whether the system reports the contents of a node.
         reports_version: whether it has the method `server_version`.
+        roles, node_count: as the system has them; with roles, the count is their number.
         binaries, image: the directory or the image from which the user takes the programs, if any.
     """
 
@@ -63,6 +64,8 @@ class ExternalService:
         self.ready_timeout_s = system.ready_timeout_s
         self.look_timeout_s = system.look_timeout_s
         self.tells_digests = type(system).digests is not System.digests
+        self.roles = tuple(system.roles)
+        self.node_count = len(self.roles) or system.node_count
         self.reports_version = type(system).server_version is not System.server_version
 
     def program_digests(self) -> str:

@@ -33,6 +33,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import hashlib
 import inspect
 import json
@@ -49,7 +50,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
 
 from splitbrain.harness.systems.adapters import system_at
-from splitbrain.harness.systems.contract import Node, Operation, System, operation_of
+from splitbrain.harness.systems.contract import (
+    Aborted,
+    ClientContext,
+    Node,
+    Operation,
+    System,
+    current_client,
+    operation_of,
+)
 from splitbrain.harness.systems.options import with_options
 from splitbrain.harness.systems.wiretap import ADDRESS, Wiretap
 
@@ -85,7 +94,9 @@ async def call(threads: ThreadPoolExecutor, function: Callable[..., Any], *argum
     """What a plain function or a coroutine function returns."""
     if inspect.iscoroutinefunction(function):
         return await function(*arguments)
-    returned = await asyncio.get_running_loop().run_in_executor(threads, function, *arguments)
+    returned = await asyncio.get_running_loop().run_in_executor(
+        threads, contextvars.copy_context().run, function, *arguments
+    )
     return await returned if inspect.isawaitable(returned) else returned
 
 
@@ -93,7 +104,7 @@ class Client:
     """Performs operations on its own node; see the table in `contract`.
 
     When that node rejects an operation the client moves to the next one, and returns after `RETURN_S`: a node that was
-    down must be asked again. It stays while its connection holds a lock, a lease or a position.
+    down must be asked again. It stays while its connection holds a lock or a lease.
     """
 
     def __init__(
@@ -109,6 +120,7 @@ class Client:
     ) -> None:
         self._keys = keys
         self._home_first = list(nodes)
+        self._context = ClientContext()
         self._returns = returns
         self._left_home_s = 0.0
         self._held: set[str] = set()  # the keys for which the connection holds something
@@ -126,7 +138,8 @@ class Client:
     async def do(self, f: str, key: Any, value: Any, errors: Errors) -> dict[str, Any]:
         """One operation."""
         operation = operation_of(self._workload, f)
-        deadline = time.monotonic() + self._timeout_s
+        deadline = self._context.deadline_s = time.monotonic() + self._timeout_s
+        current_client.set(self._context)
         error = "no time was left"
         await self._return_home()
         for _ in self._nodes:
@@ -173,7 +186,7 @@ class Client:
             returned = await call(self.threads, method, self._connection, own_key, *arguments)
         except Exception as error:  # noqa: BLE001 - the table
             short = errors.short(error)
-            if isinstance(error, self._system.aborts):
+            if isinstance(error, (Aborted, *self._system.aborts)):
                 return {"type": "fail", "error": short}
             if self._system.is_refusal(error):
                 return {"type": "refused", "error": short}

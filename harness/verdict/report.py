@@ -149,7 +149,12 @@ def proofs(result: dict[str, Any]) -> list[str]:
 def coverage(result: dict[str, Any], checks: Sequence[Check]) -> list[str]:
     """Return lines on what was tested: the version of the server, and what the run exercised."""
     version, figures = result["facts"].get("server_version"), exercise.of_checks(checks)
-    lines = [f"server version: {version}" if version else "", figures.summary() if figures else ""]
+    roles = ", ".join(f"{node} {role}" for node, role in result["facts"].get("roles", {}).items())
+    lines = [
+        version and f"server version: {version}",
+        roles and f"roles: {roles}",
+        figures and figures.summary(),
+    ]
     return [one_message(line) for line in lines if line]
 
 

@@ -23,22 +23,27 @@ from splitbrain.harness.seeds import Streams
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings
 from splitbrain.harness.workloads.planning import Keys, finals, forever, planned
 
+_REDELIVERY = Option(
+    default=False, help="delivery is at least once: elements may repeat, and so be out of order"
+)
+
 
 class _Collection:
     """Puts elements in with the operation `put`, and looks or takes with `take`, in the share `puts` of operations."""
 
-    options: Mapping[str, Option] = {}
     model = ""
     faults: tuple[str, ...] = ()
 
     def __init__(self, name: str, summary: str, *, put: str, take: str, final: str, puts: float) -> None:
         self.name = name
         self.summary = summary
+        self.options: Mapping[str, Option] = {"redelivery": _REDELIVERY} if put == "enqueue" else {}
         self._put, self._take, self._final, self._puts = put, take, final, puts
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
         """The checker of the workload's name."""
-        del settings
+        if settings.get("redelivery"):
+            return (CheckerCall(self.name, {"redelivery": True}),)
         return (CheckerCall(self.name, {"fifo": True} if self.name == "queue" else {}),)
 
     def plan(

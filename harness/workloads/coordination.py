@@ -37,7 +37,7 @@ class LogWorkload:
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
-        "txn_length": Option(3, "maximum number of sends and polls in a transaction", 1, 20)
+        "txn_length": Option(3, "maximum number of sends and polls in a transaction; 0 for none", 0, 20)
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
@@ -55,7 +55,7 @@ class LogWorkload:
 
         def operation() -> Any:
             kind = rng.random()
-            if kind < 0.35:
+            if kind < 0.35 or (kind >= 0.85 and not settings["txn_length"]):
                 return ask("send", keys.next(), next(values))
             if kind < 0.75:
                 return ask("poll", None, keys.some(4))

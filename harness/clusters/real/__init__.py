@@ -506,6 +506,7 @@ class RealCluster(ABC):
         """The means that were used, and whether they bit."""
         return {
             "server_version": self._server_version or None,
+            "roles": dict(zip(self._nodes, getattr(self._service, "roles", ()), strict=False)),
             "is_leaderless": self._claims.is_leaderless,
             "network_backend": msgspec.to_builtins(self._backend),
             "packets_met_by_faults": sum(self._met.values()),

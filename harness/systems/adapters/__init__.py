@@ -15,7 +15,7 @@ from splitbrain.harness.own_code import is_place, made
 from splitbrain.harness.systems.contract import System
 
 SHARED = frozenset(
-    {"bao_node", "etcd_gateway", "guarded", "http", "leases", "pysyncobj_node", "sql", "words", "znodes"}
+    "bao_node etcd_gateway guarded http leases pysyncobj_node sql transactions words znodes".split()  # noqa: SIM905
 )  # modules that several adapters use
 
 

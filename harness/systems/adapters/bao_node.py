@@ -18,6 +18,7 @@ cluster_addr = "http://{node.address}:8201"
 storage "raft" {{
   path = "raft"
   node_id = "{node.name}"
+  performance_multiplier = 1
 {joins}}}
 listener "tcp" {{
   address = "{node.address}:8200"

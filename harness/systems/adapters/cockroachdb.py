@@ -10,7 +10,17 @@ INIT = 'for try in $(seq 60); do cockroach init --insecure --host="$0" && break;
 
 
 class CockroachDB(Sql, System):
-    port, calls_kernel, role = 26257, True, "root"
+    """Every node accepts requests. Update checks, diagnostics and crash reports are switched off."""
+
+    port = 26257
+    calls_kernel = True
+    environment = {  # noqa: RUF012 - a constant
+        "COCKROACH_SKIP_ENABLING_DIAGNOSTIC_REPORTING": "true",
+        "COCKROACH_SKIP_UPDATE_CHECK": "true",
+        "COCKROACH_CRASH_REPORTS": "",
+    }
+    role = "root"
+    database = "defaultdb"  # libpq would ask for one with the name of the role, which does not exist
 
     def start(self, node: Node) -> list[list[str]]:
         joins = ",".join(f"{address}:26257" for address in node.nodes.values())
@@ -19,7 +29,8 @@ class CockroachDB(Sql, System):
         return [server, ["sh", "-c", INIT, node.address]] if node.address == node.first else [server]
 
     def form(self, node: Node) -> None:
-        self.connect(node, 5).execute(TABLE)
+        with self.connect(node, 5) as db:
+            db.execute(TABLE)
 
     def leads(self, node: Node) -> bool:
         with self.connect(node, self.look_timeout_s) as db:
@@ -30,4 +41,6 @@ class CockroachDB(Sql, System):
             return str(db.info.parameter_status("crdb_version"))
 
     def connect(self, node: Node, timeout_s: float) -> Db:
-        return opened(node.address, self.port, timeout_s, "serializable", user=self.role)
+        return opened(
+            node.address, self.port, timeout_s, "serializable", user=self.role, database=self.database
+        )

@@ -3,23 +3,54 @@
 from __future__ import annotations
 
 import json
-from base64 import b64decode
+from base64 import b64decode, b64encode
 from typing import Any
 
 from splitbrain.harness.systems.adapters.guarded import OneKey
-from splitbrain.harness.systems.adapters.http import Http, OverHttp
+from splitbrain.harness.systems.adapters.http import NOT_FOUND, BadStatus, Http, OverHttp
 from splitbrain.harness.systems.adapters.leases import Leases
 from splitbrain.harness.systems.contract import Node, Refused, System
 
+TTL_MS_MIN = 10_000
+SETTINGS = {
+    "disable_update_check": True,
+    "disable_anonymous_signature": True,
+    "performance": {"raft_multiplier": 1},
+    # Autopilot would remove a server that is down, and with it the sessions of its node.
+    "autopilot": {"cleanup_dead_servers": False},
+}
+
 
 class Consul(OverHttp, Leases, OneKey, System):
-    port, packages, calls_kernel, reads = 8500, ("consul",), True, "consistent"
+    """Servers only, without the update check.
+
+    Attributes:
+        reads: the consistency mode of reads.
+    """
+
+    port = 8500
+    calls_kernel = True
+    workload_defaults = {"lease": {"ttl_ms": TTL_MS_MIN}}  # noqa: RUF012 - a constant
+    reads = "consistent"
+
+    def files(self, _node: Node) -> dict[str, str]:
+        return {"consul.json": json.dumps(SETTINGS)}
 
     def start(self, node: Node) -> list[str]:
-        joins = [f"-retry-join={address}" for address in node.nodes.values()]
-        own = [f"-node={node.name}", f"-bind={node.address}", f"-client={node.address}", "-data-dir=consul"]
-        return ["consul", "agent", "-server", f"-bootstrap-expect={len(node.nodes)}", *own, *joins,
-                "-retry-interval=1s", "-disable-host-node-id"]  # fmt: skip
+        return [
+            "consul",
+            "agent",
+            "-server",
+            "-config-file=consul.json",
+            f"-node={node.name}",
+            f"-bind={node.address}",
+            f"-client={node.address}",
+            "-data-dir=consul",
+            f"-bootstrap-expect={len(node.nodes)}",
+            *(f"-retry-join={address}" for address in node.nodes.values()),
+            "-retry-interval=1s",
+            "-disable-host-node-id",
+        ]
 
     def leads(self, node: Node) -> int | bool:
         stats = Http(node.address, 8500, self.look_timeout_s).ask("GET", "/v1/agent/self")["Stats"]
@@ -28,14 +59,11 @@ class Consul(OverHttp, Leases, OneKey, System):
         return int(stats["raft"]["term"]) if stats["raft"]["state"] == "Leader" else False
 
     def server_version(self, node: Node) -> str:
-        return str(
-            Http(node.address, self.port, self.look_timeout_s).ask("GET", "/v1/agent/self")["Config"][
-                "Version"
-            ]
-        )
+        agent = self.connect(node, self.look_timeout_s).ask("GET", "/v1/agent/self")
+        return str(agent["Config"]["Version"])
 
     def find(self, consul: Http, key: str) -> tuple[Any, int]:
-        found = consul.find(f"/v1/kv/{key}?{self.reads}")
+        found = consul.find(f"/v1/kv/{key}?{self.reads}", absent=b"")
         return (json.loads(b64decode(found[0]["Value"])), found[0]["ModifyIndex"]) if found else (None, 0)
 
     def put_at(self, consul: Http, key: str, value: Any, version: int) -> bool:
@@ -45,17 +73,37 @@ class Consul(OverHttp, Leases, OneKey, System):
         consul.ask("PUT", f"/v1/kv/{key}", json.dumps(value).encode())
 
     def grant(self, consul: Http, ttl_ms: int) -> Any:
-        if ttl_ms < 10_000:  # it would be lengthened, and the lease looked at with the wrong time
+        if ttl_ms < TTL_MS_MIN:  # it would be lengthened, and the lease looked at with the wrong time
             raise Refused("a session lasts 10 s at least; add --option ttl_ms=10000")
-        session = {"TTL": f"{ttl_ms}ms", "Behavior": "delete", "LockDelay": "0s"}
+        # By default a session also ends when the health check of its node fails, however recently it was renewed.
+        session = {
+            "TTL": f"{ttl_ms}ms",
+            "Behavior": "delete",
+            "LockDelay": "0s",
+            "Checks": [],
+            "NodeChecks": [],
+        }
         return consul.ask("PUT", "/v1/session/create", session)["ID"]
 
     def put_with(self, consul: Http, key: str, value: Any, lease: Any) -> None:
-        if not consul.ask("PUT", f"/v1/kv/{key}?acquire={lease}", json.dumps(value).encode()):
-            raise Refused("another session has it")
+        """Take the key from an earlier session in one transaction, as the other stores' leases do."""
+        encoded = b64encode(json.dumps(value).encode()).decode()
+        steps = [
+            {"Verb": "delete", "Key": key},
+            {"Verb": "lock", "Key": key, "Value": encoded, "Session": lease},
+        ]
+        if not consul.done("PUT", "/v1/txn", [{"KV": step} for step in steps]):
+            raise Refused("the session has ended")
 
     def keep_alive(self, consul: Http, lease: Any) -> bool:
-        return bool(consul.ask("PUT", f"/v1/session/renew/{lease}"))
+        """A deposed leader renews a session in its own memory, so a consistent read must follow."""
+        try:
+            consul.ask("PUT", f"/v1/session/renew/{lease}")
+        except BadStatus as error:
+            if error.status != NOT_FOUND:
+                raise
+            return False
+        return bool(consul.ask("GET", f"/v1/session/info/{lease}?consistent"))
 
     def revoke(self, consul: Http, lease: Any) -> None:
         consul.ask("PUT", f"/v1/session/destroy/{lease}")

@@ -22,15 +22,31 @@ ALIKE = 50  # revisions from one that all members tell of to the next
 
 
 class Etcd(Coordination, Guarded, System):
-    port, packages, refusals, calls_kernel = 2379, ("etcd-server",), (NotConnected,), True
+    """A cluster with etcd's default settings.
+
+    Attributes:
+        serializable: whether any member answers reads from its own state.
+    """
+
+    port = 2379
+    packages = ("etcd-server",)
+    refusals = (NotConnected,)
+    calls_kernel = True
     serializable = False
 
     def start(self, node: Node) -> list[str]:
-        peers = ",".join(f"{name}=http://{address}:2380" for name, address in node.nodes.items())
-        peer, client = f"http://{node.address}:2380", f"http://{node.address}:2379"
-        own = [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}",
-               f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]  # fmt: skip
-        return ["etcd", f"--name={node.name}", "--data-dir=etcd", f"--initial-cluster={peers}", *own]
+        members = ",".join(f"{name}=http://{address}:2380" for name, address in node.nodes.items())
+        peer_url, client_url = f"http://{node.address}:2380", f"http://{node.address}:2379"
+        return [
+            "etcd",
+            f"--name={node.name}",
+            "--data-dir=etcd",
+            f"--initial-cluster={members}",
+            f"--listen-peer-urls={peer_url}",
+            f"--initial-advertise-peer-urls={peer_url}",
+            f"--listen-client-urls={client_url}",
+            f"--advertise-client-urls={client_url}",
+        ]
 
     def leads(self, node: Node) -> int | bool:
         said = Gateway(node.address, 2379, self.look_timeout_s).call("maintenance/status")

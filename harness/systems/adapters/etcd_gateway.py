@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import json
-import threading
 import time
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
-from typing import Any, ClassVar
+from typing import Any
 
 from splitbrain.harness.systems.adapters.http import Http
 from splitbrain.harness.systems.adapters.leases import Leases
-from splitbrain.harness.systems.contract import Refused
+from splitbrain.harness.systems.contract import Refused, client_state
 
 KEYS_MAX = 1_000
 LOCK_TRIES, LOCK_PAUSE_S = 30, 0.02
@@ -69,8 +68,7 @@ def all_keys(etcd: Gateway, revision: int = 0) -> tuple[int, dict[str, Any]]:
 class Coordination(Leases):
     """Leases and watches. Each client asks for all changes since the last one that it has seen."""
 
-    # Each client has a thread of its own, and goes on there after its connection has broken.
-    _client: ClassVar[threading.local] = threading.local()
+    lock_hold_ms = 20  # the work under a lock, between its read and its write
 
     def grant(self, etcd: Gateway, ttl_ms: int) -> Any:
         return etcd.call("lease/grant", TTL=-(-ttl_ms // 1000))["ID"]
@@ -97,8 +95,11 @@ class Coordination(Leases):
             held, since = found_in(etcd.call("kv/range", key=text(lock)))
         except Exception as error:
             raise Refused(f"not locked: {type(error).__name__}: {error}") from error
-        if held != lease or not etcd.txn({lock: since} if fencing else {}, [put(key, [*had, element])])[0]:
-            raise Refused("another one has the lock")
+        if held != lease:
+            raise Refused("another client has the lock")
+        time.sleep(self.lock_hold_ms / 1000)
+        if not etcd.txn({lock: since} if fencing else {}, [put(key, [*had, element])])[0]:
+            raise Refused("the lease ended before the write")
         self.revoke(etcd, lease)
 
     def write_watched(self, etcd: Gateway, key: str, value: Any) -> int:
@@ -110,7 +111,7 @@ class Coordination(Leases):
         where = {"key": _base64(begin), "range_end": _base64(begin[:-1] + chr(ord("/") + 1))}
         last = etcd.call("kv/range", **where, sort_order="DESCEND", sort_target="MOD", limit=1)
         now, upto = int(last["header"]["revision"]), found_in(last)[1]
-        after = 0 if from_start else getattr(self._client, "upto", now)
+        after = 0 if from_start else client_state().get("upto", now)
         events: list[list[Any]] = []
         if upto > after:
             for said in etcd.stream("/v3/watch", {"create_request": {**where, "start_revision": after + 1}}):
@@ -121,7 +122,7 @@ class Coordination(Leases):
                     break
             else:  # a member that is killed may end the answer as if it were whole
                 raise ConnectionError("the member ended the watch before its last change")
-        self._client.upto = now
+        client_state()["upto"] = now
         return {"from": after, "to": now, "events": [event for event in events if event[0] <= now]}
 
 

@@ -9,7 +9,9 @@ from splitbrain.harness.systems.contract import Node, System
 class HashiCorpRaft(Registers, System):
     """Reads go through the log."""
 
-    programs, calls_kernel, reads = built("raftkv"), True, "log"
+    programs = built("raftkv")
+    calls_kernel = True
+    reads = "log"
 
     def start(self, node: Node) -> list[str]:
         members = [f"{name}={address}" for name, address in node.nodes.items()]

@@ -56,12 +56,15 @@ class Http:
         except ValueError:
             return said.decode(errors="replace")
 
-    def find(self, path: str, headers: dict[str, str] | None = None) -> Any:
-        """What is there; None where nothing is."""
+    def find(self, path: str, headers: dict[str, str] | None = None, *, absent: bytes | None = None) -> Any:
+        """Return what is at a path, or None for a 404.
+
+        With `absent`, only a 404 with this body means that; a node that is starting may not know the route yet.
+        """
         try:
             return self.ask("GET", path, None, headers)
         except BadStatus as error:
-            if error.status != NOT_FOUND:
+            if error.status != NOT_FOUND or absent not in (None, error.body.strip()):
                 raise
             return None
 

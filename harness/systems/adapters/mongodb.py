@@ -12,15 +12,12 @@ from pymongo.errors import DuplicateKeyError, PyMongoError, ServerSelectionTimeo
 from pymongo.read_concern import ReadConcern
 from pymongo.write_concern import WriteConcern
 
-from splitbrain.harness.systems.contract import Node, Refused, System
+from splitbrain.harness.systems.contract import Aborted, Node, Refused, System
 
 Client = MongoClient[Any]
 
+MEMBER_PORT = 27018  # in a sharded cluster
 FORM_TIMEOUT_S = 10.0
-
-
-class Aborted(Exception):
-    """A transaction failed before its commit was sent."""
 
 
 class MongoDB(System):
@@ -34,7 +31,10 @@ class MongoDB(System):
 
     port = 27017
     refusals = (ServerSelectionTimeoutError,)  # the node was not reached, so nothing was sent
-    aborts = (Aborted,)
+    workload_defaults = {  # noqa: RUF012 - a constant
+        "append": {"model": "snapshot-isolation"},
+        "wr": {"model": "snapshot-isolation"},
+    }
     reads = "linearizable"
     writes = "majority"
     election_timeout_ms = 1000
@@ -168,6 +168,44 @@ class OneCopy(MongoDB):
     """The default write concern before 5.0: the primary alone acknowledges a write, which may be rolled back."""
 
     writes = "1"
+
+
+class Sharded(MongoDB):
+    """Two shards of three nodes each, a config server, and a `mongos` router on every node.
+
+    Faults that target the leader hit the primary of the first shard.
+    """
+
+    roles = ("config", "shard1", "shard1", "shard1", "shard2", "shard2", "shard2")
+    ready_timeout_s = 180.0
+
+    def start(self, node: Node) -> list[list[str]]:
+        role = self.role_of(node)
+        kind = "--configsvr" if role == "config" else "--shardsvr"
+        router = [
+            "mongos",
+            f"--configdb=config-rs/{node.first}:{MEMBER_PORT}",
+            f"--bind_ip={node.address}",
+            f"--port={self.port}",
+            "--nounixsocket",
+        ]
+        return [[*self._mongod(node, f"{role}-rs", MEMBER_PORT), kind], router]
+
+    def form(self, node: Node) -> None:
+        members = {role: self.addresses_of(role, node) for role in self.roles}
+        self._initiate("config-rs", members.pop("config"), MEMBER_PORT, configsvr=True)
+        for role, addresses in members.items():
+            self._initiate(f"{role}-rs", addresses, MEMBER_PORT)
+        with _direct(node.address, self.port, FORM_TIMEOUT_S) as db:
+            for role, addresses in members.items():
+                db.admin.command("addShard", f"{role}-rs/{addresses[0]}:{MEMBER_PORT}")
+            db.admin.command("enableSharding", "splitbrain")
+            db.admin.command("shardCollection", "splitbrain.keys", key={"_id": "hashed"})
+
+    def leads(self, node: Node) -> int | bool:
+        term = self._term_of_primary(node.address, MEMBER_PORT)
+        self.connect(node, 4 * self.look_timeout_s).close()
+        return term if self.role_of(node) == "shard1" else False
 
 
 def _direct(address: str, port: int, timeout_s: float) -> Client:

@@ -1,63 +1,167 @@
-"""NATS JetStream: registers in a key-value bucket with up to three replicas."""
+"""NATS JetStream: registers in a key-value bucket, and logs in a stream, with up to three replicas."""
 
 from __future__ import annotations
 
 import json
-from typing import Any
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
 
 import nats
-from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError
+from nats.aio.client import Client
+from nats.js import JetStreamContext
+from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError, NotFoundError
+from nats.js.kv import KeyValue
 
 from splitbrain.harness.systems.adapters.http import Http
-from splitbrain.harness.systems.contract import Node, System
+from splitbrain.harness.systems.contract import Node, Refused, System, client_state
+
+ROUTE_PORT, MONITORING_PORT = 6222, 8222
+BUCKET, STREAM = "kv", "log"
+REPLICAS_MAX = 3
+POLLED_MAX, WHOLE_LOG_MAX = 5, 10_000  # messages of one key in one poll
+NO_MESSAGE = 10037  # JetStream's error code; other 404s mean that the stream was not found
+
+
+class Connection(NamedTuple):
+    """A connection to one server."""
+
+    client: Client
+    jetstream: JetStreamContext
+    bucket: KeyValue
 
 
 class Nats(System):
-    port, packages, calls_kernel, direct = 4222, ("nats-server",), True, True
-    refusals = (KeyWrongLastSequenceError,)  # somebody came between what was looked up and the change
+    """As NATS creates a bucket by default: any replica answers reads.
+
+    Attributes:
+        direct: whether replicas answer reads of the bucket.
+    """
+
+    port = 4222
+    packages = ("nats-server",)
+    search_path = ("/usr/sbin",)
+    calls_kernel = True
+    refusals = (KeyWrongLastSequenceError,)  # the key changed between the read and the update
+    workload_defaults = {"log": {"txn_length": 0}}  # noqa: RUF012 - JetStream has no transactions
+    direct = True
 
     def start(self, node: Node) -> list[str]:
-        routes = ",".join(f"nats://{address}:6222" for address in node.nodes.values())
-        cluster = ["--cluster_name=kv", f"--cluster=nats://{node.address}:6222", f"--routes={routes}"]
-        return ["nats-server", "-js", "-sd=js", f"-n={node.name}", f"-a={node.address}", "-m=8222", *cluster]
+        server = [
+            "nats-server",
+            "-js",
+            "-sd=js",
+            f"-n={node.name}",
+            f"-a={node.address}",
+            f"-m={MONITORING_PORT}",
+        ]
+        if len(node.nodes) == 1:
+            return server
+        routes = ",".join(f"nats://{address}:{ROUTE_PORT}" for address in node.nodes.values())
+        return [
+            *server,
+            "--cluster_name=kv",
+            f"--cluster=nats://{node.address}:{ROUTE_PORT}",
+            f"--routes={routes}",
+        ]
 
     async def form(self, node: Node) -> None:
-        async with await nats.connect(f"nats://{node.address}", allow_reconnect=False) as link:
-            copies = min(3, len(node.nodes))
-            await link.jetstream().create_key_value(bucket="kv", replicas=copies, direct=self.direct)
+        replicas = min(REPLICAS_MAX, len(node.nodes))
+        async with await nats.connect(f"nats://{node.address}", allow_reconnect=False) as client:
+            jetstream = client.jetstream()
+            await jetstream.create_key_value(bucket=BUCKET, replicas=replicas, direct=self.direct)
+            await jetstream.add_stream(name=STREAM, subjects=[f"{STREAM}.>"], num_replicas=replicas)
 
     def server_version(self, node: Node) -> str:
-        return str(Http(node.address, 8222, self.look_timeout_s).ask("GET", "/varz")["version"])
+        return str(self._monitoring(node, "/varz")["version"])
 
     def leads(self, node: Node) -> bool:
-        said = Http(node.address, 8222, self.look_timeout_s).ask("GET", "/jsz?accounts=1&streams=1")
-        return bool(said["account_details"][0]["stream_detail"][0]["cluster"]["leader"] == node.name)
+        """Whether the server leads the bucket, or the stream once that has messages: the workload uses one of them."""
+        accounts = self._monitoring(node, "/jsz?accounts=1&streams=1").get("account_details") or ()
+        streams = [stream for account in accounts for stream in account.get("stream_detail") or ()]
+        used = [stream for stream in streams if stream["name"] == STREAM and stream["state"]["messages"]]
+        used = used or [stream for stream in streams if stream["name"] != STREAM]
+        return len(node.nodes) == 1 or any(stream["cluster"].get("leader") == node.name for stream in used)
 
-    async def connect(self, node: Node, timeout_s: float) -> Any:
-        link = await nats.connect(f"nats://{node.address}", allow_reconnect=False, connect_timeout=timeout_s)
-        return link, await link.jetstream(timeout=timeout_s).key_value("kv")
+    def _monitoring(self, node: Node, path: str) -> Any:
+        return Http(node.address, MONITORING_PORT, self.look_timeout_s).ask("GET", path)
 
-    async def close(self, db: Any) -> None:
-        await db[0].close()
+    async def connect(self, node: Node, timeout_s: float) -> Connection:
+        client = await nats.connect(
+            f"nats://{node.address}", allow_reconnect=False, connect_timeout=timeout_s, max_reconnect_attempts=1,
+            reconnect_time_wait=0,
+        )  # fmt: skip
+        try:
+            jetstream = client.jetstream(timeout=timeout_s)
+            return Connection(client, jetstream, await jetstream.key_value(BUCKET))
+        except BaseException:
+            await client.close()
+            raise
 
-    async def read(self, db: Any, key: str) -> Any:
-        return (await _found(db, key))[0]
+    async def close(self, db: Connection) -> None:
+        await db.client.close()
 
-    async def write(self, db: Any, key: str, value: Any) -> None:
-        await db[1].put(key, json.dumps(value).encode())
+    async def read(self, db: Connection, key: str) -> Any:
+        return (await _entry(db, key))[0]
 
-    async def cas(self, db: Any, key: str, old: Any, new: Any) -> bool:
-        value, last = await _found(db, key)
-        return value == old and bool(await db[1].update(key, json.dumps(new).encode(), last))
+    async def write(self, db: Connection, key: str, value: Any) -> None:
+        await db.bucket.put(key, json.dumps(value).encode())
+
+    async def cas(self, db: Connection, key: str, old: Any, new: Any) -> bool:
+        try:
+            value, revision = await _entry(db, key)
+        except nats.errors.Error as error:
+            raise Refused(f"the read before the update failed: {error}") from error
+        return value == old and bool(await db.bucket.update(key, json.dumps(new).encode(), revision))
+
+    async def send(self, db: Connection, key: str, value: Any) -> int:
+        """Publish to the key's subject; the offset is the sequence number in the stream."""
+        return (await db.jetstream.publish(f"{STREAM}.{key}", json.dumps(value).encode())).seq
+
+    async def assign(self, _db: Connection, _key: None, keys: Sequence[str] | Mapping[str, Any]) -> None:
+        """Poll these keys from now on; for `{"keys": [...]}`, completely and from the beginning."""
+        if isinstance(keys, Mapping):
+            client_state().update(assigned=keys["keys"], positions={}, most=WHOLE_LOG_MAX)
+        else:
+            client_state()["assigned"] = keys
+
+    async def poll(self, db: Connection, _key: None, keys: Sequence[str]) -> dict[str, list[list[Any]]]:
+        state = client_state()
+        positions = state.setdefault("positions", {})
+        polled = {}
+        for key in state.setdefault("assigned", keys):
+            if messages := await _messages(db, key, positions.get(key, 1), state.get("most", POLLED_MAX)):
+                polled[key] = messages
+        positions.update((key, messages[-1][0] + 1) for key, messages in polled.items())
+        return polled
 
 
 class LeaderReads(Nats):
+    """Only the leader of the bucket answers reads."""
+
     direct = False
 
 
-async def _found(db: Any, key: str) -> tuple[Any, int]:
+async def _entry(db: Connection, key: str) -> tuple[Any, int]:
     try:
-        entry = await db[1].get(key)
-    except KeyNotFoundError:
+        entry = await db.bucket.get(key)
+    except KeyNotFoundError as error:
+        # The driver reports every 404 in this way, also "stream not found".
+        if getattr(error.__context__, "err_code", None) not in (None, NO_MESSAGE):
+            raise
         return None, 0
-    return json.loads(entry.value), entry.revision
+    return json.loads(entry.value or "null"), entry.revision or 0
+
+
+async def _messages(db: Connection, key: str, first: int, most: int) -> list[list[Any]]:
+    """Return the next messages of a key from this sequence number on, as [offset, value]."""
+    messages: list[list[Any]] = []
+    while len(messages) < most:
+        try:
+            message = await db.jetstream.get_msg(STREAM, first, f"{STREAM}.{key}", next=True)
+        except NotFoundError as error:
+            if error.err_code != NO_MESSAGE:
+                raise
+            break
+        messages.append([message.seq, json.loads(message.data or "null")])
+        first = (message.seq or first) + 1
+    return messages

@@ -1,34 +1,84 @@
-"""Nomad: registers, sets and locks as its variables."""
+"""Nomad: registers, sets, queues and locks in its variables."""
 
 from __future__ import annotations
 
 import json
+import uuid
 from typing import Any
 
 from splitbrain.harness.systems.adapters.guarded import OneKey
-from splitbrain.harness.systems.adapters.http import Http, OverHttp
-from splitbrain.harness.systems.contract import Node, System
+from splitbrain.harness.systems.adapters.http import CONFLICT, BadStatus, Http, OverHttp
+from splitbrain.harness.systems.contract import Node, Refused, System
+
+#: Servers only. No update check, no cloud fingerprinting, and no search for a Consul agent.
+SETTINGS = """\
+disable_update_check = true
+disable_anonymous_signature = true
+server {
+  raft_multiplier = 1
+}
+client {
+  enabled = false
+  options = { "fingerprint.denylist" = "env_aws,env_gce,env_azure,env_digitalocean" }
+}
+consul {
+  auto_advertise = false
+  server_auto_join = false
+  client_auto_join = false
+}
+"""
+UNUSED_INDEX = 2**62
 
 
 class Nomad(OverHttp, OneKey, System):
-    port, calls_kernel = 4646, True
+    """Reads go through the Raft log, as a check-and-set that cannot match: its conflict returns the variable.
+
+    Nomad has no linearizable read: it documents that a deposed leader may answer one with a stale value.
+    """
+
+    port = 4646
+    calls_kernel = True
+    environment = {"CHECKPOINT_DISABLE": "1"}  # noqa: RUF012 - a constant
+
+    def files(self, _node: Node) -> dict[str, str]:
+        return {"nomad.hcl": SETTINGS}
 
     def start(self, node: Node) -> list[str]:
-        joins = [f"-retry-join={address}" for address in node.nodes.values()]
-        own = [f"-node={node.name}", f"-bind={node.address}", f"-data-dir={node.data}/nomad"]
-        return ["nomad", "agent", "-server", f"-bootstrap-expect={len(node.nodes)}", *own, *joins]
+        return [
+            "nomad",
+            "agent",
+            "-server",
+            "-config=nomad.hcl",
+            f"-node={node.name}",
+            f"-bind={node.address}",
+            f"-data-dir={node.data}/nomad",
+            f"-bootstrap-expect={len(node.nodes)}",
+            *(f"-retry-join={address}" for address in node.nodes.values()),
+            "-retry-interval=1s",
+        ]
 
-    def leads(self, node: Node) -> bool:
-        leader = Http(node.address, self.port, self.look_timeout_s).ask("GET", "/v1/status/leader")
-        return bool(leader.rpartition(":")[0] == node.address)
+    def form(self, node: Node) -> None:
+        """Variables can be written only after the leader has created its keyring."""
+        self.write(self.connect(node, self.look_timeout_s), "ready", 1)
+
+    def leads(self, node: Node) -> int | bool:
+        stats = self.connect(node, self.look_timeout_s).ask("GET", "/v1/agent/self")["stats"]
+        if not stats["nomad"]["leader_addr"]:
+            raise Refused("it knows no leader")
+        return int(stats["raft"]["term"]) if stats["raft"]["state"] == "Leader" else False
 
     def server_version(self, node: Node) -> str:
-        agent = Http(node.address, self.port, self.look_timeout_s).ask("GET", "/v1/agent/self")
+        agent = self.connect(node, self.look_timeout_s).ask("GET", "/v1/agent/self")
         return str(agent["member"]["Tags"]["build"])
 
     def find(self, nomad: Http, key: str) -> tuple[Any, int]:
-        found = nomad.find(f"/v1/var/{key}")
-        return (json.loads(found["Items"]["v"]), found["ModifyIndex"]) if found else (None, 0)
+        try:
+            nomad.ask("PUT", f"/v1/var/{key}?cas={UNUSED_INDEX}", _variable(key, None))
+        except BadStatus as error:
+            if error.status != CONFLICT:
+                raise
+            return _value_and_index(json.loads(error.body))
+        raise RuntimeError(f"a check-and-set with the unused index {UNUSED_INDEX} succeeded")
 
     def write(self, nomad: Http, key: str, value: Any) -> None:
         nomad.ask("PUT", f"/v1/var/{key}", _variable(key, value))
@@ -37,5 +87,19 @@ class Nomad(OverHttp, OneKey, System):
         return nomad.done("PUT", f"/v1/var/{key}?cas={version}", _variable(key, value))
 
 
+class LeaderReads(Nomad):
+    """Nomad's own reads, which a deposed leader may answer."""
+
+    def find(self, nomad: Http, key: str) -> tuple[Any, int]:
+        return _value_and_index(nomad.find(f"/v1/var/{key}", absent=b"variable not found"))
+
+
 def _variable(path: str, value: Any) -> dict[str, Any]:
-    return {"Path": path, "Items": {"v": json.dumps(value)}}
+    # Nomad skips a write that changes nothing, and keeps the index; a nonce makes each write a new version.
+    return {"Path": path, "Items": {"v": json.dumps(value), "nonce": uuid.uuid4().hex}}
+
+
+def _value_and_index(variable: Any) -> tuple[Any, int]:
+    if not (variable and variable.get("Items")):
+        return None, 0
+    return json.loads(variable["Items"]["v"]), variable["ModifyIndex"]

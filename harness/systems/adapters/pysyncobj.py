@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.systems.adapters.http import Http, NotConnected
@@ -9,11 +10,18 @@ from splitbrain.harness.systems.contract import Node, System
 
 
 class PySyncObj(System):
-    port, refusals = 8080, (NotConnected,)
+    """Nodes run the version of the library that splitbrain's own Python imports; PYTHONPATH selects another."""
+
+    port = 8080
+    packages = ("python3-pysyncobj",)
+    refusals = (NotConnected,)
+
+    def files(self, _node: Node) -> dict[str, str]:
+        return {"node.py": Path(__file__).with_name("pysyncobj_node.py").read_text(encoding="utf-8")}
 
     def start(self, node: Node) -> list[str]:
         others = [address for address in node.nodes.values() if address != node.address]
-        return [node.python, "-m", f"{__name__}_node", node.address, *others]
+        return [node.python, "node.py", node.address, *others]
 
     def leads(self, node: Node) -> int | bool:
         status = Http(node.address, 8080, self.look_timeout_s).ask("POST", "/", [])

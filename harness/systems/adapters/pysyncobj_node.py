@@ -1,4 +1,4 @@
-"""A node of the system `pysyncobj`: a replicated dictionary behind HTTP. Arguments: its address, and others'."""
+"""A node of the system `pysyncobj`: a replicated dictionary behind HTTP. Arguments: its address, then the others'."""
 
 from __future__ import annotations
 
@@ -7,16 +7,26 @@ import sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
-from pysyncobj import SyncObj, SyncObjConf, replicated_sync
+sys.path.append("/usr/lib/python3/dist-packages")  # Debian's package, in an image with another Python
+
+from pysyncobj import SyncObj, SyncObjConf, SyncObjConsumer, replicated
+
+RAFT_PORT, CLIENT_PORT = 4321, 8080
+COMMAND_TIMEOUT_S = 10
 
 
-class Store(SyncObj):  # type: ignore[misc]
-    """Reads go through the log as well: the copy of a node is behind."""
+class Registers(SyncObjConsumer):  # type: ignore[misc]
+    """The replicated state. Reads go through the log too, since a node's copy may be stale."""
 
-    values: dict[str, Any]
+    def __init__(self) -> None:
+        super().__init__()
+        self.values: dict[
+            str, Any
+        ] = {}  # snapshots hold only the attributes that are set after the line above
 
-    @replicated_sync(timeout=10)  # type: ignore[untyped-decorator]
-    def do(self, f: str, key: str, *arguments: Any) -> Any:
+    @replicated  # type: ignore[untyped-decorator]
+    def apply(self, f: str, key: str, *arguments: Any) -> Any:
+        """Perform a read, write or cas, and return the value before it."""
         held = self.values.get(key)
         if f == "write" or (f == "cas" and held == arguments[0]):
             self.values[key] = arguments[-1]
@@ -24,20 +34,32 @@ class Store(SyncObj):  # type: ignore[misc]
 
 
 class Handler(BaseHTTPRequestHandler):
+    """Answers a POST of `[f, key, ...]` with the result, and one of `[]` with the node's status."""
+
     protocol_version = "HTTP/1.1"
-    store: Store
+    disable_nagle_algorithm = True
+    registers: Registers
+    raft: SyncObj
 
     def do_POST(self) -> None:
-        asked = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        said = json.dumps(self.store.do(*asked) if asked else self.store.getStatus(), default=str).encode()
+        request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        if request:
+            result = self.registers.apply(*request, sync=True, timeout=COMMAND_TIMEOUT_S)
+        else:
+            result = self.raft.getStatus()
+        body = json.dumps(result, default=str).encode()
         self.send_response(200)
-        self.send_header("Content-Length", str(len(said)))
+        self.send_header("Content-Length", str(len(body)))
         self.end_headers()
-        self.wfile.write(said)
+        self.wfile.write(body)
+
+    def log_message(self, *_arguments: Any) -> None:
+        """Keep requests out of the node's log."""
 
 
 if __name__ == "__main__":
-    own, *others = (f"{address}:4321" for address in sys.argv[1:])
-    Store.values = {}
-    Handler.store = Store(own, others, SyncObjConf(journalFile="journal"))
-    ThreadingHTTPServer((sys.argv[1], 8080), Handler).serve_forever()
+    own, *others = (f"{address}:{RAFT_PORT}" for address in sys.argv[1:])
+    settings = SyncObjConf(journalFile="journal", fullDumpFile="snapshot")
+    Handler.registers = Registers()
+    Handler.raft = SyncObj(own, others, settings, consumers=[Handler.registers])
+    ThreadingHTTPServer((sys.argv[1], CLIENT_PORT), Handler).serve_forever()

@@ -2,29 +2,47 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 from typing import Any
 
 import pika
 
-from splitbrain.harness.systems.contract import Node, System
+from splitbrain.harness.systems.contract import Node, Refused, System, time_left_s
 
-SERVER = "/usr/lib/rabbitmq/bin/rabbitmq-server"  # the one in PATH changes its user, and is in the way
-CONF = """loopback_users = none\ncluster_partition_handling = pause_minority
-cluster_formation.peer_discovery_backend = classic_config\n"""
-PEER = "cluster_formation.classic_config.nodes"
-ENV = """NODENAME=rabbit@{node.address}\nCONFIG_FILE={node.data}/rabbitmq\nMNESIA_BASE={node.data}/mnesia
-LOGS=-\nSERVER_ADDITIONAL_ERL_ARGS="-setcookie splitbrain"\n"""
+SERVER = "/usr/lib/rabbitmq/bin/rabbitmq-server"  # the one on the PATH switches to another user
+SETTINGS = """\
+loopback_users = none
+cluster_partition_handling = pause_minority
+cluster_formation.peer_discovery_backend = classic_config
+"""
+ENVIRONMENT = """\
+NODENAME=rabbit@{node.address}
+CONFIG_FILE={node.data}/rabbitmq
+MNESIA_BASE={node.data}/mnesia
+LOGS=-
+SERVER_ADDITIONAL_ERL_ARGS="-setcookie splitbrain -kernel net_ticktime 8 +S 2 +sbwt none +sbwtdcpu none +sbwtdio none"
+"""
 QUORUM = {"x-queue-type": "quorum"}
+DRAINED_MAX = 100_000
+ACKNOWLEDGE_S = 0.1
 
 
 class RabbitMQ(System):
-    port, packages, ready_timeout_s = 5672, ("rabbitmq-server",), 240.0
+    """Delivery is at least once: a message whose acknowledgement is lost is delivered again, and out of order."""
+
+    port = 5672
+    packages = ("rabbitmq-server",)
+    ready_timeout_s = 240.0
     environment = {"RABBITMQ_CONF_ENV_FILE": "./env.conf", "RABBITMQ_USE_LONGNAME": "true"}  # noqa: RUF012
+    workload_defaults = {"queue": {"redelivery": True}, "total-queue": {"redelivery": True}}  # noqa: RUF012
 
     def files(self, node: Node) -> dict[str, str]:
-        peers = (f"{PEER}.{i} = rabbit@{address}\n" for i, address in enumerate(node.nodes.values(), start=1))
-        return {"env.conf": ENV.format(node=node), "rabbitmq.conf": CONF + "".join(peers)}
+        peers = "".join(
+            f"cluster_formation.classic_config.nodes.{number} = rabbit@{address}\n"
+            for number, address in enumerate(node.nodes.values(), start=1)
+        )
+        return {"env.conf": ENVIRONMENT.format(node=node), "rabbitmq.conf": SETTINGS + peers}
 
     def start(self, _node: Node) -> list[list[str]]:
         return [["epmd"], [SERVER]]
@@ -52,11 +70,30 @@ class RabbitMQ(System):
         channel.basic_publish("", key, json.dumps(element).encode(), mandatory=True)
 
     def dequeue(self, channel: Any, key: str) -> Any:
-        channel.queue_declare(key, durable=True, arguments=QUORUM)
-        method, _, body = channel.basic_get(key)
-        if method is not None:
-            channel.basic_ack(method.delivery_tag)
-        return json.loads(body or "null")
+        taken = _take(channel, key, 1)
+        return taken[0] if taken else None
 
     def drain(self, channel: Any, key: str) -> list[Any]:
-        return list(iter(lambda: self.dequeue(channel, key), None))
+        return _take(channel, key, DRAINED_MAX)
+
+
+def _take(channel: Any, key: str, most: int) -> list[Any]:
+    """Get messages, and acknowledge them only if their receipt will be recorded: the others are delivered again."""
+    elements: list[Any] = []
+    last_tag = None
+    try:
+        channel.queue_declare(key, durable=True, arguments=QUORUM)
+        while len(elements) < most:
+            method, _, body = channel.basic_get(key)
+            if method is None:
+                break
+            elements.append(json.loads(body))
+            last_tag = method.delivery_tag
+    except pika.exceptions.AMQPError as error:
+        raise Refused(f"nothing was acknowledged: {error!r}") from error
+    if time_left_s() < ACKNOWLEDGE_S:
+        raise Refused("nothing was acknowledged, because the operation timed out")
+    if last_tag is not None:
+        with contextlib.suppress(pika.exceptions.AMQPError):
+            channel.basic_ack(last_tag, multiple=True)
+    return elements

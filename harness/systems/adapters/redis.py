@@ -16,7 +16,9 @@ CAS = "return redis.call('get', KEYS[1]) == ARGV[1] and redis.call('set', KEYS[1
 class Redis(System):
     """Clients ask the sentinel of their node for the primary, as its documentation says."""
 
-    port, server, packages = 6379, "redis-server", ("redis-server",)
+    port = 6379
+    packages = ("redis-server",)
+    server = "redis-server"
     refusals = (redis.ReadOnlyError, redis.BusyLoadingError)
 
     def files(self, node: Node) -> dict[str, str]:
@@ -77,7 +79,8 @@ class Redis(System):
 class Valkey(Redis):
     """The fork of Redis, with the same protocol."""
 
-    server, packages = "valkey-server", ("valkey-server",)
+    packages = ("valkey-server",)
+    server = "valkey-server"
 
 
 def _to(address: str, timeout_s: float, port: int = 6379) -> redis.Redis:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from typing import Any
 
 from psycopg import Connection, errors
 from psycopg.types.json import Jsonb
+
+from splitbrain.harness.systems.adapters.transactions import Transactions
 
 TABLE = "create table if not exists kv (key text primary key, value jsonb)"
 INSERT = "insert into kv (key, value) values (%s, %s) on conflict "
@@ -29,9 +31,10 @@ def opened(
     isolation: str = "",
     servers: str = "any",
     user: str = "postgres",
+    database: str = "postgres",
 ) -> Db:
     """A connection in which each statement is a transaction; `servers` as libpq's `target_session_attrs`."""
-    where = f"host={address} port={port} user={user} target_session_attrs={servers}"
+    where = f"host={address} port={port} user={user} dbname={database} target_session_attrs={servers}"
     escaped = re.sub(r"\\? ", r"\\ ", isolation)
     level = f"-c default_transaction_isolation={escaped}" if isolation else None
     db = Db.connect(f"{where} connect_timeout={max(2, round(timeout_s))}", autocommit=True, options=level)
@@ -39,7 +42,7 @@ def opened(
     return db
 
 
-class Sql:
+class Sql(Transactions):
     """Registers, sets, transactions and a bank."""
 
     #: All was rolled back, by the definition of these errors. A broken connection is not among them.
@@ -66,32 +69,5 @@ class Sql:
     def add(self, db: Db, key: str, element: Any) -> None:
         db.execute(INSERT + "(key) do update set value = kv.value || excluded.value", [key, Jsonb([element])])
 
-    def elements(self, db: Db, key: str) -> Any:
-        return self.read(db, key)
-
-    def txn(self, db: Db, _key: None, operations: Sequence[tuple[str, str, Any]]) -> list[Any]:
-        with db.transaction():
-            return [[f, key, self._do(db, f, key, value)] for f, key, value in operations]
-
-    def _do(self, db: Db, f: str, key: str, value: Any) -> Any:
-        if f == "r":
-            return self.read(db, key)
-        (self.add if f == "append" else self.write)(db, key, value)
-        return value
-
-    def transfer(self, db: Db, key: str, payer: int, payee: int, amount: int, first: int) -> bool:
-        """Writes what it makes of the balances that it read, as programs do: so a weak isolation shows."""
-        with db.transaction():
-            has, gets = (self._balance(db, key, account, first) for account in (payer, payee))
-            if has >= amount:
-                self.write(db, f"{key}/{payer}", has - amount)
-                self.write(db, f"{key}/{payee}", gets + amount)
-            return has >= amount
-
-    def balances(self, db: Db, key: str, accounts: int, first: int) -> list[int]:
-        with db.transaction():
-            return [self._balance(db, key, account, first) for account in range(accounts)]
-
-    def _balance(self, db: Db, key: str, account: int, first: int) -> int:
-        balance = self.read(db, f"{key}/{account}")
-        return first if balance is None else int(balance)
+    def transaction(self, db: Db) -> AbstractContextManager[Any]:
+        return db.transaction()

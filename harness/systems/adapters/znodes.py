@@ -1,8 +1,10 @@
-"""What clients ask of a server that speaks ZooKeeper's protocol, such as ClickHouse Keeper: a znode for each key."""
+"""The client of a server that speaks ZooKeeper's protocol, such as ClickHouse Keeper: one znode for each key."""
 
 from __future__ import annotations
 
 import json
+import threading
+from dataclasses import dataclass
 from typing import Any
 
 from kazoo.client import KazooClient
@@ -12,26 +14,47 @@ from splitbrain.harness.systems.adapters.guarded import OneKey
 from splitbrain.harness.systems.adapters.leases import Leases
 from splitbrain.harness.systems.contract import Node
 
+#: Followers report their clients to the leader only now and then, so it may count a session from a little earlier.
+SESSION_TTLS = 2
+
+
+@dataclass
+class Session:
+    """A lease: a session of its own, and the ephemeral znode that it holds."""
+
+    client: KazooClient
+    id: int
+    timeout_s: float
+    key: str = ""
+
+    def end(self) -> None:
+        """Close the session, which removes its znode if the server is reachable."""
+        self.client.stop()
+        self.client.close()
+
 
 class Znodes(Leases, OneKey):
-    """A read is made after `sync`, without which a member answers from what it has. A lease is a session of its own."""
+    """Each read follows a write of the same session.
+
+    A member answers reads from its own state. `sync` is not enough: it needs no quorum, so a deposed leader completes
+    it, as ZooKeeper's documentation says.
+    """
 
     port = 2181
-    refusals: tuple[type[BaseException], ...] = (NodeExistsError,)  # somebody came between look and write
+    refusals: tuple[type[BaseException], ...] = (NodeExistsError,)  # created between the check and the write
     syncs = True
 
     def connect(self, node: Node, timeout_s: float) -> KazooClient:
         return _started(f"{node.address}:{self.port}", timeout_s)
 
     def close(self, zk: KazooClient) -> None:
-        if zk in self._held:
-            self.revoke(zk, self._held.pop(zk)[1])
+        self._abandon(zk)
         zk.stop()
         zk.close()
 
     def find(self, zk: KazooClient, key: str) -> tuple[Any, int | None]:
         if self.syncs:
-            zk.sync(key)
+            _reach_quorum(zk)
         try:
             value, stat = zk.get(key)
         except NoNodeError:
@@ -41,38 +64,76 @@ class Znodes(Leases, OneKey):
     def put_at(self, zk: KazooClient, key: str, value: Any, version: int | None) -> bool:
         data = json.dumps(value).encode()
         try:
-            zk.create(key, data, makepath=True) if version is None else zk.set(key, data, version)
+            if version is None:
+                zk.create(key, data, makepath=True)
+            else:
+                zk.set(key, data, version)
         except (BadVersionError, NodeExistsError, NoNodeError):
             return False
         return True
 
     def write(self, zk: KazooClient, key: str, value: Any) -> None:
-        if not zk.exists(key):
-            zk.create(key, json.dumps(value).encode(), makepath=True)
-        else:
-            zk.set(key, json.dumps(value).encode())
+        data = json.dumps(value).encode()
+        try:
+            zk.set(key, data)
+        except NoNodeError:
+            zk.create(key, data, makepath=True)
 
-    def grant(self, zk: KazooClient, ttl_ms: int) -> tuple[KazooClient, int]:
-        # Members tell the leader of their clients now and then: it may count from a little earlier.
-        session = _started(f"{zk.hosts[0][0]}:{zk.hosts[0][1]}", 2 * ttl_ms / 1000)
-        return session, session.client_id[0]
+    def hold(self, zk: KazooClient, key: str, ttl_ms: int) -> str:
+        earlier = self._held.get(zk)
+        name = super().hold(zk, key, ttl_ms)
+        if earlier is not None:
+            _end_later(earlier[1])
+        return name
 
-    def put_with(self, _zk: KazooClient, key: str, value: Any, lease: tuple[KazooClient, int]) -> None:
-        both = lease[0].transaction()
-        if lease[0].exists(key):
-            both.delete(key)
-        both.create(key, json.dumps(value).encode(), ephemeral=True)
-        for result in both.commit():
-            if isinstance(result, Exception):
-                raise result
+    def grant(self, zk: KazooClient, ttl_ms: int) -> Session:
+        timeout_s = SESSION_TTLS * ttl_ms / 1000
+        client = _started(f"{zk.hosts[0][0]}:{zk.hosts[0][1]}", timeout_s)
+        return Session(client, client.client_id[0], timeout_s)
 
-    def keep_alive(self, _zk: KazooClient, lease: tuple[KazooClient, int]) -> bool:
-        lease[0].sync("/")
-        return bool(lease[0].client_id[0] == lease[1])
+    def put_with(self, _zk: KazooClient, key: str, value: Any, lease: Session) -> None:
+        lease.key = key
+        try:
+            transaction = lease.client.transaction()
+            if lease.client.exists(key):
+                transaction.delete(key)
+            transaction.create(key, json.dumps(value).encode(), ephemeral=True)
+            for result in transaction.commit():
+                if isinstance(result, Exception):
+                    raise result  # noqa: TRY301 - the session must end in either case
+        except Exception:
+            _end_later(lease)
+            raise
+        lease.id = lease.client.client_id[0]
 
-    def revoke(self, _zk: KazooClient, lease: tuple[KazooClient, int]) -> None:
-        lease[0].stop()
-        lease[0].close()
+    def keep_alive(self, _zk: KazooClient, lease: Session) -> bool:
+        """The driver replaces an expired session by itself, so the znode must still belong to this one."""
+        _reach_quorum(lease.client, lease.timeout_s)
+        stat = lease.client.exists_async(lease.key).get(timeout=lease.timeout_s)
+        return bool(stat is not None and stat.ephemeralOwner == lease.id)
+
+    def revoke(self, zk: KazooClient, lease: Session) -> None:
+        """Closing a session is not acknowledged, so the znode is deleted first: without a response, that raises."""
+        try:
+            if self.keep_alive(zk, lease):
+                lease.client.delete_async(lease.key).get(timeout=lease.timeout_s)
+        finally:
+            _end_later(lease)
+
+    def _abandon(self, zk: KazooClient) -> None:
+        if zk in self._held:
+            _end_later(self._held.pop(zk)[1])
+
+
+def _reach_quorum(zk: KazooClient, timeout_s: float | None = None) -> None:
+    zk.set_async("/", b"").get(timeout=timeout_s)
+
+
+def _end_later(session: Session) -> None:
+    """Let a lease run out. The driver would keep its session alive for ever, and closing it now would end it early."""
+    timer = threading.Timer(session.timeout_s, session.end)
+    timer.daemon = True
+    timer.start()
 
 
 def _started(address: str, timeout_s: float) -> KazooClient:

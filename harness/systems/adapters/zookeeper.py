@@ -1,4 +1,4 @@
-"""ZooKeeper: registers with cas."""
+"""ZooKeeper: registers, sets, queues and locks in znodes, and leases as sessions."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ JARS = "/usr/share/java/slf4j-simple.jar:/usr/share/java/zookeeper.jar"  # as De
 SETTINGS = """tickTime=500
 initLimit=20
 syncLimit=4
+maxSessionTimeout=7200000
+maxClientCnxns=0
 dataDir=zk
 admin.enableServer=false
 4lw.commands.whitelist=srvr
@@ -53,6 +55,6 @@ class ZooKeeper(Znodes, System):
 
 
 class PlainReads(ZooKeeper):
-    """Reads without `sync`: stale by design."""
+    """Any member answers reads from its own state, which may be stale."""
 
     syncs = False

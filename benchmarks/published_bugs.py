@@ -1,0 +1,210 @@
+"""Does a default sweep find the bugs that others have published?
+
+    python benchmarks/published_bugs.py DIR [ROW ...] [--attempts 3] [--budget 10m] [--control 5m]
+
+Each row names only a system, a version, a workload and the guarantee under test. An attempt sweeps fresh seeds until
+the first finding or the end of the budget. The control is a correct version or setting, which must not show the
+finding. Rows run one at a time. DIR holds the installed releases, the runs and `results.jsonl`; starting again with the
+same DIR continues where the last run stopped.
+
+Releases come from conda-forge (with `micromamba` on the PATH) and PyPI. The rows `redis-sentinel` and `galera` use
+Debian's redis-server, etcd-server, mariadb-server, galera-4, rsync and lsof.
+"""
+
+from __future__ import annotations
+
+import argparse
+import itertools
+import json
+import os
+import re
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from splitbrain.harness.config import seconds
+
+SEEDS_APART = 1_000  # between the first seeds of two attempts
+RUN_TIMEOUT_S = 1_800
+
+
+class Subject(NamedTuple):
+    """A system in one version.
+
+    Attributes:
+        options: those of `splitbrain sweep`.
+        conda: the package with the server; "" for the one that is installed.
+        pypi: a Python package that goes in front of the installed one.
+    """
+
+    options: str
+    conda: str = ""
+    pypi: str = ""
+
+
+class Row(NamedTuple):
+    """A published finding; `signature` is a regular expression for the failures that show it."""
+
+    signature: str
+    affected: Subject
+    control: Subject
+
+
+SERIALIZABLE = "--workload append --option model=serializable"
+OLD_DRIVER = "pymongo==4.9.2"  # later ones reject MongoDB 4.2
+ROWS = {
+    "pysyncobj-restart": Row(
+        "linearizable",
+        Subject("--system pysyncobj", pypi="pysyncobj==0.3.15"),
+        Subject("--system pysyncobj", pypi="pysyncobj==0.3.17"),
+    ),
+    "redis-sentinel": Row(
+        "set: lost", Subject("--system redis --workload set"), Subject("--system etcd --workload set")
+    ),
+    "mysql-repeatable-read": Row(
+        "list-append",
+        Subject(
+            "--system mysql:RepeatableRead --workload append --option model=repeatable-read",
+            "mysql-server=8.0.33",
+        ),
+        Subject(f"--system mysql {SERIALIZABLE}", "mysql-server=8.0.33"),
+    ),
+    "galera": Row(
+        "lost.update|G-single",
+        Subject("--system galera --workload append --option model=snapshot-isolation"),
+        Subject("--system galera --workload append --option model=snapshot-isolation --nodes 1"),
+    ),
+    "postgresql-g2-item": Row(
+        "G2-item",
+        Subject(f"--system postgresql {SERIALIZABLE}", "postgresql=12.3"),
+        Subject(f"--system postgresql {SERIALIZABLE}", "postgresql=13.2"),
+    ),
+    "mongodb-rollback": Row(
+        "set: lost",
+        Subject("--system mongodb:OneCopy --workload set", "mongodb=4.2.15", OLD_DRIVER),
+        Subject("--system mongodb --workload set", "mongodb=4.2.15", OLD_DRIVER),
+    ),
+    "etcd-locks": Row(
+        "set-full: lost",
+        Subject("--system etcd --workload lock-set --option fencing=false", "etcd=3.4.3"),
+        Subject("--system etcd --workload lock-set", "etcd=3.4.3"),
+    ),
+    "mongodb-transactions": Row(
+        "list-append",
+        Subject("--system mongodb:Sharded --workload append", "mongodb=4.2.6", OLD_DRIVER),
+        Subject("--system mongodb:Sharded --workload append", "mongodb=4.2.15", OLD_DRIVER),
+    ),
+}
+
+
+def installed(subject: Subject, folder: Path) -> tuple[list[str], dict[str, str]]:
+    """Install the subject's releases unless they are there; return its options and its environment."""
+    options, environment = subject.options.split(), dict(os.environ)
+    if subject.conda:
+        prefix = folder / "releases" / subject.conda.replace("=", "-")
+        if not (prefix / "bin").is_dir():
+            subprocess.run(
+                ["micromamba", "create", "-q", "-y", "-p", prefix, "-c", "conda-forge", subject.conda],
+                check=True,
+            )
+        options += ["--binaries", str(prefix / "bin")]
+    if subject.pypi:
+        target = folder / "releases" / subject.pypi.replace("==", "-")
+        if not target.is_dir():
+            subprocess.run(
+                [sys.executable, "-m", "pip", "install", "-q", "-t", target, subject.pypi], check=True
+            )
+        environment["PYTHONPATH"] = str(target)
+    return options, environment
+
+
+def attempt(row: Row, subject: Subject, first_seed: int, budget_s: float, folder: Path) -> dict[str, Any]:
+    """Sweep one seed after the other, until one shows the finding or the budget is used up."""
+    options, environment = installed(subject, folder)
+    started_s = time.monotonic()
+    signatures: list[str] = []
+    versions: list[str] = []
+    for seed in itertools.count(first_seed):
+        command = [sys.executable, "-m", "splitbrain", "sweep", "--cluster", "local", *options]
+        command += ["--seeds", f"{seed}:{seed + 1}", "--store", str(folder / "store"), "--json"]
+        done = subprocess.run(
+            command, env=environment, capture_output=True, text=True, timeout=RUN_TIMEOUT_S, check=False
+        )
+        if not done.stdout:
+            sys.exit(f"{' '.join(command)} failed: {done.stderr[-500:]}")
+        summary = json.loads(done.stdout.splitlines()[-1])
+        signatures += [group["signature"] for group in summary["groups"]]
+        versions = summary["server_versions"] or versions
+        is_shown = any(
+            group["valid"] is False and re.search(row.signature, group["signature"])
+            for group in summary["groups"]
+        )
+        took_s = time.monotonic() - started_s
+        if is_shown or took_s >= budget_s:
+            break
+    figures = {"seconds": round(took_s), "runs": seed - first_seed + 1, "versions": versions}
+    return {"shown": is_shown, "in_budget": took_s <= budget_s, **figures, "signatures": signatures}
+
+
+def table(results: list[dict[str, Any]]) -> str:
+    """Return the results as Markdown."""
+    lines = ["| row | version | found | seconds | control | other failures |", "|---|---|---|---|---|---|"]
+    for name in dict.fromkeys(result["row"] for result in results):
+        own = [result for result in results if result["row"] == name]
+        attempts = [result for result in own if result["attempt"] != "control"]
+        found = [result["seconds"] for result in attempts if result["shown"] and result["in_budget"]]
+        control = "; ".join(
+            f"{'SHOWN' if result['shown'] else 'not shown'} in {result['runs']} runs, {result['seconds']} s"
+            for result in own
+            if result["attempt"] == "control"
+        )
+        others = {
+            signature
+            for result in own
+            for signature in result["signatures"]
+            if not re.search(ROWS[name].signature, signature)
+        }
+        cells = [name, ", ".join(own[0]["versions"]), f"{len(found)} of {len(attempts)}"]
+        cells += [", ".join(map(str, found)), control, "; ".join(sorted(others))]
+        lines.append(f"| {' | '.join(cells)} |")
+    return "\n".join(lines)
+
+
+def main() -> None:
+    """Run what is missing, and print the table."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("folder", type=Path, metavar="DIR")
+    parser.add_argument("rows", nargs="*", metavar="ROW", help=f"default: all of {', '.join(ROWS)}")
+    parser.add_argument("--attempts", type=int, default=3)
+    parser.add_argument("--budget", default="10m", help="of one attempt")
+    parser.add_argument("--control", default="5m", help="the time for the control; 0 skips it")
+    args = parser.parse_args()
+    if unknown := [name for name in args.rows if name not in ROWS]:
+        parser.error(f"unknown row {unknown[0]!r}; give one of {', '.join(ROWS)}")
+    folder = args.folder.resolve()
+    folder.mkdir(parents=True, exist_ok=True)
+    file = folder / "results.jsonl"
+    results = [json.loads(line) for line in file.read_text().splitlines()] if file.exists() else []
+    for name in args.rows or ROWS:
+        row = ROWS[name]
+        steps: list[tuple[int | str, Subject, int, str]] = [
+            (number, row.affected, number * SEEDS_APART, args.budget) for number in range(args.attempts)
+        ]
+        steps += [("control", row.control, 0, args.control)] * (args.control != "0")
+        for label, subject, first_seed, budget in steps:
+            if any((result["row"], result["attempt"]) == (name, label) for result in results):
+                continue
+            result = attempt(row, subject, first_seed, seconds(budget, "the time"), folder)
+            results.append({"row": name, "attempt": label, **result})
+            with file.open("a") as out:
+                out.write(json.dumps(results[-1]) + "\n")
+            print(results[-1], flush=True)
+    print(table(results))
+
+
+if __name__ == "__main__":
+    main()

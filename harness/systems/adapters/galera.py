@@ -1,0 +1,88 @@
+"""MariaDB with Galera: registers, sets and transactions in a cluster whose nodes all accept writes."""
+
+from __future__ import annotations
+
+import shlex
+from typing import Any
+
+import pymysql
+from pymysql.constants import ER
+
+from splitbrain.harness.systems.adapters.mysql import MariaDB, execute
+from splitbrain.harness.systems.contract import Node, Refused
+
+#: As Galera's own service file does: after a crash, the position in the cluster's history comes from InnoDB's recovery.
+#: Only the very first start of the first node founds a cluster.
+START = """\
+if [ -e started ]; then
+  rm -f recovery.log
+  "$@" --wsrep-recover --log-error="$PWD/recovery.log"
+  position=$(sed -n 's/.*Recovered position: *//p' recovery.log | tail -n 1)
+  exec "$@" ${position:+--wsrep-start-position=$position}
+fi
+touch started
+exec "$@" $FIRST_START
+"""
+PROVIDER_OPTIONS = (
+    "gcache.size=32M; evs.suspect_timeout=PT2S; evs.inactive_timeout=PT5S; pc.wait_prim_timeout=P1D"
+)
+
+
+class Galera(MariaDB):
+    """Repeatable read with `innodb_snapshot_isolation`, which gives snapshot isolation on a single node.
+
+    So an anomaly that appears only with several nodes is Galera's, not InnoDB's.
+    """
+
+    packages = ("mariadb-server", "galera-4", "rsync", "lsof")
+    node_count = 0
+    isolation = "repeatable read"
+    provider = "/usr/lib/galera/libgalera_smm.so"
+    workload_defaults = {  # noqa: RUF012 - a constant
+        "append": {"model": "snapshot-isolation"},
+        "wr": {"model": "snapshot-isolation"},
+    }
+
+    def files(self, node: Node) -> dict[str, str]:
+        first_start = "--wsrep-new-cluster" if node.number == 1 else ""
+        return super().files(node) | {"start.sh": f"FIRST_START={shlex.quote(first_start)}\n{START}"}
+
+    def start(self, node: Node) -> list[str]:
+        return [
+            "sh",
+            "start.sh",
+            *super().start(node),
+            "--binlog-format=ROW",
+            "--innodb-autoinc-lock-mode=2",
+            "--innodb-snapshot-isolation=ON",
+            "--wsrep-on=ON",
+            f"--wsrep-provider={self.provider}",
+            f"--wsrep-provider-options={PROVIDER_OPTIONS}",
+            f"--wsrep-cluster-address=gcomm://{','.join(node.nodes.values())}",
+            f"--wsrep-node-address={node.address}",
+            f"--wsrep-node-name={node.name}",
+            "--wsrep-sst-method=rsync",
+            "--wsrep-retry-autocommit=0",
+            "--wsrep-sync-wait=7",  # a statement waits until its node has applied all earlier commits
+        ]
+
+    def leads(self, node: Node) -> bool:
+        with self.connect(node, self.look_timeout_s) as db:
+            state = execute(db, "show status like 'wsrep_local_state_comment'").fetchone()[1]
+        if state != "Synced":
+            raise Refused(f"its state is {state}")
+        return True
+
+    def is_refusal(self, error: BaseException) -> bool:
+        is_without_quorum = isinstance(error, pymysql.MySQLError) and error.args[:1] == (
+            ER.UNKNOWN_COM_ERROR,
+        )
+        return is_without_quorum or super().is_refusal(error)
+
+    def cas(self, db: Any, key: str, old: Any, new: Any) -> bool:
+        """An update that matches nothing is not certified, so the comparison is a read that waits for the cluster."""
+        if self.read(db, key) != old:
+            return False
+        if not super().cas(db, key, old, new):
+            raise Refused("the value changed after it was read")
+        return True

@@ -1,0 +1,141 @@
+"""MySQL and MariaDB: registers, sets and transactions on one server with InnoDB."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import pymysql
+from pymysql.constants import CLIENT, ER
+
+from splitbrain.harness.systems.adapters.transactions import Transactions
+from splitbrain.harness.systems.contract import Aborted, Node, System
+
+UPSERT = "insert into kv.kv values (%s, %s) on duplicate key update v = "
+SETUP_TIMEOUT_S = 10.0
+#: InnoDB rolls the transaction back, or only the statement; `transaction` then rolls back the rest.
+ROLLED_BACK = (ER.LOCK_DEADLOCK, ER.LOCK_WAIT_TIMEOUT, ER.CHECKREAD)
+
+
+class MySQL(Transactions, System):
+    """Commits are durable: the redo log is synced for each, as it is by default.
+
+    Attributes:
+        isolation: the isolation level, as SQL names it.
+    """
+
+    port = 3306
+    user = "nobody"
+    node_count = 1
+    ready_timeout_s = 180.0
+    isolation = "serializable"
+
+    def prepare(self, node: Node) -> list[list[str]]:
+        return [["mysqld", *self._settings(node), "--initialize-insecure"]]
+
+    def start(self, node: Node) -> list[str]:
+        return ["mysqld", *self._settings(node), *self._serving(node), "--mysqlx=OFF", "--skip-log-bin"]
+
+    def files(self, _node: Node) -> dict[str, str]:
+        # --skip-grant-tables would also switch off the network.
+        return {"init.sql": "create user if not exists test@'%';\ngrant all on *.* to test@'%';\n"}
+
+    def _settings(self, node: Node) -> list[str]:
+        return ["--no-defaults", f"--datadir={node.data}/db", "--innodb-buffer-pool-size=64M"]
+
+    def _serving(self, node: Node) -> list[str]:
+        return [
+            f"--bind-address={node.address}",
+            "--socket=socket",
+            "--skip-name-resolve",
+            f"--init-file={node.data}/init.sql",
+            "--max-connect-errors=1000000",
+        ]
+
+    def form(self, node: Node) -> None:
+        with self.connect(node, SETUP_TIMEOUT_S) as db:
+            execute(db, "create database if not exists kv")
+            execute(db, "create table if not exists kv.kv (k varchar(100) primary key, v text) engine=InnoDB")
+
+    def leads(self, node: Node) -> bool:
+        self.connect(node, self.look_timeout_s).close()
+        return True
+
+    def server_version(self, node: Node) -> str:
+        with self.connect(node, self.look_timeout_s) as db:
+            return str(execute(db, "select version()").fetchone()[0])
+
+    def connect(self, node: Node, timeout_s: float) -> Any:
+        return pymysql.connect(
+            host=node.address,
+            port=self.port,
+            user="test",
+            autocommit=True,
+            client_flag=CLIENT.FOUND_ROWS,  # a cas that writes the value it found has matched
+            init_command=f"set session transaction isolation level {self.isolation}",
+            ssl_disabled=True,
+            connect_timeout=timeout_s,
+            read_timeout=timeout_s,
+            write_timeout=timeout_s,
+        )
+
+    @contextlib.contextmanager
+    def transaction(self, db: Any) -> Iterator[None]:
+        execute(db, "begin")
+        try:
+            yield
+        except Aborted:
+            execute(db, "rollback")
+            raise
+        execute(db, "commit")
+
+    def read(self, db: Any, key: str) -> Any:
+        row = execute(db, "select v from kv.kv where k = %s", [key]).fetchone()
+        return json.loads(row[0]) if row else None
+
+    def write(self, db: Any, key: str, value: Any) -> None:
+        execute(db, UPSERT + "values(v)", [key, json.dumps(value)])
+
+    def cas(self, db: Any, key: str, old: Any, new: Any) -> bool:
+        if old is None:
+            changed = execute(db, "insert ignore into kv.kv values (%s, %s)", [key, json.dumps(new)])
+        else:
+            update = "update kv.kv set v = %s where k = %s and v = %s"
+            changed = execute(db, update, [json.dumps(new), key, json.dumps(old)])
+        return bool(changed.rowcount)
+
+    def add(self, db: Any, key: str, element: Any) -> None:
+        execute(db, UPSERT + "json_merge_preserve(v, values(v))", [key, json.dumps([element])])
+
+
+class RepeatableRead(MySQL):
+    """MySQL's default isolation level."""
+
+    isolation = "repeatable read"
+
+
+class MariaDB(MySQL):
+    """The fork of MySQL, with the same protocol."""
+
+    packages: Sequence[str] = ("mariadb-server",)
+    search_path = ("/usr/sbin",)
+
+    def prepare(self, node: Node) -> list[list[str]]:
+        return [["mariadb-install-db", *self._settings(node), "--skip-test-db", "--skip-name-resolve"]]
+
+    def start(self, node: Node) -> list[str]:
+        return ["mariadbd", *self._settings(node), *self._serving(node)]
+
+
+def execute(db: Any, statement: str, values: Sequence[Any] | None = None) -> Any:
+    """Run a statement and return its cursor; raise `Aborted` if the server rolled it back."""
+    cursor = db.cursor()
+    try:
+        cursor.execute(statement, values)
+    except pymysql.MySQLError as error:
+        if error.args and error.args[0] in ROLLED_BACK:
+            raise Aborted(str(error)) from None
+        raise
+    return cursor
