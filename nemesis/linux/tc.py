@@ -7,7 +7,9 @@ Rules of this module
     3. The state of a device is written whole. The tree of classes is the same for every ruleset of a
        cluster; only the leaves and rates differ, and they are replaced in place. So a change of one link does
        not open another one, not even for a moment, and writing a state twice is the same as once.
-    4. Only our own root queue is ever removed: it carries the handle `5b:`.
+    4. netem keeps the settings that a change leaves out, such as corruption or a jitter distribution. So the handle of a
+       netem leaf encodes which settings it has: a rule with other settings gets a new leaf, in one step.
+    5. Only our own root queue is ever removed: it carries the handle `5b:`.
 
 Theory of operation
     The root is an htb queue without a default class. Each peer has a class, `5b:10` and up in the order of
@@ -25,24 +27,25 @@ Theory of operation
 class replace dev eth0 parent 5b: classid 5b:10 htb rate 10gbit quantum 60000
 qdisc replace dev eth0 parent 5b:10 blackhole
 class replace dev eth0 parent 5b: classid 5b:11 htb rate 10gbit quantum 60000
-qdisc replace dev eth0 parent 5b:11 netem limit 100000 delay 50ms 0ms
+qdisc replace dev eth0 parent 5b:11 handle 1011: netem limit 100000 delay 50ms 0ms
 """
 
 from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterator, Mapping
-from typing import NamedTuple
+from typing import NamedTuple, get_args
 
 import msgspec
 
 from splitbrain.nemesis.jitter import netem_loss, plain
-from splitbrain.nemesis.target import LinkRule, Ruleset
+from splitbrain.nemesis.target import Distribution, LinkRule, Ruleset
 
 HANDLE = "5b:"
 SICK_LEAVES = ("blackhole", "netem")
 SHAPES_THAT_BITE = ("delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt")
-FIRST_CLASS = 0x10
+FIRST_CLASS, CLASSES_MAX = 0x10, 0x100
+FIRST_NETEM = 0x1000
 RATE_UNLIMITED = "10gbit"
 RATE_UNLIMITED_KBIT = 10_000_000
 RATE_BIT_MIN = 8  # htb counts bytes; a rate below one is refused
@@ -76,7 +79,7 @@ def leaves(rules: Ruleset, node: str, peers: Peers, device: str) -> str:
         rule = rules.links.get((node, peer), LinkRule())
         lines += [
             f"class replace dev {device} parent {HANDLE} classid {classid} {_class_options(rule)}",
-            f"qdisc replace dev {device} parent {classid} {_leaf_options(rule)}",
+            f"qdisc replace dev {device} parent {classid} {_handle(rule, classid)}{_leaf_options(rule)}",
         ]
     return "".join(f"{line}\n" for line in lines)
 
@@ -176,6 +179,16 @@ def _class_options(rule: LinkRule) -> str:
     is_limit = 0 < rule.rate_kbit < RATE_UNLIMITED_KBIT
     rate = f"{max(RATE_BIT_MIN, round(rule.rate_kbit * 1000))}bit" if is_limit else RATE_UNLIMITED
     return f"htb rate {rate} quantum 60000"
+
+
+def _handle(rule: LinkRule, classid: str) -> str:
+    """Return the handle option of a netem leaf; see rule 4. The kernel numbers the other leaves from 0x8001."""
+    if not needs_netem(rule):
+        return ""
+    settings = get_args(Distribution).index(rule.distribution if rule.jitter_ms else "uniform")
+    for is_set in (rule.reorder, rule.corrupt, rule.loss and rule.loss_correlation):
+        settings = 2 * settings + bool(is_set)
+    return f"handle {FIRST_NETEM + settings * CLASSES_MAX + int(classid.removeprefix(HANDLE), 16):x}: "
 
 
 def _leaf_options(rule: LinkRule) -> str:

@@ -86,6 +86,17 @@ def test_one_direction_only_and_what_met_it_is_counted(lab, backend):
     run(lab, backend, script)
 
 
+@pytest.mark.parametrize("before", [LinkRule(corrupt=1.0), LinkRule(loss=1.0, loss_correlation=0.5)])
+def test_a_rule_leaves_nothing_of_the_one_before_it(lab, backend, before):
+    async def script(network):
+        await network.apply(Ruleset({("n1", "n2"): before}))
+        assert lab.lost("n1", "n2", 20) > 0
+        await network.apply(Ruleset({("n1", "n2"): LinkRule(delay_ms=1)}))
+        assert lab.lost("n1", "n2", 20) == 0
+
+    run(lab, backend, script)
+
+
 def test_a_change_of_one_link_never_opens_another(lab, backend):
     async def script(network):
         lab["n2"].heard(lab.address("n1"))

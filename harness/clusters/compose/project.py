@@ -12,6 +12,7 @@ import contextlib
 import functools
 import itertools
 import os
+import re
 import subprocess
 import zlib
 from collections.abc import Sequence
@@ -50,7 +51,7 @@ def tool() -> tuple[str, ...]:
 
 
 def services(file: Path) -> list[str]:
-    """The services of a file, in its order.
+    """The services of a file, sorted by name with numbers by value: compose prints them in no fixed order.
 
     Raises:
         ConfigError: the file cannot be read, or is none of compose.
@@ -64,7 +65,9 @@ def services(file: Path) -> list[str]:
     found = done.stdout.split()
     if not found:
         raise ConfigError(f"compose file {file} has no services; fix the file")
-    return found
+    return sorted(
+        found, key=lambda name: [int(part) if part.isdigit() else part for part in re.split("([0-9]+)", name)]
+    )
 
 
 def last_words(said: str) -> str:

@@ -28,7 +28,8 @@ from splitbrain.harness.clusters.real import RealCluster, balancer, kept, scratc
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.process import CLOCK_SCRIPT, ahead_ms, state_of
 from splitbrain.harness.clusters.real.shims import ShimFiles
-from splitbrain.harness.clusters.ssh.connections import CommandError, parse_host, pool_for
+from splitbrain.harness.clusters.ssh.connections import CommandError, pool_for
+from splitbrain.harness.clusters.ssh.hosts import parse_host
 from splitbrain.harness.clusters.ssh.site import Site
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, SetupError

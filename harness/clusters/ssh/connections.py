@@ -1,8 +1,8 @@
 """Connections to the hosts of a cluster over ssh: one a host, shared by all that is done there.
 
 Rules of this module
-    1. Host keys are checked against known_hosts, and an unknown one is refused: whoever answers in a host's place
-       would be given root by `sudo`.
+    1. Host keys are checked against known_hosts, and an unknown one is rejected unless the configuration of ssh
+       allows it: whoever answers in a host's place would be given root by `sudo`.
     2. At most `CHANNELS_MAX` commands run on a host at a time: sshd refuses more than ten sessions of one connection,
        four are in use all the while, and two shells wait for the next command (`ssh_shell`).
     3. A connection that broke is opened again, once, by whoever needs it next.
@@ -14,17 +14,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
-import getpass
 import importlib
+import socket
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path, PurePosixPath
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
 
 from splitbrain._origin import install_command
+from splitbrain.harness.clusters.ssh.hosts import PORT, Host, parse_host
 from splitbrain.harness.clusters.ssh.shell import Shells
-from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.errors import SetupError
 
 T = TypeVar("T")
 
@@ -32,71 +33,6 @@ CONNECT_TIMEOUT_S = 10.0
 COMMAND_TIMEOUT_S = 30.0
 CHANNELS_MAX = 4
 THREADS_MAX = 64
-PORT = 22
-SETTINGS = "~/.ssh/config"
-
-
-class Host(NamedTuple):
-    """One `--node`: who to be, where, and by which address the other nodes reach it ('' for the same).
-
-    The keys are those that `~/.ssh/config` names for it.
-    """
-
-    user: str
-    name: str
-    port: int
-    address: str
-    keys: tuple[str, ...] = ()
-
-    @property
-    def shown(self) -> str:
-        """As a user would write it."""
-        return f"{self.user}@{self.name}" + (f":{self.port}" if self.port != PORT else "")
-
-
-def parse_host(text: str) -> Host:
-    """`[user@]host[:port][=address]`; what it does not say stands in `~/.ssh/config`, or is as usual.
-
-    >>> parse_host("raft@db1:2222=10.0.0.1")
-    Host(user='raft', name='db1', port=2222, address='10.0.0.1', keys=())
-
-    Raises:
-        ConfigError: it is not of that form, or can only be reached through another host.
-    """
-    where, _, address = text.partition("=")
-    user, _, where = where.rpartition("@")
-    name, _, port = where.partition(":")
-    if not name or (port and not (port.isdigit() and 0 < int(port) < 1 << 16)):
-        raise ConfigError(f"node {text!r} is not of the form [user@]host[:port][=address]; fix --node")
-    known = _settings(name)
-    if (proxy := known.get("proxyjump") or known.get("proxycommand") or "none") != "none":
-        raise ConfigError(
-            f"node {text!r} is reached through another host ({proxy}, says {SETTINGS}), and clients connect to nodes "
-            "directly; run splitbrain on a machine that reaches them"
-        )
-    return Host(
-        user or known.get("user") or getpass.getuser(),
-        known.get("hostname", name),
-        int(port or known.get("port", PORT)),
-        address,
-        tuple(known.get("identityfile", ())),
-    )
-
-
-def _settings(name: str) -> Mapping[str, Any]:
-    """What the user's configuration of ssh says of a host."""
-    file = Path(SETTINGS).expanduser()
-    if not file.exists():
-        return {}
-    try:
-        ssh: Any = importlib.import_module("paramiko")
-    except ImportError:  # which is told where it is needed
-        return {}
-    try:
-        found: Mapping[str, Any] = ssh.SSHConfig.from_path(str(file)).lookup(name)
-    except (OSError, ValueError, ssh.SSHException) as error:
-        raise ConfigError(f"{SETTINGS} cannot be read: {error}; fix it") from None
-    return found
 
 
 class CommandError(RuntimeError):
@@ -151,12 +87,19 @@ class Pool:
         client = ssh.SSHClient()
         client.load_system_host_keys()
         try:
-            if self._known_hosts is not None:
-                client.load_host_keys(self._known_hosts)
-            client.set_missing_host_key_policy(ssh.RejectPolicy())
+            # As system keys, which paramiko never writes back.
+            for file in (*host.known_hosts, *filter(None, [self._known_hosts])):
+                client.load_system_host_keys(file)
+            client.set_missing_host_key_policy(
+                ssh.MissingHostKeyPolicy() if host.accepts_new_key else ssh.RejectPolicy()
+            )
+            name, port, link = host.name, host.port, None
+            if host.key_alias:  # paramiko looks the key up by the name that it is given
+                name, port = host.key_alias, PORT
+                link = socket.create_connection((host.name, host.port), CONNECT_TIMEOUT_S)
             client.connect(
-                host.name, host.port, host.user, key_filename=self._key or [*host.keys] or None,
-                allow_agent=self._key is None, look_for_keys=self._key is None,
+                name, port, host.user, sock=link, key_filename=self._key or [*host.keys] or None,
+                allow_agent=self._key is None and not (host.keys_only and host.keys), look_for_keys=self._key is None,
                 timeout=CONNECT_TIMEOUT_S, banner_timeout=CONNECT_TIMEOUT_S, auth_timeout=CONNECT_TIMEOUT_S,
                 channel_timeout=COMMAND_TIMEOUT_S,
             )  # fmt: skip

@@ -23,9 +23,7 @@ fi
 touch started
 exec "$@" $FIRST_START
 """
-PROVIDER_OPTIONS = (
-    "gcache.size=32M; evs.suspect_timeout=PT2S; evs.inactive_timeout=PT5S; pc.wait_prim_timeout=P1D"
-)
+PROVIDER_OPTIONS = "gcache.size=32M; pc.wait_prim_timeout=PT600S"
 
 
 class Galera(MariaDB):

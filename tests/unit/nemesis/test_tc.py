@@ -16,7 +16,7 @@ def leaf_of(rule):
     """The options of the leaf that n1 gets towards n2."""
     text = tc.leaves(Ruleset({("n1", "n2"): rule}), "n1", PEERS, "eth0")
     (line,) = [line for line in text.splitlines() if line.startswith("qdisc") and " 5b:10 " in line]
-    return line.partition(" 5b:10 ")[2]
+    return re.sub("^handle [0-9a-f]+: ", "", line.partition(" 5b:10 ")[2])
 
 
 @pytest.mark.parametrize(

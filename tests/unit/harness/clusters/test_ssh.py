@@ -1,10 +1,11 @@
 """Hosts as users name them."""
 
 import getpass
+import shutil
 
 import pytest
 
-from splitbrain.harness.clusters.ssh.connections import Host, parse_host
+from splitbrain.harness.clusters.ssh.hosts import parse_host
 from splitbrain.harness.clusters.ssh.site import Site
 from splitbrain.harness.errors import ConfigError
 from splitbrain.nemesis.linux.network import Staying
@@ -20,18 +21,47 @@ def settings(monkeypatch, tmp_path):
     return file
 
 
-def test_what_a_node_does_not_say_stands_in_the_configuration_of_ssh(settings):
+@pytest.mark.parametrize("has_client", [True, False])
+def test_what_a_node_does_not_say_stands_in_the_configuration_of_ssh(settings, monkeypatch, has_client):
+    if not has_client:
+        monkeypatch.setenv("PATH", "")
+    key = settings.with_name("key-ann")
+    key.touch()
     settings.write_text(
-        "Host db1\n  HostName 10.0.0.1\n  User ann\n  Port 2222\n  IdentityFile /keys/db\n"
+        "Host db1\n  HostName 10.0.0.1\n  User ann\n  Port 2222\n"
+        "  IdentityFile ~/.ssh/key-%r\n  IdentityFile /keys/missing\n"
         "Host far\n  ProxyJump gate\n"
     )
-    assert parse_host("db1") == Host("ann", "10.0.0.1", 2222, "", ("/keys/db",))
-    assert parse_host("bob@db1:22=10.9.9.9") == Host("bob", "10.0.0.1", 22, "10.9.9.9", ("/keys/db",))
-    assert parse_host("db2") == Host(getpass.getuser(), "db2", 22, "")
+    assert parse_host("db1")[:5] == ("ann", "10.0.0.1", 2222, "", (str(key),))
+    assert parse_host("bob@db1:22=10.9.9.9")[:4] == ("bob", "10.0.0.1", 22, "10.9.9.9")
+    assert parse_host("db2")[:5] == (getpass.getuser(), "db2", 22, "", ())
     with pytest.raises(
         ConfigError, match=r"'far' is reached through another host \(gate, .*run splitbrain on"
     ):
         parse_host("far")
+
+
+@pytest.mark.skipif(shutil.which("ssh") is None, reason="no ssh; on Debian: apt-get install openssh-client")
+def test_include_match_and_host_key_settings_mean_what_they_mean_to_ssh(settings):
+    known, included = settings.with_name("lab-hosts"), settings.with_name("lab.conf")
+    known.touch()
+    included.write_text(
+        f"Match originalhost db1 user bob\n  Port 2200\n  UserKnownHostsFile {known}\n  HostKeyAlias lab\n"
+        "  IdentitiesOnly yes\n  StrictHostKeyChecking accept-new\n"
+    )
+    settings.write_text(f"Include {included}\n")
+    host = parse_host("bob@db1")
+    assert (host.port, host.known_hosts[0], host.key_alias) == (2200, str(known), "lab")
+    assert (host.keys_only, host.accepts_new_key) == (True, True)
+    other = parse_host("ann@db1")
+    assert (other.port, other.accepts_new_key) == (22, False)
+
+
+def test_an_include_that_cannot_be_followed_is_not_ignored(settings, monkeypatch):
+    monkeypatch.setenv("PATH", "")
+    settings.write_text("Include lab.conf\n")
+    with pytest.raises(ConfigError, match="uses Include, which needs the program ssh"):
+        parse_host("db1")
 
 
 def test_settings_that_cannot_be_read_are_told(settings):

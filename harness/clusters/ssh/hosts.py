@@ -1,0 +1,145 @@
+"""Resolves a `--node` as ssh would: OpenSSH itself evaluates `~/.ssh/config`, with its `Include` and `Match`.
+
+Without an ssh client, paramiko reads the file; it knows no `Include`.
+"""
+
+from __future__ import annotations
+
+import getpass
+import importlib
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from splitbrain.harness.errors import ConfigError
+
+PORT = 22
+SETTINGS = "~/.ssh/config"
+RESOLVE_TIMEOUT_S = 10.0
+_OFF = ("no", "false", "off")
+
+
+class Host(NamedTuple):
+    """One `--node`.
+
+    Attributes:
+        address: by which the other nodes reach it; "" for its name.
+        keys: the identity files that exist.
+        keys_only: `IdentitiesOnly`: the agent's other keys are not offered.
+        known_hosts: the files of `UserKnownHostsFile` and `GlobalKnownHostsFile` that exist.
+        key_alias: `HostKeyAlias`: the name under which its host key is known.
+        accepts_new_key: `StrictHostKeyChecking` allows a host key that is not known yet.
+    """
+
+    user: str
+    name: str
+    port: int
+    address: str
+    keys: tuple[str, ...] = ()
+    keys_only: bool = False
+    known_hosts: tuple[str, ...] = ()
+    key_alias: str = ""
+    accepts_new_key: bool = False
+
+    @property
+    def shown(self) -> str:
+        """As a user would write it."""
+        return f"{self.user}@{self.name}" + (f":{self.port}" if self.port != PORT else "")
+
+
+def parse_host(text: str) -> Host:
+    """Resolve `[user@]host[:port][=address]`; the configuration of ssh supplies what it leaves out.
+
+    >>> parse_host("raft@db1:2222=10.0.0.1")[:4]
+    ('raft', 'db1', 2222, '10.0.0.1')
+
+    Raises:
+        ConfigError: it is not of that form, or can only be reached through another host.
+    """
+    where, _, address = text.partition("=")
+    user, _, where = where.rpartition("@")
+    alias, _, port = where.partition(":")
+    if not alias or alias.startswith("-") or (port and not (port.isdigit() and 0 < int(port) < 1 << 16)):
+        raise ConfigError(f"node {text!r} is not of the form [user@]host[:port][=address]; fix --node")
+    settings = _by_openssh(alias, user, port) if shutil.which("ssh") else _by_paramiko(alias)
+
+    def first(name: str, default: str = "") -> str:
+        return settings.get(name, [default])[0]
+
+    if (proxy := first("proxyjump") or first("proxycommand") or "none") != "none":
+        raise ConfigError(
+            f"node {text!r} is reached through another host ({proxy}, says {SETTINGS}), and clients connect to nodes "
+            "directly; run splitbrain on a machine that reaches them"
+        )
+    host = Host(
+        user or first("user") or getpass.getuser(),
+        first("hostname", alias),
+        int(port or first("port", str(PORT))),
+        address,
+    )
+    known_hosts = f"{first('userknownhostsfile')} {first('globalknownhostsfile')}".split()
+    return host._replace(
+        keys=_existing(settings.get("identityfile", []), host, alias),
+        keys_only=first("identitiesonly") == "yes",
+        known_hosts=_existing(known_hosts, host, alias),
+        key_alias=first("hostkeyalias"),
+        accepts_new_key=first("stricthostkeychecking") in (*_OFF, "accept-new"),
+    )
+
+
+def _existing(paths: list[str], host: Host, alias: str) -> tuple[str, ...]:
+    """Expand the tokens of ssh_config(5) in file names, and leave out missing files, as ssh does."""
+    tokens = {
+        "%": "%", "d": str(Path.home()), "h": host.name, "n": alias, "p": str(host.port), "r": host.user,
+        "u": getpass.getuser(), "i": str(os.getuid()),
+    }  # fmt: skip
+    expanded = (re.sub("%(.)", lambda match: tokens.get(match[1], match[0]), path) for path in paths)
+    files = (Path(os.path.expandvars(path)).expanduser() for path in expanded)
+    return tuple(str(file) for file in files if file.is_file())
+
+
+def _by_openssh(alias: str, user: str, port: str) -> Mapping[str, list[str]]:
+    import pwd  # noqa: PLC0415 - Windows has none
+
+    command = ["ssh", "-G", *["-l", user] * bool(user), *["-p", port] * bool(port)]
+    file = Path(SETTINGS).expanduser()
+    homes = [entry.pw_dir for entry in pwd.getpwall() if entry.pw_uid == os.getuid()]
+    if file.exists() and str(Path.home()) not in homes:  # ssh ignores HOME
+        command += ["-F", str(file)]
+    try:
+        done = subprocess.run(  # noqa: S603 - it only prints the configuration
+            [*command, "--", alias], capture_output=True, text=True, check=False, timeout=RESOLVE_TIMEOUT_S,
+            stdin=subprocess.DEVNULL,
+        )  # fmt: skip
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise ConfigError(f"{SETTINGS} cannot be read: {error}; fix it") from None
+    if done.returncode:
+        raise ConfigError(f"{SETTINGS} cannot be read: {' '.join(done.stderr.split())}; fix it")
+    settings: dict[str, list[str]] = {}
+    for line in done.stdout.splitlines():
+        name, _, value = line.partition(" ")
+        settings.setdefault(name, []).append(value)
+    return settings
+
+
+def _by_paramiko(alias: str) -> Mapping[str, list[str]]:
+    file = Path(SETTINGS).expanduser()
+    if not file.exists():
+        return {}
+    try:
+        ssh: Any = importlib.import_module("paramiko")
+    except ImportError:  # reported where a connection is made
+        return {}
+    try:
+        found = ssh.SSHConfig.from_path(str(file)).lookup(alias)
+    except (OSError, ValueError, ssh.SSHException) as error:
+        raise ConfigError(f"{SETTINGS} cannot be read: {error}; fix it") from None
+    if "include" in found:
+        raise ConfigError(f"{SETTINGS} uses Include, which needs the program ssh; install an OpenSSH client")
+    return {
+        name: value if isinstance(value, list) else [str(value)] for name, value in found.items() if value
+    }
