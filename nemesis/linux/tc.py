@@ -7,8 +7,8 @@ Rules of this module
     3. The state of a device is written whole. The tree of classes is the same for every ruleset of a
        cluster; only the leaves and rates differ, and they are replaced in place. So a change of one link does
        not open another one, not even for a moment, and writing a state twice is the same as once.
-    4. netem keeps the settings that a change leaves out, such as corruption or a jitter distribution. So the handle of a
-       netem leaf encodes which settings it has: a rule with other settings gets a new leaf, in one step.
+    4. netem keeps the settings that a change leaves out, such as corruption or a jitter distribution. So the handle of
+       a netem leaf encodes which settings it has: a rule with other settings gets a new leaf, in one step.
     5. Only our own root queue is ever removed: it carries the handle `5b:`.
 
 Theory of operation

@@ -60,7 +60,7 @@ Stream = Callable[[str], Random]
 INTERVAL_MS = 9_000.0
 FIRST_SHARE_MAX = 0.6  # of a run, for one episode
 EPISODES = ("single", "single", "burst", "storm")
-TIMED_EPISODES = ("single", "single", "single", "burst", "storm")
+TIMED_EPISODES = ("single", "single", "long", "burst", "storm")
 LENGTH_MS_MIN = 100.0
 
 
@@ -364,6 +364,8 @@ class _TimedDrawer(_Drawer):
                 faults, times = storms, self._series(one.storm.series, random)
             elif episode in ("burst", "storm") and one.draw_flap:
                 faults, times = flaps, self._series(FLAPS, random)
+            elif episode == "long":  # leases and sessions expire, and a follower needs a snapshot
+                faults, times = singles, [(0.0, 2 * timing.length_ms(random))]
             else:
                 faults, times = flaps if episode == "first" else singles, [(0.0, timing.length_ms(random))]
             # A run that is too short for the system still has each kind once.

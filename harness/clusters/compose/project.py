@@ -65,9 +65,12 @@ def services(file: Path) -> list[str]:
     found = done.stdout.split()
     if not found:
         raise ConfigError(f"compose file {file} has no services; fix the file")
-    return sorted(
-        found, key=lambda name: [int(part) if part.isdigit() else part for part in re.split("([0-9]+)", name)]
-    )
+    return sorted(found, key=_natural)
+
+
+def _natural(name: str) -> list[int | str]:
+    """Return a sort key that puts n2 before n10."""
+    return [int(part) if place % 2 else part for place, part in enumerate(re.split("([0-9]+)", name))]
 
 
 def last_words(said: str) -> str:

@@ -13,6 +13,7 @@ from splitbrain.harness.systems.adapters.leases import Leases
 from splitbrain.harness.systems.contract import Refused, client_state
 
 KEYS_MAX = 1_000
+LOCKED_WRITE_TIMEOUT_S = 30.0
 LOCK_TRIES, LOCK_PAUSE_S = 30, 0.02
 
 
@@ -98,8 +99,10 @@ class Coordination(Leases):
         if held != lease:
             raise Refused("another client has the lock")
         time.sleep(self.lock_hold_ms / 1000)
-        if not etcd.txn({lock: since} if fencing else {}, [put(key, [*had, element])])[0]:
-            raise Refused("the lease ended before the write")
+        # An application waits for its write. Hanging up would cancel one that a paused member has not read yet.
+        with etcd.waiting(LOCKED_WRITE_TIMEOUT_S):
+            if not etcd.txn({lock: since} if fencing else {}, [put(key, [*had, element])])[0]:
+                raise Refused("the lease ended before the write")
         self.revoke(etcd, lease)
 
     def write_watched(self, etcd: Gateway, key: str, value: Any) -> int:

@@ -6,6 +6,7 @@ True
 
 from __future__ import annotations
 
+import contextlib
 import http.client
 import json
 from collections.abc import Iterator
@@ -77,6 +78,21 @@ class Http:
                 raise
             return False
         return True
+
+    @contextlib.contextmanager
+    def waiting(self, timeout_s: float) -> Iterator[None]:
+        """Use another timeout for the requests in this block."""
+        before = self._connection.timeout
+        self._set_timeout(timeout_s)
+        try:
+            yield
+        finally:
+            self._set_timeout(before)
+
+    def _set_timeout(self, timeout_s: float | None) -> None:
+        self._connection.timeout = timeout_s
+        if self._connection.sock is not None:
+            self._connection.sock.settimeout(timeout_s)
 
     def stream(self, path: str, body: Any) -> Iterator[Any]:
         """An answer that does not end, line by line; the connection is closed with it."""

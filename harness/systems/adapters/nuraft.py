@@ -7,12 +7,9 @@ from splitbrain.harness.systems.contract import Node, System
 
 
 class NuRaft(Registers, System):
-    """Its log is in memory, as in the examples of the library."""
+    """Reads go through the log, which is synced for each entry."""
 
     programs = built("nuraftkv")
-    unfelt = dict.fromkeys(
-        ("kill", "crash", "power-loss"), "its log is in memory, so a killed node forgets what it had"
-    )
 
     def start(self, node: Node) -> list[str]:
         return ["nuraftkv", str(node.number), *node.nodes.values()]

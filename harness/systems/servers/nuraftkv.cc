@@ -4,11 +4,9 @@
 //
 // Nodes talk on port 7000. Clients send lines of words to port 8000, see harness/systems/adapters/words.py.
 //
-// The log and the state of the members are those of the library's examples, in memory: a node that was killed has
-// forgotten what it promised, so such faults are refused.
+// A node keeps its log and its vote in the current directory (nuraft_storage.h). With NuRaft installed:
 //
-//     c++ -std=c++17 -O2 -I NuRaft/include -I NuRaft/include/libnuraft -I NuRaft/examples nuraftkv.cc
-//         NuRaft/examples/in_memory_log_store.cxx NuRaft/build/libnuraft.a -lssl -lcrypto -lz -lpthread -o nuraftkv
+//     c++ -std=c++17 -O2 nuraftkv.cc -lnuraft -lssl -lcrypto -lz -lpthread -o nuraftkv
 
 #include <arpa/inet.h>
 #include <sys/socket.h>
@@ -23,8 +21,8 @@
 #include <thread>
 #include <vector>
 
-#include "in_memory_state_mgr.hxx"
 #include "libnuraft/nuraft.hxx"
+#include "nuraft_storage.h"
 
 namespace {
 
@@ -117,13 +115,12 @@ int main(int count, char** words) {
         std::fputs("nuraftkv NUMBER ADDRESS1 ADDRESS2 ...: NUMBER says which of them this node is\n", stderr);
         return 2;
     }
-    auto members = nuraft::cs_new<nuraft::inmem_state_mgr>(number, std::string(words[number + 1]) + ":7000");
     auto all = nuraft::cs_new<nuraft::cluster_config>();
     for (int other = 1; other <= count - 2; ++other) {
         all->get_servers().push_back(
             nuraft::cs_new<nuraft::srv_config>(other, std::string(words[other + 1]) + ":7000"));
     }
-    members->save_config(*all);
+    auto members = nuraft::cs_new<storage::State>(number, all);
 
     nuraft::raft_params settings;
     settings.heart_beat_interval_ = 100;

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 
 import pytest
+from msgspec.structs import replace
 
 from splitbrain.checkers import History, Op, check_linearizable, model_by_name
 from splitbrain.checkers.catalogue import CHECKERS, CheckerCall, run_checker
@@ -317,3 +318,18 @@ def test_forks_between_groups_that_overlap_are_not_passed_over():
     mixed = check("long-fork", read(0, **few), read(10, **few), read(20, **more), read(30, **more))
     assert mixed.valid == "unknown"
     assert "is read in groups that differ" in mixed.cause
+
+
+@pytest.mark.parametrize(("read_at_n2", "valid"), [([1], "valid"), ([1, 2], "valid"), ([], "invalid")])
+def test_set_checks_the_last_read_of_every_node(read_at_n2, valid):
+    reads = (2, 40, 50, "read", None, "ok", read_at_n2), (3, 60, 70, "read", None, "ok", [1])
+    ops = [replace(op, node=f"n{op.process}") for op in history(*ADDED, *reads).ops]
+    assert run_checker(CheckerCall("set"), History.of(ops)).valid == valid
+
+
+@pytest.mark.parametrize("name", ["queue", "total-queue"])
+def test_redelivery_allows_repeats_and_nothing_else(name):
+    assert check(name, *PUT, *taking("a"), drain("a", "b")).valid == "invalid"
+    assert check(name, *PUT, *taking("a"), drain("a", "b"), redelivery=True).valid == "valid"
+    assert check(name, *PUT, drain("a", "b", "z"), redelivery=True).valid == "invalid"
+    assert check("total-queue", *PUT, *taking("a"), drain("a"), redelivery=True).valid == "invalid"

@@ -1,6 +1,7 @@
 """The runner: what a run may not leave out, whatever happens to it."""
 
 import pytest
+from msgspec.structs import replace
 
 from splitbrain.harness import plan as plans
 from splitbrain.harness import systems
@@ -8,9 +9,11 @@ from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.components import resolve
 from splitbrain.harness.config import Config
 from splitbrain.harness.run import runner
+from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.shrink.attempt import MemoryRecorder
+from splitbrain.harness.verdict import exercise
 
 
 def test_what_cannot_be_healed_does_not_keep_the_nodes_alive(monkeypatch):
@@ -59,3 +62,39 @@ def test_no_two_lines_have_one_time():
     recorder = MemoryRecorder(lambda: next(times))
     told = [recorder.record(0, type_, "read").time_ns for type_ in ("invoke", "ok", "invoke", "ok", "invoke")]
     assert told == [5, 6, 7, 8, 9]
+
+
+def saturated(**flags):
+    """Run more operations than the cluster serves; return the plan and its run."""
+    config = Config(nodes=3, time_limit_s=1.0, rate_hz=3000.0, keys=2, ops_per_key=10, faults=(), concurrency=4)
+    plan = replace(plans.draw(config, seed=1), **flags)
+    run = run_in_memory(plan)
+    assert run.record.skipped > 500
+    return plan, run
+
+
+def test_clients_that_share_a_queue_keep_contending_when_the_system_falls_behind():
+    def contention(**flags):
+        figures = exercise.of_checks(saturated(**flags)[1].checks())
+        return figures.contending_pairs / figures.concurrent_pairs
+
+    assert contention(shares_operations=True) > 0.3 > 2 * contention()
+
+
+def test_final_reads_cover_the_keys_that_were_used_and_ask_every_node():
+    plan, run = saturated(shares_operations=True, reads_every_node=True)
+    ops = run.recorder.ops
+    used = {op.key for op in ops if op.type == "invoke" and op.time_ns < 10**9}
+    final = [op for op in ops if op.time_ns > 2 * 10**9 and op.type != "invoke"]
+    assert {op.key for op in final} == used < {op.key for op in plan.final}
+    assert {op.node for op in final} == set(plan.nodes)
+
+
+def test_only_new_plans_on_real_clusters_share_operations():
+    def shares(**settings):
+        return plans.draw(Config(time_limit_s=0.1, faults=(), **settings), 0).shares_operations
+
+    assert shares(cluster="local")
+    assert not shares()
+    assert not shares(cluster="local", workload="lock")
+    assert not shares(cluster="local", workload_options={"readers": 50})

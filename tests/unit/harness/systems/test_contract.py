@@ -7,9 +7,11 @@ import json
 import pytest
 
 import splitbrain
-from splitbrain.harness.systems import by_name, contract
+from splitbrain.adapters import client_state
+from splitbrain.harness.systems import by_name, contract, serving
+from splitbrain.harness.systems.base import ClientOptions
 from splitbrain.harness.systems.contract import Node
-from splitbrain.harness.systems.external import ExternalService
+from splitbrain.harness.systems.external import ExternalClient, ExternalService
 from splitbrain.harness.systems.serving import Server
 
 
@@ -312,3 +314,58 @@ def test_an_own_operation_without_a_value_need_not_take_one():
 
     said = ask(Own(), ("read", "x", None), ("ping", "x", None), ("pong", "x", None), workload="own")
     assert [answer["value"] for answer in said] == [7, ["n1", "x"], ["n1", "x", None]]
+
+
+class Returning(Store):
+    """n1 rejects the first operation, and is back after it."""
+
+    def acquire(self, db, key):
+        return self.write(db, key, "refused at n1")
+
+    def release(self, db, key):
+        return True
+
+    def send(self, db, key, value):
+        self.write(db, key, value)
+        state = client_state()
+        state["sent"] = state.get("sent", 0) + 1
+        return state["sent"]
+
+
+def test_a_rejected_client_returns_to_its_node(monkeypatch):
+    requests = ("write", "k", "refused at n1"), ("read", "k", None)
+    assert [answer["node"] for answer in ask(Store(), *requests)] == ["n2", "n2"]
+    monkeypatch.setattr(serving, "RETURN_S", 0.0)
+    assert [answer["node"] for answer in ask(Store(), *requests)] == ["n2", "n1"]
+
+
+def test_it_stays_while_its_connection_holds_a_lock(monkeypatch):
+    monkeypatch.setattr(serving, "RETURN_S", 0.0)
+    requests = ("acquire", "k", None), ("release", "k", None), ("release", "k", None)
+    assert [answer["node"] for answer in ask(Returning(), *requests, workload="lock")] == ["n2", "n2", "n1"]
+
+
+def test_the_state_of_a_client_outlives_its_connections():
+    answers = ask(Returning(), ("send", "k", 1), ("send", "k", "refused at n1"), workload="log")
+    assert [(answer["node"], answer["value"][0]) for answer in answers] == [("n1", 1), ("n2", 2)]
+
+
+def test_an_abort_is_a_failure_that_keeps_the_connection():
+    system = Store()
+    system.aborts = (Broken,)
+    answers = ask(system, ("write", "k", "broken"), ("write", "k", 1))
+    assert ([answer["type"] for answer in answers], system.connections) == (["fail", "ok"], ["n1"])
+
+
+def test_with_via_own_a_client_knows_only_its_node():
+    opened = []
+
+    class Transport:
+        async def request(self, _node, request, _timeout_s):
+            opened.append(request)
+            return {"type": "ok"}
+
+    for keeps_home in (True, False):
+        client = ExternalClient(Transport(), ("n1", "n2", "n3"), "n2", "c1", ClientOptions(keeps_home=keeps_home))
+        asyncio.run(client.invoke("read", "k", None))
+    assert [request[2] for request in opened if request[0] == "open"] == [("n2",), ("n2", "n3", "n1")]

@@ -1,0 +1,185 @@
+"""Defaults that are fitted to the system, the choice of its version, and its options; no server is started."""
+
+import itertools
+import shlex
+
+import pytest
+from msgspec.structs import replace
+
+from splitbrain.harness import cli, clusters
+from splitbrain.harness import plan as plans
+from splitbrain.harness.clusters import suitable
+from splitbrain.harness.clusters.real import linked
+from splitbrain.harness.command_line import command_of
+from splitbrain.harness.commands import run
+from splitbrain.harness.config import Config
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.nightly import schedule, settings
+from splitbrain.harness.run import calibration
+from splitbrain.harness.subjects import single_run
+from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.cluster import config_of
+from splitbrain.harness.subjects.fitting import fitted
+from splitbrain.harness.systems.tuning import system_of
+from splitbrain.nemesis.plan.timing import Timing
+
+ADAPTER = """
+import splitbrain
+
+class Measured(splitbrain.System):
+    port = 1
+    search_path = ("{fallback}",)
+    level, replicas = "strong", 3
+
+    def start(self, node):
+        return ["db-server", self.level]
+
+    def read(self, db, key): ...
+    def write(self, db, key, value): ...
+    def cas(self, db, key, old, new): ...
+    def txn(self, db, key, operations): ...
+
+class Slow(Measured):
+    failover_s, restart_s = 10.0, 8.0
+
+class InMemory(Slow):
+    unfelt = {{"kill": "it forgets everything"}}
+    node_count = 3
+    workload_defaults = {{"append": {{"model": "snapshot-isolation"}}}}
+"""
+
+
+def program(folder):
+    folder.mkdir()
+    (folder / "db-server").write_text("#!/bin/sh\n")
+    (folder / "db-server").chmod(0o755)
+    return folder / "db-server"
+
+
+@pytest.fixture
+def of(tmp_path, monkeypatch):
+    """Makes the configuration for a class of the adapter."""
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    (tmp_path / "db.py").write_text(ADAPTER.format(fallback=program(tmp_path / "fallback").parent))
+    return lambda name, **others: Config(**{"system": f"{tmp_path}/db.py:{name}", "cluster": "local", **others})
+
+
+def test_pauses_timeouts_and_the_length_follow_the_adapters_times_and_are_stored_in_the_plan(of):
+    plan = single_run.draw(of("Slow", seed=1))
+    config = plan.config
+    assert (config.failover_s, config.restart_s) == (10, 8)
+    assert (config.time_limit_s, config.fault_interval_s, config.op_timeout_ms) == (270, 135, 2500)
+    assert plan.faults[0].stop_ms - plan.faults[0].start_ms > 15_000
+
+
+def test_what_the_user_set_stays(of):
+    config = fitted(of("Slow", failover_s=20.0), ["time_limit_s", "op_timeout_ms"])
+    assert (config.failover_s, config.time_limit_s, config.op_timeout_ms) == (20, 60, 1000)
+
+
+def test_the_reference_raft_keeps_its_defaults():
+    assert fitted(Config(cluster="local"), ()) == Config(cluster="local")
+
+
+def test_times_are_measured_once_and_again_when_the_server_changes(of, tmp_path, monkeypatch):
+    measurements = []
+    monkeypatch.setattr(clusters, "check", lambda _plan: None)
+    monkeypatch.setattr(calibration, "measure", lambda *_: measurements.append(1) or Timing(2_700, 900))
+    configs = [fitted(of("Measured"), (), log=lambda _: None) for _ in range(2)]
+    assert ([(config.failover_s, config.restart_s) for config in configs], measurements) == ([(3, 1)] * 2, [1])
+    fitted(of("Measured", binaries=str(program(tmp_path / "new").parent)), (), log=lambda _: None)
+    fitted(of("Measured", faults=()), (), log=lambda _: None)
+    assert measurements == [1, 1]
+
+
+def test_the_printed_command_draws_the_same_plan(of):
+    task = Task(fitted(of("Slow", workload="append", rate_hz=2.0), ["rate_hz"]), 2, stated=("rate_hz",))
+    plan = plans.draw(config_of(task), task.seed)
+    args = cli.parser(["run"]).parse_args(shlex.split(command_of(plan.config, plan.seed))[1:])
+    again = single_run.draw(run.config_of(args), run.stated_by(args))
+    assert (plan.config.key_skew, again.faults, again.ops) == (2, plan.faults, plan.ops)
+
+
+def test_default_faults_that_cannot_apply_are_left_out_with_a_note(of):
+    notes = []
+    config = fitted(of("InMemory", workload="append"), (), notes.append)
+    assert (config.faults, config.nodes) == (("partition", "latency", "pause"), 3)
+    assert config.workload_options == {"model": "snapshot-isolation"}
+    assert fitted(Config(nodes=1), (), notes.append).faults == ("kill", "pause")
+    assert notes[:2] == [
+        "note: the default fault kill is left out: it forgets everything",
+        "note: the default fault partition is left out: it needs 2 nodes",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ({"faults": ("kill",), "nodes": 3}, "cannot be tested with the fault 'kill'"),
+        ({"nodes": 5}, "runs on exactly 3; give --nodes 3"),
+        ({"nodes": 3, "binaries": "/nowhere"}, "/nowhere, which has no program db-server"),
+        ({"nodes": 3, "cluster": "docker"}, "needs the program db-server, .* give --binaries DIR or --image NAME"),
+    ],
+)
+def test_what_cannot_run_is_rejected_up_front(of, settings, message):
+    config = of("InMemory", **{"faults": (), "rate_hz": 1.0, **settings})
+    with pytest.raises(ConfigError, match=message):
+        suitable.check(plans.draw(config, 0), system_of(config))
+
+
+def test_programs_come_from_the_binaries_then_the_path_then_the_adapter(of, tmp_path, monkeypatch):
+    def found(**settings):
+        return system_of(of("Slow", **settings)).which("db-server", ["n1"])
+
+    assert found() == tmp_path / "fallback" / "db-server"
+    on_path, chosen = program(tmp_path / "path"), program(tmp_path / "chosen")
+    monkeypatch.setenv("PATH", str(on_path.parent))
+    assert (found(), found(binaries=str(chosen.parent))) == (on_path, chosen)
+
+
+def test_postgresql_takes_the_version_on_the_path(tmp_path, monkeypatch):
+    server = program(tmp_path / "old").rename(tmp_path / "old" / "postgres")
+    monkeypatch.setenv("PATH", str(server.parent))
+    assert system_of(Config(system="postgresql")).which("postgres", ["n1"]) == server
+
+
+def test_a_binary_is_read_once(of):
+    config = of("Slow", rate_hz=1.0)
+    linked._scan.cache_clear()
+    for _ in range(2):
+        suitable.check(plans.draw(config, 0), system_of(config))
+    assert linked._scan.cache_info().misses == 1
+
+
+def test_system_options_set_attributes_of_the_adapter(of):
+    assert system_of(of("Slow", system_options={"level": "weak"})).system.level == "weak"
+    assert system_of(of("Slow")).system.level == "strong"
+    for options, message in (({"levl": 1}, "did you mean 'level'"), ({"replicas": "x"}, "give a whole number")):
+        with pytest.raises(ConfigError, match=message):
+            system_of(of("Slow", system_options=options))
+
+
+def test_a_suite_lists_versions_and_its_runs_are_long_enough_and_vary_the_load(of, tmp_path):
+    for version in ("1.0", "2.0"):
+        program(tmp_path / version)
+    (tmp_path / "night.toml").write_text(
+        '[suites.db]\nsystem = "db.py:Slow"\ncluster = "local"\n[suites.db.versions]\n'
+        '"1.0" = { binaries = "1.0" }\n"2.0" = { binaries = "2.0", nodes = 3 }\n'
+    )
+    old, new = settings.read(tmp_path / "night.toml", only=["db"]).suites
+    assert [(one.name, one.config.binaries, one.config.nodes) for one in (old, new)] == [
+        ("db-1.0", str(tmp_path / "1.0"), 5),
+        ("db-2.0", str(tmp_path / "2.0"), 3),
+    ]
+    task = schedule.task_of(replace(new, config=fitted(new.config, new.stated)), is_long=False)
+    configs = [config_of(replace(task, seed=seed)) for seed in range(5)]
+    assert {config.time_limit_s for config in configs} == {270}
+    assert len({(config.keys, config.ops_per_key) for config in configs}) == 5
+    assert new.applied_to(plans.draw(replace(old.config, rate_hz=1.0), 0)).config.binaries == new.config.binaries
+    assert of("Slow").system == new.config.system
+
+
+def test_skewed_keys_favour_one_key():
+    ops = plans.draw(Config(keys=4, key_skew=3.0, ops_per_key=10**6, time_limit_s=20.0, faults=()), 0).ops
+    counts = [sum(op.key == f"k{number}" for op in ops) for number in range(1, 5)]
+    assert all(2 < more / fewer < 4.5 for more, fewer in itertools.pairwise(counts))

@@ -1,0 +1,119 @@
+"""What a run exercised, and that faults without a failover are no pass from any entry point."""
+
+import json
+
+import pytest
+from msgspec.structs import replace
+
+import splitbrain
+from splitbrain.checkers import Op
+from splitbrain.harness import cli
+from splitbrain.harness.campaign.tally import Tally
+from splitbrain.harness.config import Config
+from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.subjects.base import Result
+from splitbrain.harness.systems.raft.tunables import TUNABLES
+from splitbrain.harness.verdict import exercise
+from splitbrain.harness.verdict.availability import Availability
+from splitbrain.harness.verdict.exercise import Exercise
+
+#: Followers wait for 4 s, so that no partition of this run makes them elect another leader.
+PATIENT = {"election_timeout_ms_min": 4_000, "election_timeout_ms_max": 4_100}
+LOAD = {"nodes": 3, "rate_hz": 10.0, "time_limit_s": 20.0, "faults": ("partition-leader",), "fault_interval_s": 2.0}
+FLAGS = [
+    *("--nodes", "3", "--rate", "10", "--time-limit", "20", "--fault", "partition-leader", "--fault-interval", "2"),
+    *(word for name, value in PATIENT.items() for word in ("--system-option", f"{name}={value}")),
+]
+MISSED = "and no other node ever took over, so no failover was tested"
+
+
+@pytest.fixture(autouse=True)
+def _in_an_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setitem(TUNABLES, "election_timeout_ms_min", (150,))
+
+
+def test_partitions_without_a_failover_are_unknown_and_the_terminal_says_why(capsys):
+    assert cli.main(["run", "--seed", "1", *FLAGS]) == 2
+    printed = capsys.readouterr().out
+    assert MISSED in printed
+    assert "exercised: 0 leader changes, 0 restarts; answers: n1 " in printed
+    assert cli.main(["run", "--seed", "1", *FLAGS, "--no-require-effect"]) == 0
+    assert "note: faults cut off, paused or killed the leader" in capsys.readouterr().out
+
+
+def test_the_same_system_passes_once_the_faults_fit_it():
+    config = Config(seed=1, system_options=PATIENT, **LOAD)
+    assert splitbrain.run(config).valid == "unknown"
+    fitted = splitbrain.run(replace(config, failover_s=4.0, time_limit_s=60.0, fault_interval_s=9.0))
+    figures = json.loads((fitted.directory / "results.json").read_text())["checks"]["exercised"]
+    assert (fitted.valid, figures["leader_changes"] > 0) == ("valid", True)
+
+
+def test_a_sweep_without_any_failover_is_unknown_although_each_seed_passes(capsys):
+    assert cli.main(["sweep", "--seeds", "2", "--jobs", "1", "--as-stated", "--json", *FLAGS]) == 2
+    summary = json.loads(capsys.readouterr().out.splitlines()[-1])
+    assert (summary["unknown"], summary["exercised"]["leader_changes"]) == (0, 0)
+    assert MISSED in summary["untested"][0]
+
+
+def test_so_is_a_nightly_run(tmp_path, capsys):
+    settings = "\n".join(f"{name} = {json.dumps(value)}" for name, value in (LOAD | {"workload": "set"}).items())
+    options = "\n".join(f"{name} = {value}" for name, value in PATIENT.items())
+    suite = f"runs = 8\n[suites.slow]\n{settings}\nliveness = false\n[suites.slow.system_options]\n{options}\n"
+    (tmp_path / "splitbrain.toml").write_text(suite)
+    assert cli.main(["nightly", "--seed", "1", "--jobs", "1"]) == 2
+    assert MISSED in capsys.readouterr().out
+
+
+def test_one_seed_with_a_failover_is_enough_for_a_campaign():
+    tally = Tally.of(Config(), ())
+    missed = Exercise(failover_s=2.0, leader_hits=1, leader_changes=0)
+    tally.add(Result(0, "valid", exercise=missed))
+    assert tally.valid == "unknown"
+    tally.add(Result(1, "valid", exercise=replace(missed, leader_changes=1)))
+    assert tally.valid == "valid"
+
+
+def test_one_seed_that_was_mostly_an_outage_does_not_decide_a_campaign():
+    tally = Tally()
+    outage = Result(0, "unknown", "availability", checks={"availability": "unknown", "harness": "valid"})
+    tally.add(outage)
+    assert tally.valid == "unknown"
+    tally.add(Result(1, "valid"))
+    assert tally.valid == "valid"
+
+
+@pytest.mark.parametrize(
+    "figures",
+    [
+        Exercise(failover_s=0.0, leader_hits=50, leader_changes=0),
+        Exercise(failover_s=2.0, leader_hits=50, leader_changes=None),
+        Exercise(failover_s=2.0, leader_hits=0, leader_changes=0),
+    ],
+    ids=["no failover", "no single leader", "only followers were hit"],
+)
+def test_no_failover_is_expected(figures):
+    assert figures.gap() == ""
+
+
+def test_answers_contention_and_outage_are_counted():
+    events = [
+        (0, "invoke", [["r", "x", None]], None),
+        (1, "invoke", [["r", "x", None], ["r", "y", None]], None),
+        (2, "invoke", [["r", "z", None]], None),
+        (0, "ok", None, "n1"),
+        (3, "invoke", [["r", "y", None], ["r", "x", None]], None),
+        (1, "ok", None, "n1"),
+        (2, "fail", None, "n2"),
+    ]
+    ops = [
+        Op(index, index, process, kind, "txn", None, value, None, node)
+        for index, (process, kind, value, node) in enumerate(events)
+    ]
+    record = RunRecord(end_ns=10**10, nodes=("n1", "n2"), leader_changes=2)
+    outage = Availability(0.5, 3.0, 1.0, 0.3, None, share_out_in_all=0.6)
+    assert exercise.measure(ops, Config(), record, outage).summary() == (
+        "exercised: 2 leader changes, 0 restarts; answers: n1 2, n2 0; 40% of 5 concurrent pairs shared a key; "
+        "unavailable 60% of the time, at most 3.0 s at once"
+    )
