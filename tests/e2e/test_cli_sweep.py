@@ -121,8 +121,10 @@ def test_what_seeds_draw_is_no_reason_to_refuse(tmp_path, args):
         (("--bug", "nonsense"), "unknown bug 'nonsense'"),
         (("--fault", "moving-majority", "--nodes", "2"), "needs at least 3 nodes and the cluster has 2"),
         (("--fault", "membership", "--nodes", "1"), "needs at least 3 nodes and the cluster has 1"),
-        (("--swarm", "--nodes", "1"), "needs at least 2 nodes and the cluster has 1"),
-        (("--as-stated", "--nodes", "1"), "needs at least 2 nodes and the cluster has 1"),
+        (
+            ("--as-stated", "--fault", "partition", "--nodes", "1"),
+            "needs at least 2 nodes and the cluster has 1",
+        ),
         (("--via", "lb"), "cluster 'sim' has no load balancer"),
         (("--swarm", "--as-stated"), "remove one of them"),
     ],

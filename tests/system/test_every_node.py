@@ -23,7 +23,9 @@ def kill_of_n3(folder, start_ms, stop_ms):
 def answers_of_n3(summary):
     """The times, in seconds, at which it answered."""
     events = map(json.loads, (Path(summary["run_dir"]) / "history.jsonl").read_text().splitlines())
-    return [event["time_ns"] / 1e9 for event in events if (event.get("type"), event.get("node")) == ("ok", "n3")]
+    return [
+        event["time_ns"] / 1e9 for event in events if (event.get("type"), event.get("node")) == ("ok", "n3")
+    ]
 
 
 def test_clients_return_to_a_restarted_node(tmp_path):
@@ -44,6 +46,8 @@ def test_the_final_reads_find_a_node_that_no_client_asked_after_its_restart(tmp_
 @pytest.mark.parametrize(("forgets", "code"), [("true", 1), ("false", 0)])
 def test_default_faults_tell_the_two_apart(tmp_path, monkeypatch, forgets, code):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    found, _, said, _ = run(tmp_path, "--cluster", "local", "--system-option", f"forgets={forgets}", system=STORE)
+    found, _, said, _ = run(
+        tmp_path, "--cluster", "local", "--system-option", f"forgets={forgets}", system=STORE
+    )
     assert found == code, said
     assert "so it is tested as a system without failover" in said

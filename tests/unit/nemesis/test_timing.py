@@ -18,7 +18,12 @@ SLOW = Timing(failover_ms=10_000, restart_ms=8_000)
 def plan(kinds, duration_ms, seed, timing=SLOW):
     interval_ms = timing.slot_ms * len(kinds)
     return draw(
-        kinds, NODES, duration_ms, lambda name: Random(f"{seed}/{name}"), interval_ms=interval_ms, timing=timing
+        kinds,
+        NODES,
+        duration_ms,
+        lambda name: Random(f"{seed}/{name}"),
+        interval_ms=interval_ms,
+        timing=timing,
     )
 
 

@@ -19,7 +19,7 @@ from splitbrain.nemesis.linux.network import NetworkError
 
 @pytest.fixture(autouse=True)
 def _nothing_remembered(monkeypatch):
-    monkeypatch.setattr(remembered, "recall", lambda _, attempt: attempt())
+    monkeypatch.setattr(remembered, "recall", lambda _, attempt, _kind: attempt())
 
 
 def planned(*faults):

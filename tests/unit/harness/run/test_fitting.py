@@ -61,7 +61,9 @@ def of(tmp_path, monkeypatch):
     """Makes the configuration for a class of the adapter."""
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     (tmp_path / "db.py").write_text(ADAPTER.format(fallback=program(tmp_path / "fallback").parent))
-    return lambda name, **others: Config(**{"system": f"{tmp_path}/db.py:{name}", "cluster": "local", **others})
+    return lambda name, **others: Config(
+        **{"system": f"{tmp_path}/db.py:{name}", "cluster": "local", **others}
+    )
 
 
 def test_pauses_timeouts_and_the_length_follow_the_adapters_times_and_are_stored_in_the_plan(of):
@@ -86,7 +88,10 @@ def test_times_are_measured_once_and_again_when_the_server_changes(of, tmp_path,
     monkeypatch.setattr(clusters, "check", lambda _plan: None)
     monkeypatch.setattr(calibration, "measure", lambda *_: measurements.append(1) or Timing(2_700, 900))
     configs = [fitted(of("Measured"), (), log=lambda _: None) for _ in range(2)]
-    assert ([(config.failover_s, config.restart_s) for config in configs], measurements) == ([(3, 1)] * 2, [1])
+    assert ([(config.failover_s, config.restart_s) for config in configs], measurements) == (
+        [(3, 1)] * 2,
+        [1],
+    )
     fitted(of("Measured", binaries=str(program(tmp_path / "new").parent)), (), log=lambda _: None)
     fitted(of("Measured", faults=()), (), log=lambda _: None)
     assert measurements == [1, 1]
@@ -118,7 +123,10 @@ def test_default_faults_that_cannot_apply_are_left_out_with_a_note(of):
         ({"faults": ("kill",), "nodes": 3}, "cannot be tested with the fault 'kill'"),
         ({"nodes": 5}, "runs on exactly 3; give --nodes 3"),
         ({"nodes": 3, "binaries": "/nowhere"}, "/nowhere, which has no program db-server"),
-        ({"nodes": 3, "cluster": "docker"}, "needs the program db-server, .* give --binaries DIR or --image NAME"),
+        (
+            {"nodes": 3, "cluster": "docker"},
+            "needs the program db-server, .* give --binaries DIR or --image NAME",
+        ),
     ],
 )
 def test_what_cannot_run_is_rejected_up_front(of, settings, message):
@@ -154,7 +162,10 @@ def test_a_binary_is_read_once(of):
 def test_system_options_set_attributes_of_the_adapter(of):
     assert system_of(of("Slow", system_options={"level": "weak"})).system.level == "weak"
     assert system_of(of("Slow")).system.level == "strong"
-    for options, message in (({"levl": 1}, "did you mean 'level'"), ({"replicas": "x"}, "give a whole number")):
+    for options, message in (
+        ({"levl": 1}, "did you mean 'level'"),
+        ({"replicas": "x"}, "give a whole number"),
+    ):
         with pytest.raises(ConfigError, match=message):
             system_of(of("Slow", system_options=options))
 
@@ -175,7 +186,9 @@ def test_a_suite_lists_versions_and_its_runs_are_long_enough_and_vary_the_load(o
     configs = [config_of(replace(task, seed=seed)) for seed in range(5)]
     assert {config.time_limit_s for config in configs} == {270}
     assert len({(config.keys, config.ops_per_key) for config in configs}) == 5
-    assert new.applied_to(plans.draw(replace(old.config, rate_hz=1.0), 0)).config.binaries == new.config.binaries
+    assert (
+        new.applied_to(plans.draw(replace(old.config, rate_hz=1.0), 0)).config.binaries == new.config.binaries
+    )
     assert of("Slow").system == new.config.system
 
 

@@ -66,7 +66,9 @@ def test_no_two_lines_have_one_time():
 
 def saturated(**flags):
     """Run more operations than the cluster serves; return the plan and its run."""
-    config = Config(nodes=3, time_limit_s=1.0, rate_hz=3000.0, keys=2, ops_per_key=10, faults=(), concurrency=4)
+    config = Config(
+        nodes=3, time_limit_s=1.0, rate_hz=3000.0, keys=2, ops_per_key=10, faults=(), concurrency=4
+    )
     plan = replace(plans.draw(config, seed=1), **flags)
     run = run_in_memory(plan)
     assert run.record.skipped > 500

@@ -366,6 +366,8 @@ def test_with_via_own_a_client_knows_only_its_node():
             return {"type": "ok"}
 
     for keeps_home in (True, False):
-        client = ExternalClient(Transport(), ("n1", "n2", "n3"), "n2", "c1", ClientOptions(keeps_home=keeps_home))
+        client = ExternalClient(
+            Transport(), ("n1", "n2", "n3"), "n2", "c1", ClientOptions(keeps_home=keeps_home)
+        )
         asyncio.run(client.invoke("read", "k", None))
     assert [request[2] for request in opened if request[0] == "open"] == [("n2",), ("n2", "n3", "n1")]

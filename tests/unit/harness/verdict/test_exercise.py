@@ -19,9 +19,26 @@ from splitbrain.harness.verdict.exercise import Exercise
 
 #: Followers wait for 4 s, so that no partition of this run makes them elect another leader.
 PATIENT = {"election_timeout_ms_min": 4_000, "election_timeout_ms_max": 4_100}
-LOAD = {"nodes": 3, "rate_hz": 10.0, "time_limit_s": 20.0, "faults": ("partition-leader",), "fault_interval_s": 2.0}
+LOAD = {
+    "nodes": 3,
+    "rate_hz": 10.0,
+    "time_limit_s": 20.0,
+    "faults": ("partition-leader",),
+    "fault_interval_s": 2.0,
+}
 FLAGS = [
-    *("--nodes", "3", "--rate", "10", "--time-limit", "20", "--fault", "partition-leader", "--fault-interval", "2"),
+    *(
+        "--nodes",
+        "3",
+        "--rate",
+        "10",
+        "--time-limit",
+        "20",
+        "--fault",
+        "partition-leader",
+        "--fault-interval",
+        "2",
+    ),
     *(word for name, value in PATIENT.items() for word in ("--system-option", f"{name}={value}")),
 ]
 MISSED = "and no other node ever took over, so no failover was tested"
@@ -58,9 +75,13 @@ def test_a_sweep_without_any_failover_is_unknown_although_each_seed_passes(capsy
 
 
 def test_so_is_a_nightly_run(tmp_path, capsys):
-    settings = "\n".join(f"{name} = {json.dumps(value)}" for name, value in (LOAD | {"workload": "set"}).items())
+    settings = "\n".join(
+        f"{name} = {json.dumps(value)}" for name, value in (LOAD | {"workload": "set"}).items()
+    )
     options = "\n".join(f"{name} = {value}" for name, value in PATIENT.items())
-    suite = f"runs = 8\n[suites.slow]\n{settings}\nliveness = false\n[suites.slow.system_options]\n{options}\n"
+    suite = (
+        f"runs = 8\n[suites.slow]\n{settings}\nliveness = false\n[suites.slow.system_options]\n{options}\n"
+    )
     (tmp_path / "splitbrain.toml").write_text(suite)
     assert cli.main(["nightly", "--seed", "1", "--jobs", "1"]) == 2
     assert MISSED in capsys.readouterr().out
