@@ -156,13 +156,13 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
         "queue": CheckerEntry(
             "only enqueued elements are dequeued, in order",
             check_queue,
-            {"fifo": False},
+            {"fifo": False, "redelivery": False},
             ("enqueue", "dequeue", "drain"),
         ),
         "total-queue": CheckerEntry(
             "each enqueued element is dequeued exactly once",
             check_total_queue,
-            {},
+            {"redelivery": False},
             ("enqueue", "dequeue", "drain"),
         ),
         "log": CheckerEntry(

@@ -20,9 +20,11 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v7
         with: { python-version: "3.11" }
+      - uses: mamba-org/setup-micromamba@v2
       - run: |
           sudo apt-get update
-          sudo apt-get install -y etcd-server haproxy postgresql redis-server
-          make .venv/.dev
+          sudo apt-get install -y etcd-server galera-4 haproxy lsof mariadb-server nats-server postgresql rabbitmq-server \
+            redis-server rsync zookeeper
+          PATH="$HOME/micromamba-bin:$PATH" .ci/prepare servers consul
           .venv/bin/splitbrain images build
       - run: sudo env "PATH=$PATH" CI=true make test-long # the tests of real clusters need root

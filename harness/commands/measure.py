@@ -38,6 +38,7 @@ from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.cluster import summarize
+from splitbrain.harness.subjects.fitting import changed_settings, fitted
 from splitbrain.harness.systems.contract import OPERATIONS
 from splitbrain.harness.systems.external import ExternalDriver
 
@@ -108,6 +109,7 @@ def measure(
         config = msgspec.structs.replace(base, workload=workload, system=bug)
         if not is_served(config):
             return Cell(workload, bug, None, 0, of_system=True)
+        config = fitted(config, changed_settings(config), say)
     else:
         config = msgspec.structs.replace(base, workload=workload, bug=None if bug == NONE else bug)
     own = {"linearizable", *(short(call.name) for call in _calls(config))}

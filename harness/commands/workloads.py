@@ -19,6 +19,7 @@ from splitbrain.harness.commands.measure import BUGS, is_served, table
 from splitbrain.harness.config import Config, load, located
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import ConfigError, unknown_name
+from splitbrain.harness.subjects.fitting import adapted, changed_settings
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.base import Workload, defaults_of
 
@@ -156,7 +157,8 @@ def _measure_systems(args: argparse.Namespace, names: list[str]) -> int:
         )
     for column, mine in served.items():
         for workload in mine[:1]:
-            clusters.check(plans.draw(msgspec.structs.replace(config, system=column, workload=workload), 0))
+            own = msgspec.structs.replace(config, system=column, workload=workload)
+            clusters.check(plans.draw(adapted(own, changed_settings(own), lambda _note: None), 0))
     _say(
         f"{len(names)} workloads on {len(columns)} systems: up to {args.seeds} runs of {config.time_limit_s:g} s each"
     )

@@ -66,6 +66,7 @@ CHECKS = {
     "harness": "Run completion",
     "faults": "Effect of the faults",
     "availability": "Availability",
+    "exercised": "Failover after faults on the leader",
     "liveness": "Liveness after healing",
 }
 HINT = (

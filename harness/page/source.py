@@ -172,6 +172,14 @@ class Source:
         if there := found.get("availability"):
             yield "availability", f"{there['share_ok']:.1%}"
             yield "longest outage", f"{there['longest_outage_s']:.2f} s"
+        exercised = found.get("checks", {}).get("exercised", {})
+        if "leader_changes" in exercised:
+            yield "leader changes", f"{exercised['leader_changes']:,}"
+        if pairs := exercised.get("concurrent_pairs"):
+            yield "restarts", f"{exercised.get('restarts', 0):,}"
+            yield "concurrent pairs on one key", f"{exercised.get('contending_pairs', 0) / pairs:.0%}"
+        if version := found.get("facts", {}).get("server_version"):
+            yield "server version", version
 
 
 def _cause(check: Mapping[str, Any]) -> list[str]:

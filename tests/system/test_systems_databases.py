@@ -1,7 +1,6 @@
-"""PostgreSQL and Redis as they are: what holds for 20 s of faults, and the anomalies that their manuals tell of."""
+"""Real databases: what holds under faults, and the anomalies that their manuals document."""
 
 import json
-import shutil
 from pathlib import Path
 
 import pytest
@@ -13,6 +12,14 @@ from tests.system.test_systems_etcd import left_by, run
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 
 LOAD = ("--cluster", "local", "--op-timeout", "2000")
+SERVERS = Path(__file__).parents[2] / "build" / "servers"
+FROM_CONDA = {
+    "consul": "consul",
+    "mongodb": "mongodb",
+    "mysql": "mysql-server",
+    "nomad": "nomad",
+    "openbao": "vault",
+}
 
 
 def results(summary):
@@ -22,14 +29,22 @@ def results(summary):
 def judged(tmp_path, system, *options):
     """What one run gave, of which nothing is left; skipped where the server is missing."""
     found = by_name(system)
-    for program in found.commands(("n1", "n2")):
-        if shutil.which(program, path=found.system.environment.get("PATH")) is None:
-            pytest.skip(f"no {program}; on Debian: apt-get install {' '.join(found.system.packages)}")
+    nodes = [f"n{number + 1}" for number in range(found.service.node_count or 3)]
+    if server := FROM_CONDA.get(system.partition(":")[0]):
+        if not (SERVERS / server / "bin").is_dir():
+            pytest.skip(f"no {server}; install it with: .ci/prepare servers {server}")
+        options += ("--binaries", str(SERVERS / server / "bin"))
+    else:
+        for program in found.commands(nodes):
+            if found.which(program, nodes) is None:
+                pytest.skip(f"no {program}; on Debian: apt-get install {' '.join(found.system.packages)}")
     try:
         Netns(("n1",)).close()
     except NetnsError as error:
         pytest.skip(str(error))
-    code, summary, said, pid = run(tmp_path / "store", *LOAD, *options, system=system)
+    code, summary, said, pid = run(
+        tmp_path / "store", *LOAD, "--nodes", str(len(nodes)), *options, system=system
+    )
     assert code in (0, 1, 2), said
     assert left_by(pid) == []
     return summary
@@ -37,7 +52,18 @@ def judged(tmp_path, system, *options):
 
 def test_postgresql_with_standbys_is_strictly_serializable(tmp_path, until_all_was_seen):
     def once():
-        load = ("--workload", "append", "--time-limit", "20", "--rate", "50", "--fault-interval", "6")
+        load = (
+            "--workload",
+            "append",
+            "--time-limit",
+            "20",
+            "--rate",
+            "50",
+            "--fault-interval",
+            "6",
+            "--restart",
+            "2",
+        )
         summary = judged(tmp_path, "postgresql", *load)
         assert summary["valid"] is not False, results(summary)
         return summary
@@ -95,9 +121,60 @@ def test_clients_of_cockroachdb_on_postgresql(tmp_path):
         "from splitbrain.harness.systems.adapters.cockroachdb import CockroachDB\n"
         "from splitbrain.harness.systems.adapters.postgresql import PostgreSQL\n"
         "class StandIn(PostgreSQL):\n"
-        "    role, refusals = 'postgres', CockroachDB.refusals\n"
+        "    role, database, refusals = 'postgres', 'postgres', CockroachDB.refusals\n"
         "    form, leads, connect = CockroachDB.form, CockroachDB.leads, CockroachDB.connect\n"
     )
     load = ("--workload", "append", "--time-limit", "3", "--rate", "50", "--fault", "none", "--nodes", "1")
     summary = judged(tmp_path, f"{file}:StandIn", *load)
     assert (summary["valid"], summary["ok"] > 50) == (True, True), results(summary)
+
+
+@pytest.mark.parametrize(
+    ("system", "workload"),
+    [("mongodb", "register"), ("mysql", "append"), ("nomad", "register"), ("openbao:Vault", "register")],
+)
+def test_the_real_server_answers_as_the_contract_says(tmp_path, system, workload):
+    load = ("--workload", workload, "--time-limit", "2", "--recovery", "0", "--fault", "none")
+    summary = judged(tmp_path, system, *load)
+    assert (summary["valid"], summary["ok"] > 30) == (True, True), results(summary)["checks"]
+    assert results(summary)["facts"]["server_version"][0].isdigit()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("system", "workload"),
+    [
+        ("consul", "lease"),
+        ("galera", "register"),
+        ("mongodb", "append"),
+        ("mongodb:Sharded", "append"),
+        ("nats", "log"),
+        ("nomad", "register"),
+        ("openbao:Vault", "set"),
+        ("rabbitmq", "total-queue"),
+        ("zookeeper", "lease"),
+    ],
+)
+def test_a_correct_system_is_not_blamed_under_faults_that_outlast_its_failover(tmp_path, system, workload):
+    found = results(judged(tmp_path, system, "--workload", workload))
+    assert found["valid"] is True, found["checks"]
+    assert found["availability"]["share_out_in_all"] < 0.5
+
+
+@pytest.mark.long
+def test_mongodb_rolls_back_writes_of_one_copy(tmp_path, until_all_was_seen):
+    until_all_was_seen(
+        lambda: judged(tmp_path, "mongodb:OneCopy", "--workload", "set", "--fault", "partition"),
+        lambda summary: {"lost writes": summary["signature"].startswith("set: lost")},
+        random="the seed, and MongoDB's election timeouts",
+    )
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("engine")
+@pytest.mark.parametrize("system", ["etcd", "postgresql", "redis"])
+def test_a_packaged_server_runs_in_containers(tmp_path, system):
+    code, _, said, _ = run(
+        tmp_path, "--cluster", "docker", "--time-limit", "2", "--fault", "none", system=system
+    )
+    assert (code, "server version: " in said) == (0, True), said

@@ -69,7 +69,7 @@ def all_keys(etcd: Gateway, revision: int = 0) -> tuple[int, dict[str, Any]]:
 class Coordination(Leases):
     """Leases and watches. Each client asks for all changes since the last one that it has seen."""
 
-    lock_hold_ms = 20  # the work under a lock, between its read and its write
+    lock_hold_ms = 100  # the work under a lock, between its read and its write
 
     def grant(self, etcd: Gateway, ttl_ms: int) -> Any:
         return etcd.call("lease/grant", TTL=-(-ttl_ms // 1000))["ID"]

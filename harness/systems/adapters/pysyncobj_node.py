@@ -7,7 +7,8 @@ import sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
-sys.path.append("/usr/lib/python3/dist-packages")  # Debian's package, in an image with another Python
+if __name__ == "__main__":
+    sys.path.append("/usr/lib/python3/dist-packages")  # Debian's package, in an image with another Python
 
 from pysyncobj import SyncObj, SyncObjConf, SyncObjConsumer, replicated
 

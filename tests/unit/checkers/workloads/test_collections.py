@@ -323,7 +323,7 @@ def test_forks_between_groups_that_overlap_are_not_passed_over():
 @pytest.mark.parametrize(("read_at_n2", "valid"), [([1], "valid"), ([1, 2], "valid"), ([], "invalid")])
 def test_set_checks_the_last_read_of_every_node(read_at_n2, valid):
     reads = (2, 40, 50, "read", None, "ok", read_at_n2), (3, 60, 70, "read", None, "ok", [1])
-    ops = [replace(op, node=f"n{op.process}") for op in history(*ADDED, *reads).ops]
+    ops = [replace(op, node=f"n{op.process}") for op in history(*ADDED, *reads)]
     assert run_checker(CheckerCall("set"), History.of(ops)).valid == valid
 
 

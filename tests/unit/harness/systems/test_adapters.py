@@ -10,6 +10,8 @@ from splitbrain.harness.commands.measure import Cell, is_served, measure
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems import adapters, by_name
+from splitbrain.harness.systems.adapters.http import BadStatus, Http
+from splitbrain.harness.systems.contract import Aborted, Node
 
 HIDDEN = """
 import splitbrain
@@ -100,3 +102,62 @@ def test_a_table_takes_workloads_of_a_users_own(tmp_path):
         False,
         False,
     ]
+
+
+class Answering(Http):
+    """A server that answers every request with one error."""
+
+    def __init__(self, status, body):
+        self.error = BadStatus(status, body)
+
+    def ask(self, *_request):
+        raise self.error
+
+
+@pytest.mark.parametrize(
+    ("name", "absent", "other"),
+    [
+        ("openbao", b'{"errors":[]}\n', b'{"errors":["no handler for route"]}'),
+        ("nomad:LeaderReads", b"variable not found", b"404 page not found"),
+        ("consul", b"", b"Invalid URL path"),
+    ],
+)
+def test_only_the_404_of_a_missing_key_reads_as_absent(name, absent, other):
+    system = adapters.system_at(name)
+    assert system.read(Answering(404, absent), "k") is None
+    with pytest.raises(BadStatus):
+        system.read(Answering(404, other), "k")
+
+
+@pytest.mark.parametrize(("linearizable_read", "is_mismatch"), [(2, True), (1, False)])
+def test_a_mongodb_cas_that_matches_nothing_is_a_mismatch_only_if_a_read_confirms_it(
+    linearizable_read, is_mismatch
+):
+    system = adapters.system_at("mongodb")
+    system._update_if = lambda *_: False
+    system.read = lambda *_: linearizable_read
+    if is_mismatch:
+        assert system.cas(None, "k", 1, 3) is False
+    else:
+        with pytest.raises(Aborted):
+            system.cas(None, "k", 1, 3)
+
+
+def test_a_pysyncobj_snapshot_holds_the_values():
+    registers = importlib.import_module(f"{adapters.__name__}.pysyncobj_node").Registers()
+    registers.values["k"] = 1
+    assert registers._serialize() == {"values": {"k": 1}}
+
+
+@pytest.mark.parametrize(
+    ("name", "setting"),
+    [
+        ("nomad", "disable_update_check = true"),
+        ("nomad", "env_aws,env_gce,env_azure"),
+        ("consul", '"disable_update_check": true'),
+        ("cockroachdb", "COCKROACH_SKIP_ENABLING_DIAGNOSTIC_REPORTING"),
+    ],
+)
+def test_no_server_calls_home(name, setting):
+    order = by_name(name).service.order(Node("n1", "10.0.0.1", "/data", {"n1": "10.0.0.1"}))
+    assert setting in " ".join([*order.files.values(), *order.environment])
