@@ -13,6 +13,8 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters.real import RealCluster
 from splitbrain.harness.components import Components
@@ -38,19 +40,32 @@ def measure(plan: Plan, components: Components, adapter: System) -> Timing:
     Raises:
         SetupError: the cluster does not start. Its logs are kept, and the message names them.
     """
+    failover_s, restart_s = _on_new_cluster(plan, components, adapter)
+    if failover_s is None:  # it did not survive the restart
+        config = replace(plan.config, restart_s=restart_s)
+        failover_s, _ = _on_new_cluster(replace(plan, config=config), components, adapter)
+    if failover_s is None:
+        raise SetupError(
+            f"the failover time of {adapter.name} cannot be measured: it stopped answering without a fault; give "
+            "--failover and --restart"
+        )
+    return Timing(1000 * failover_s, 1000 * restart_s)
+
+
+def _on_new_cluster(plan: Plan, components: Components, adapter: System) -> tuple[float | None, float]:
     run_dir = store.create(Path(plan.config.store), plan)
     cluster = clusters.make_cluster(plan, components.system, run_dir)
     assert isinstance(cluster, RealCluster), "an adapter runs only on real nodes"
     try:
         with store.under_way(run_dir), interruptible(cluster.interrupt):
-            timing = cluster.run(_Calibration(plan, components, adapter, cluster).main)
+            times = cluster.run(_Calibration(plan, components, adapter, cluster).main)
     except CutShort as error:
         raise SetupError(f"{error}; see the logs in {run_dir / 'nodes'}") from None
     except Interrupted:
         store.discard(run_dir)
         raise
     store.discard(run_dir)
-    return timing
+    return times
 
 
 class _Calibration:
@@ -63,25 +78,28 @@ class _Calibration:
         self._clients = itertools.count()
         self._uses_clients = bool(plan.ops)
 
-    async def main(self) -> Timing:
+    async def main(self) -> tuple[float | None, float]:
+        """Return the failover time, None if the system did not survive its restart, and the restart time."""
         config, cluster = self._plan.config, self._cluster
         failover_s, restart_s = config.failover_s, config.restart_s
         await cluster.open()
         try:
             self._uses_clients = await self._served_within(cluster.nodes, FIRST_ANSWER_S) is not None
+            if restart_s is None:  # first: a node that is still rejoining after a failover restarts more slowly
+                restart_s = await self._restart_s()
             if failover_s is None:
                 failover_s = await self._failover_s()
-            if restart_s is None:
-                restart_s = await self._restart_s()
         finally:
             await cluster.close()
-        return Timing(1000 * failover_s, 1000 * restart_s)
+        return failover_s, restart_s
 
-    async def _failover_s(self) -> float:
+    async def _failover_s(self) -> float | None:
+        """Return None if the cluster is not healthy to begin with."""
         cluster = self._cluster
+        await cluster.recover()
         leader = await cluster.leader()
-        if leader is None or len(cluster.nodes) == 1:
-            return 0.0
+        if leader is None or await self._served_within(cluster.nodes, FIRST_ANSWER_S) is None:
+            return None
         await cluster.pause(leader)
         try:
             others = [node for node in cluster.nodes if node != leader]
@@ -94,7 +112,6 @@ class _Calibration:
         cluster = self._cluster
         if "kill" in self._adapter.unfelt:
             return 0.0
-        await cluster.recover()
         await asyncio.gather(*map(cluster.kill, cluster.nodes))
         await asyncio.gather(*map(cluster.start, cluster.nodes))
         return await self._served_within(cluster.nodes, self._adapter.ready_timeout_s) or 0.0
