@@ -85,7 +85,9 @@ class _Calibration:
         await cluster.open()
         try:
             self._uses_clients = await self._served_within(cluster.nodes, FIRST_ANSWER_S) is not None
-            if restart_s is None:  # first: a node that is still rejoining after a failover restarts more slowly
+            if (
+                restart_s is None
+            ):  # first: a node that is still rejoining after a failover restarts more slowly
                 restart_s = await self._restart_s()
             if failover_s is None:
                 failover_s = await self._failover_s()

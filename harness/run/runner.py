@@ -59,6 +59,7 @@ FINAL_NEVER_S = 3.0  # where no such operation succeeded in the whole run
 FINAL_PAUSE_S = 0.1  # between attempts there, at first
 FINAL_PAUSE_MAX_S = 2.0
 NODE_READS_MAX = 500  # final reads on each node; of more keys, every n-th is read
+NODE_READS_S_MAX = 10.0
 NODE_FAILURES_MAX = 3
 SILENT_MIN = 3
 NO_ANSWERS = ("refused", "timeout")  # of operations that failed: nobody took them
@@ -404,10 +405,10 @@ class _Worker:
         self._nodes, self._home = self._runner.plan.nodes, node
         self._options = msgspec.structs.replace(self._options, keeps_home=True, follows_leader=False)
         await self._retire()
-        failures = 0
+        failures, until_ns = 0, self._runner.cluster.now_ns() + NODE_READS_S_MAX * 1e9
         for op in ops:
             failures = 0 if await self._perform(op) == "ok" else failures + 1
-            if failures >= NODE_FAILURES_MAX:
+            if failures >= NODE_FAILURES_MAX or self._runner.cluster.now_ns() > until_ns:
                 return
 
     async def _read_finally(self, op: PlannedOp) -> str:

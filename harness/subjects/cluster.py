@@ -19,7 +19,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.errors import JSON_VALID, DisagreementError, InternalError, SetupError, Valid
 from splitbrain.harness.interrupts import UNINTERRUPTED
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.load import varied_load
+from splitbrain.harness.plan.profiles import profiled
 from splitbrain.harness.plan.search import varied
 from splitbrain.harness.plan.swarm import swarmed
 from splitbrain.harness.record import store
@@ -96,7 +96,7 @@ def config_of(task: Task) -> Config:
     """Return the configuration of a task's seed, with the settings that the seed draws."""
     config = for_campaign(task.config)
     if task.stated is not None and config.cluster != "sim":
-        return varied_load(config, task.seed, task.stated)
+        return profiled(config, task.seed, task.stated)
     if task.stated is not None:
         return varied(config, task.seed, task.stated)
     return swarmed(config, task.seed) if task.swarm else config

@@ -185,6 +185,7 @@ def test_a_suite_lists_versions_and_its_runs_are_long_enough_and_vary_the_load(o
     task = schedule.task_of(replace(new, config=fitted(new.config, new.stated)), is_long=False)
     configs = [config_of(replace(task, seed=seed)) for seed in range(5)]
     assert {config.time_limit_s for config in configs} == {270}
+    assert len({config.faults for config in configs}) == 4
     assert len({(config.keys, config.ops_per_key) for config in configs}) == 5
     assert (
         new.applied_to(plans.draw(replace(old.config, rate_hz=1.0), 0)).config.binaries == new.config.binaries

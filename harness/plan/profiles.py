@@ -1,0 +1,78 @@
+"""The profiles of load and faults that the seeds of a sweep or nightly run on a real cluster take in turn.
+
+At the default rate a real database finishes most operations before the next one starts, so a bug that needs two of
+them on one key stays hidden. Each load profile provokes another kind of conflict. And a run on a slow system has
+time for only two faults of each kind, so most seeds concentrate on one or two kinds. Settings that the user set stay.
+
+>>> from splitbrain.harness.config import Config
+>>> config = Config(cluster="local", workload="append")
+>>> len({(one.keys, one.key_skew, one.ops_per_key) for one in (profiled(config, n, ()) for n in range(5))})
+5
+>>> {profiled(config, seed, ["rate_hz"]).rate_hz for seed in range(5)}
+{100.0}
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from splitbrain.harness import workloads
+from splitbrain.harness.config import Config
+from splitbrain.harness.seeds import Streams, pick
+from splitbrain.nemesis.plan.kinds import kind
+from splitbrain.nemesis.plan.timing import is_disruptive
+
+SATURATING_HZ = 1_500.0
+OPERATIONS_MAX = 100_000  # of a saturated run: its history must still be checked in seconds
+TXN_LENGTHS = (4, 4, 2, 8)
+
+#: Settings of `Config`. A rate stands for "more than the system can serve".
+LOADS: Mapping[str, Mapping[str, Any]] = {
+    "fresh keys, saturated": {"keys": 3, "ops_per_key": 8, "rate_hz": SATURATING_HZ},
+    "steady": {},
+    "skewed keys, saturated": {"keys": 10, "key_skew": 2.0, "ops_per_key": 32, "rate_hz": SATURATING_HZ},
+    "hot key": {"keys": 2, "key_skew": 4.0, "rate_hz": 300.0},
+    "many long-lived keys": {"keys": 50},
+}
+#: Subsets of the default faults, after all of them. Their number is coprime to that of the load profiles.
+FAULT_MIXES = (("kill",), ("pause", "latency"), ("partition", "kill"))
+MIX_INTENSITY = 1.5
+
+
+def profiled(config: Config, seed: int, stated: Collection[str]) -> Config:
+    """Return the configuration with the load and the faults of this seed."""
+    if config.scenario is not None:
+        return config
+    return _with_faults(_with_load(config, seed, stated), seed, stated)
+
+
+def _with_faults(config: Config, seed: int, stated: Collection[str]) -> Config:
+    """Give the time of the kinds that are left out to the others. Only a plan with a `Timing` is short of time."""
+    is_fixed = config.require_effect or not {"faults", "fault_interval_s", "fault_intensity"}.isdisjoint(
+        stated
+    )
+    mix = (config.faults, *FAULT_MIXES)[seed % (len(FAULT_MIXES) + 1)]
+    if is_fixed or config.restart_s is None or not set(mix) < set(config.faults):
+        return config
+    kept, total = (sum(is_disruptive(kind(name)) for name in kinds) for kinds in (mix, config.faults))
+    return replace(config, faults=mix, fault_intensity=MIX_INTENSITY * total / kept)
+
+
+def _with_load(config: Config, seed: int, stated: Collection[str]) -> Config:
+    if not workloads.has_interchangeable_clients(config):
+        return config
+    drawn = dict(list(LOADS.values())[seed % len(LOADS)])
+    if "rate_hz" in drawn:
+        drawn["rate_hz"] = max(config.rate_hz, min(drawn["rate_hz"], OPERATIONS_MAX // config.time_limit_s))
+        if config.workload == "register":  # with many timeouts, repeated values could explain any read
+            drawn["unique_values"] = True
+    config = replace(config, **{name: value for name, value in drawn.items() if name not in stated})
+    options = workloads.by_name(config.workload).options
+    if "txn_length" in options and "txn_length" not in config.workload_options:
+        length = pick(Streams(seed).stream("search/txn_length"), TXN_LENGTHS)
+        if length != options["txn_length"].default:
+            config = replace(config, workload_options=config.workload_options | {"txn_length": length})
+    return config
