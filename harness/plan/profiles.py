@@ -37,8 +37,17 @@ LOADS: Mapping[str, Mapping[str, Any]] = {
     "hot key": {"keys": 2, "key_skew": 4.0, "rate_hz": 300.0},
     "many long-lived keys": {"keys": 50},
 }
-#: Subsets of the default faults, after all of them. Their number is coprime to that of the load profiles.
-FAULT_MIXES = (("kill",), ("pause", "latency"), ("partition", "kill"))
+#: An isolation anomaly needs transactions that overlap, and many need the first insert of a key.
+TRANSACTION_LOADS: Mapping[str, Mapping[str, Any]] = {
+    "fresh keys": LOADS["fresh keys, saturated"],
+    "fresh, skewed keys": {"keys": 6, "key_skew": 2.0, "ops_per_key": 6, "rate_hz": SATURATING_HZ},
+    "skewed keys": LOADS["skewed keys, saturated"],
+    "fresh, hot keys": {"keys": 2, "ops_per_key": 6, "rate_hz": SATURATING_HZ},
+    "steady": {},
+}
+#: Seeds take these after the default faults; with those, their number is coprime to that of the loads. A restart of
+#: all nodes during a partition shows what they had stored: no running node can remind the others.
+FAULT_MIXES = (("partition", "kill-all"), ("pause", "latency"), ("kill",))
 MIX_INTENSITY = 1.5
 
 
@@ -55,7 +64,8 @@ def _with_faults(config: Config, seed: int, stated: Collection[str]) -> Config:
         stated
     )
     mix = (config.faults, *FAULT_MIXES)[seed % (len(FAULT_MIXES) + 1)]
-    if is_fixed or config.restart_s is None or not set(mix) < set(config.faults):
+    families = {name.partition("-")[0] for name in mix}
+    if is_fixed or config.restart_s is None or not families < set(config.faults):
         return config
     kept, total = (sum(is_disruptive(kind(name)) for name in kinds) for kinds in (mix, config.faults))
     return replace(config, faults=mix, fault_intensity=MIX_INTENSITY * total / kept)
@@ -64,13 +74,14 @@ def _with_faults(config: Config, seed: int, stated: Collection[str]) -> Config:
 def _with_load(config: Config, seed: int, stated: Collection[str]) -> Config:
     if not workloads.has_interchangeable_clients(config):
         return config
-    drawn = dict(list(LOADS.values())[seed % len(LOADS)])
+    options = workloads.by_name(config.workload).options
+    loads = TRANSACTION_LOADS if "txn_length" in options else LOADS
+    drawn = dict(list(loads.values())[seed % len(loads)])
     if "rate_hz" in drawn:
         drawn["rate_hz"] = max(config.rate_hz, min(drawn["rate_hz"], OPERATIONS_MAX // config.time_limit_s))
         if config.workload == "register":  # with many timeouts, repeated values could explain any read
             drawn["unique_values"] = True
     config = replace(config, **{name: value for name, value in drawn.items() if name not in stated})
-    options = workloads.by_name(config.workload).options
     if "txn_length" in options and "txn_length" not in config.workload_options:
         length = pick(Streams(seed).stream("search/txn_length"), TXN_LENGTHS)
         if length != options["txn_length"].default:

@@ -192,7 +192,12 @@ def check_exercise(
     figures = exercise.measure(ops, config, record, available)
     gap = figures.gap()
     valid: Valid = "unknown" if gap and config.require_effect is not False else "valid"
-    return Check(exercise.CHECK, valid, (gap,) if gap else (), msgspec.to_builtins(figures))
+    lines = (gap,) if gap else ()
+    if config.failover_s == 0 and figures.leader_changes:
+        lines = (
+            "the leader changed, but the faults were drawn for a system without failover; give --failover",
+        )
+    return Check(exercise.CHECK, valid, lines, msgspec.to_builtins(figures))
 
 
 def check_effect(spans: Sequence[Span], config: Config, record: RunRecord) -> Check:

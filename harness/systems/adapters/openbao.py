@@ -6,11 +6,10 @@ from typing import Any
 
 from splitbrain.harness.systems.adapters.bao_node import settings, unsealed
 from splitbrain.harness.systems.adapters.guarded import OneKey
-from splitbrain.harness.systems.adapters.http import BadStatus, Http, OverHttp
-from splitbrain.harness.systems.contract import Node, System
+from splitbrain.harness.systems.adapters.http import Http, OverHttp
+from splitbrain.harness.systems.contract import Node, Refused, System
 
-REDIRECT = 307
-NOT_ROUTED = (b"is sealed", b"active cluster node not found", b"no handler for route")
+READY = "ready"  # a key that is written when the cluster has formed
 
 
 class OpenBao(OverHttp, OneKey, System):
@@ -44,7 +43,18 @@ class OpenBao(OverHttp, OneKey, System):
         self.leads(node)
         if "kv/" not in bao.ask("GET", "/v1/sys/mounts", None, self._headers):
             bao.ask("POST", "/v1/sys/mounts/kv", {"type": "kv", "options": {"version": "2"}}, self._headers)
-        self.write(bao, "ready", 1)  # a new engine rejects requests for a moment
+        self._wait_for_voters(bao, node)
+        self.write(bao, READY, 1)  # a new engine rejects requests for a moment
+
+    def _wait_for_voters(self, bao: Http, node: Node) -> None:
+        """Autopilot adds a node as a non-voter first; until it is promoted, the leader cannot be replaced."""
+        raft = "/v1/sys/storage/raft"
+        bao.ask("POST", f"{raft}/autopilot/configuration", {"server_stabilization_time": "1s"}, self._headers)
+        for name, address in node.nodes.items():
+            self.leads(node._replace(name=name, address=address))
+        servers = bao.ask("GET", f"{raft}/configuration", None, self._headers)["data"]["config"]["servers"]
+        if sum(server["voter"] for server in servers) < len(node.nodes):
+            raise Refused("not every node is a voter yet")
 
     def leads(self, node: Node) -> bool:
         return unsealed(Http(node.address, self.port, self.look_timeout_s), self._key)
@@ -54,12 +64,19 @@ class OpenBao(OverHttp, OneKey, System):
             Http(node.address, self.port, self.look_timeout_s).ask("GET", "/v1/sys/seal-status")["version"]
         )
 
-    def is_refusal(self, error: BaseException) -> bool:
-        """A standby redirects, and a node that is sealed or has no leader rejects a request unrouted."""
-        is_rejected = isinstance(error, BadStatus) and (
-            error.status == REDIRECT or any(words in error.body for words in NOT_ROUTED)
-        )
-        return is_rejected or super().is_refusal(error)
+    def connect(self, node: Node, timeout_s: float) -> Http:
+        """Connect only to a node that can reach the active one.
+
+        A standby answers with a redirect also when it has forwarded a request and lost the response. So that is no
+        refusal, and without this read every write during a failover would be indeterminate.
+        """
+        bao = Http(node.address, self.port, timeout_s)
+        try:
+            self.find(bao, READY)
+        except BaseException:
+            bao.close()
+            raise
+        return bao
 
     def find(self, bao: Http, key: str) -> tuple[Any, int]:
         said = bao.find(f"/v1/kv/data/{key}", self._headers, absent=b'{"errors":[]}')

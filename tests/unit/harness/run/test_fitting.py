@@ -98,7 +98,7 @@ def test_times_are_measured_once_and_again_when_the_server_changes(of, tmp_path,
 
 
 def test_the_printed_command_draws_the_same_plan(of):
-    task = Task(fitted(of("Slow", workload="append", rate_hz=2.0), ["rate_hz"]), 2, stated=("rate_hz",))
+    task = Task(fitted(of("Slow", workload="append", rate_hz=2.0), ["rate_hz"]), 1, stated=("rate_hz",))
     plan = plans.draw(config_of(task), task.seed)
     args = cli.parser(["run"]).parse_args(shlex.split(command_of(plan.config, plan.seed))[1:])
     again = single_run.draw(run.config_of(args), run.stated_by(args))

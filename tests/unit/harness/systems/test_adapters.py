@@ -161,3 +161,8 @@ def test_a_pysyncobj_snapshot_holds_the_values():
 def test_no_server_calls_home(name, setting):
     order = by_name(name).service.order(Node("n1", "10.0.0.1", "/data", {"n1": "10.0.0.1"}))
     assert setting in " ".join([*order.files.values(), *order.environment])
+
+
+def test_a_redirect_of_vault_is_no_refusal():
+    """A standby falls back to it after a forwarded request has failed, which may have taken effect."""
+    assert not adapters.system_at("openbao:Vault").is_refusal(BadStatus(307, b""))
