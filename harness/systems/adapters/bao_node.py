@@ -19,7 +19,7 @@ storage "raft" {{
   path = "raft"
   node_id = "{node.name}"
   performance_multiplier = 1
-  autopilot_reconcile_interval = "1s"
+  autopilot_reconcile_interval = "3s"
 {joins}}}
 listener "tcp" {{
   address = "{node.address}:8200"
