@@ -58,13 +58,17 @@ class Confirmation:
         >>> Confirmation(53, 53).line()
         'confirmed by the graph checker on 53 of 53 keys'
         >>> Confirmation(3, 2, "counterexample", counterexample=True, reason="its search reached the bound").line()
-        'confirmed by the graph checker on 2 of 3 invalid keys, including the counterexample; on the rest its search reached the bound'
+        'confirmed by the graph checker on 2 of 3 invalid keys; the counterexample is confirmed too; on the other keys its search reached the bound'
         """  # noqa: E501 - one line of output
         total = counted(self.keys, "key" if self.scope == "all" else "invalid key")
         if self.keys and not self.confirmed_keys:
             return f"not confirmed by the graph checker: on {total} {self.reason}"
-        example = {None: "", True: ", including the counterexample", False: ", but not the counterexample"}
-        rest = f"; on the rest {self.reason}" if self.reason else ""
+        example = {
+            None: "",
+            True: "; the counterexample is confirmed too",
+            False: "; the counterexample is not confirmed",
+        }
+        rest = f"; on the other keys {self.reason}" if self.reason else ""
         return f"confirmed by the graph checker on {self.confirmed_keys} of {total}{example[self.counterexample]}{rest}"
 
 

@@ -196,6 +196,9 @@ def _of_transactions(
         cause=None,
         unknown_keys=(),
         evidence=graph.evidence,
+        anomaly_names=tuple(
+            name for name in graph.anomalies if any(line.startswith(f"{name}: ") for line in graph.evidence)
+        ),
         at=graph.at,
         figure=graph.figure,
     )

@@ -82,8 +82,9 @@ def find_anomalies(
 
 
 def with_names(verdict: Verdict, anomalies: Sequence[Anomaly]) -> Verdict:
-    """Return the verdict with these anomalies in its headline."""
-    return replace(verdict, anomaly_names=tuple(dict.fromkeys(anomaly.name for anomaly in anomalies)))
+    """Return the verdict with these anomalies in its headline; without any, it keeps its own names."""
+    names = tuple(dict.fromkeys(anomaly.name for anomaly in anomalies))
+    return replace(verdict, anomaly_names=names or verdict.anomaly_names)
 
 
 def _severity(name: str) -> int:

@@ -269,7 +269,8 @@ class Check:
         if not uses_revisions(self.model) and not self.notes:
             where = "" if key is None else f"key {show(key, 40)}: "
             self.notes.append(
-                f"{where}the revisions contradict each other: {found.why}. The model {self.model.name} ignores them; "
+                f"{where}the revisions contradict each other: {found.why}. "
+                f"The model {self.model.name} ignores revisions; "
                 "--model revision-register checks them"
             )
         return uses_revisions(self.model)
@@ -503,7 +504,7 @@ class Check:
         if len(wider) > len(part) and failed_search(wider, self.model) is not None:
             part = wider
         told = values if any(operation.f == "read" for operation in part) else ()
-        return explain_part(part, self.model, name, len(operations), values=told)
+        return explain_part(part, self.model, name, len(operations), values=told, recorded=operations)
 
     def _misordered(self, key: Hashable, name: Hashable) -> Explanation:
         from splitbrain.checkers.linear.explain import explain_told  # noqa: PLC0415  (rule 2)

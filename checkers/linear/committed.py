@@ -191,8 +191,21 @@ def check_with_log(
         *_contradiction(narrower.lost, "completed as ok but are not in the committed log"),
         *_contradiction(narrower.denied, "completed as fail but are in the committed log"),
     )
+    if verdict.valid == "invalid" and isinstance(model, Register):
+        from splitbrain.checkers.linear import anomalies  # noqa: PLC0415 - only for invalid histories
+
+        keys = verdict.failing_keys[:_SHOWN] if verdict.keys > 1 else None
+        found = anomalies.find_anomalies(
+            narrower.history, model, configurations=anomalies.CONFIGURATIONS_MAX, keys=keys
+        )
+        verdict = anomalies.with_names(verdict, found)
+    mismatches = (
+        ("acknowledged request not in the log", narrower.lost),
+        ("failed write in the log", narrower.denied),
+    )
     return replace(
         verdict,
+        anomaly_names=(*(name for name, ops in mismatches if ops), *verdict.anomaly_names),
         valid="invalid" if contradictions else verdict.valid,
         checker=CHECKER,
         cause=None if contradictions else verdict.cause,
@@ -201,8 +214,8 @@ def check_with_log(
         notes=(
             *verdict.notes,
             (
-                f"by the committed log {narrower.left_out} operations of unknown outcome never happened, and "
-                f"{narrower.bounded} happened by the time at which their entry was committed"
+                f"the committed log shows that {narrower.left_out} operations of unknown outcome never happened, and "
+                f"that {narrower.bounded} happened by the time at which their entry was committed"
             ),
         ),
     )

@@ -31,8 +31,8 @@ Theory of operation
 ... ):
 ...     online.add(op)
 >>> print(*online.verdict().lines(), sep="\n")
-invalid: not linearizable with model register: 3 operations, zones-online
-  with the completion at index 5 each of 1 and 2 must have been written before the other: no order is possible
+invalid: not linearizable (stale read) with model register: 3 operations, zones-online
+  no order is possible at index 5: the value 1 must have been written both before and after the value 2
 """
 
 from __future__ import annotations
@@ -115,6 +115,7 @@ class Online:
     operations: int = 0
     answers: int = 0
     evidence: str | None = None
+    _anomaly: str = field(default="", init=False)
     unfit: str | None = None
     _keys: dict[Hashable, _Key] = field(default_factory=dict)
     _open: dict[int, tuple[int, Op, Hashable]] = field(default_factory=dict)
@@ -150,6 +151,7 @@ class Online:
             keys=len(self._keys),
             cause=self.unfit,
             evidence=(self.evidence,) if self.evidence else (),
+            anomaly_names=(self._anomaly,) if self._anomaly else (),
         )
 
     def _key(self, name: Hashable) -> _Key:
@@ -215,6 +217,7 @@ class Online:
                 self.evidence = (
                     f"the write at index {op.index} failed, but {show(block.value, _SHOWN)} was read"
                 )
+                self._anomaly = "read of a failed write"
         _forget(blocks, earliest)
 
     def _extend(self, op: Op, blocks: dict[Hashable, _Block], value: Hashable, call: int, ret: int) -> None:
@@ -225,6 +228,7 @@ class Online:
                     f"the {op.f} at index {op.index} returned {show(value, _SHOWN)}, which no client wrote, or "
                     f"which was overwritten before the {op.f} was called"
                 )
+                self._anomaly = "stale read or value never written"  # overwritten values are forgotten
             return  # a write whose block was forgotten: somebody saw its value before it returned
         block.first_ret = min(block.first_ret, ret)
         block.last_call = max(block.last_call, call)
@@ -232,9 +236,10 @@ class Online:
             clash = other.first_ret < block.last_call and block.first_ret < other.last_call
             if clash and other is not block:
                 self.evidence = (
-                    f"with the completion at index {op.index} each of {show(value, _SHOWN)} and "
-                    f"{show(other.value, _SHOWN)} must have been written before the other: no order is possible"
+                    f"no order is possible at index {op.index}: the value {show(value, _SHOWN)} must have been "
+                    f"written both before and after the value {show(other.value, _SHOWN)}"
                 )
+                self._anomaly = "stale read" if op.f in _READS else ""
                 return
 
 

@@ -464,14 +464,15 @@ def _evidence(
     """Return the violated models and the simplest example of each anomaly that fits, and the first cycle's figure."""
     figure = None
     lines = [
-        f"not {', '.join(weakest)}: " + ", ".join(f"{name} ({counts[name]})" for name in sorted(bad)),
+        f"weakest violated models: {', '.join(weakest)}; anomalies: "
+        + ", ".join(f"{name} ({counts[name]})" for name in sorted(bad)),
     ]
     before: dict[tuple[str, ...], str] = {}
     for name, found in sorted(bad.items(), key=lambda item: len(item[1][0].lines)):
         example = min(found, key=lambda one: (len(one.lines), one.at))
         new = [f"{name}: {example.lines[0]}", *(f"  {line}" for line in example.lines[1:])]
         if example.lines in before:
-            new = [f"{name}: as {before[example.lines]} above"]
+            new = [f"{name}: the same example as for {before[example.lines]} above"]
         before.setdefault(example.lines, name)
         if len(lines) + len(new) <= EVIDENCE_LINES or len(lines) == 1:
             lines += new[: EVIDENCE_LINES - len(lines)]

@@ -99,7 +99,7 @@ def _in_time(first: Call, second: Call, earlier: str, later: str) -> str:
     if ended.time_ns < began.time_ns:
         digits = 3 if began.time_ns // 1_000_000 > ended.time_ns // 1_000_000 else 9
         return f"{earlier} ended at {seconds(ended, digits)}, and {later} began at {seconds(began, digits)}"
-    return f"{earlier} ended with [{ended.index}], before {later} began with [{began.index}]"
+    return f"{earlier} ended at index {ended.index}, before {later} began at index {began.index}"
 
 
 def _figure(

@@ -84,7 +84,7 @@ def _judge(call: Call, findings: Findings, total: int, accounts: int, *, negativ
     balances: dict[str, Any] = {str(name): hashable(n) for name, n in pairs}
     at = call.complete.index
     where = f"the read {call.span} of process {call.process}" + (
-        f" of {call.key}" if call.key is not None else ""
+        f" on {call.key}" if call.key is not None else ""
     )
     strange = [name for name in balances if accounts and name not in {str(n) for n in range(accounts)}]
     if strange:
@@ -93,7 +93,9 @@ def _judge(call: Call, findings: Findings, total: int, accounts: int, *, negativ
         findings.add("null-balance", at, f"{where} has {_shown(balances)}")
     elif sum(balances.values()) != total:
         findings.add(
-            "wrong-total", at, f"{where} adds up to {sum(balances.values())}, not {total}: {_shown(balances)}"
+            "wrong-total",
+            at,
+            f"{where} adds up to {sum(balances.values())}, not {total}; balances by account: {_shown(balances)}",
         )
     elif not negative and min(balances.values(), default=0) < 0:
         findings.add("negative-value", at, f"{where} has {_shown(balances)}")

@@ -58,12 +58,12 @@ def check_counter(history: History) -> Verdict:
             low, high = bounds.of(call)
             value = 0 if call.result is None else hashable(call.result)
             if not isinstance(value, int | float) or not low <= value <= high:
-                of = f" of {call.key}" if call.key is not None else ""
+                of = f" on counter {call.key}" if call.key is not None else ""
                 findings.add(
                     "out-of-bounds",
                     call.complete.index,
-                    f"the read {call.span} of process {call.process}{of} is {some([value])}, which is "
-                    f"impossible: it is from {low} to {high}",
+                    f"the read {call.span} of process {call.process}{of} returned {some([value])}, but "
+                    f"the value must have been between {low} and {high}",
                 )
     cause = "" if groups else "nothing was counted: there is nothing to check"
     notes = () if reads or not groups else ("no read succeeded",)

@@ -109,7 +109,10 @@ def _orders(calls: Sequence[Call], findings: Findings) -> None:
             continue
         leaves, other = lasting.longest(call.call)
         if leaves > taken.ret:
-            sentence = f"{some([other])} was enqueued before {some([element])}, but dequeued after it, in {taken.span}"
+            sentence = (
+                f"element {some([other])} was enqueued before {some([element])}, but {taken.span} dequeued "
+                f"{some([element])} first"
+            )
             findings.add("order", taken.complete.index, sentence)
     _never_empty(takes, inside, findings)
 

@@ -99,7 +99,7 @@ def _check_final_read(
     )
     at = final.complete.index
     read = f"the last read {final.span} of process {final.process}"
-    missing = f"acknowledged before {read} began, but missing from it"
+    missing = f"acknowledged before {read} began, but missing from that read"
     findings.several("lost", [e for e in acknowledged if e not in there], key, at, missing)
     strange = f"in {read}, but not added before that read ended"
     findings.several("unexpected", [e for e in there if e not in possible], key, at, strange)
@@ -164,7 +164,8 @@ def _follow(
         stable_ms += one.stable_ms
         lost_ms += one.lost_ms
     return [
-        f"{name} latency, ms: " + "  ".join(f"p{q} {_quantile(found, q):.1f}" for q in (50, 95, 100))
+        f"latency of {name} elements, in ms: "
+        + "  ".join(f"p{q} {_quantile(found, q):.1f}" for q in (50, 95, 100))
         for name, found in (("stable", stable_ms), ("lost", lost_ms))
         if any(found) and timed
     ]
@@ -261,11 +262,11 @@ def _judge(key: Any, one: _Set, findings: Findings, *, linearizable: bool, timed
         if not lost:
             findings.count("stable", 1)
         if missed is not None:
-            known = f"at {seconds(found.shown)}" if timed else f"with [{found.shown.index}]"
-            begun = f", begun {late_ms:.1f} ms later," if timed else ", begun after that,"
+            known = f"at {seconds(found.shown)}" if timed else f"at index {found.shown.index}"
+            begun = f"at {seconds(missed.invoke)}" if timed else "later"
             sentence = (
-                f"{_named(element, key)} was known {known}; the read {missed.span} of process "
-                f"{missed.process}{begun} lacks it" + (", as do later ones" if lost else "")
+                f"{_named(element, key)} was present {known}, but is missing from the read {missed.span} of "
+                f"process {missed.process}, which began {begun}" + ("; no later read has it" if lost else "")
             )
             findings.add(
                 "lost" if lost else "stale", missed.complete.index, sentence, wrong=lost or linearizable
@@ -273,7 +274,7 @@ def _judge(key: Any, one: _Set, findings: Findings, *, linearizable: bool, timed
 
 
 def _named(element: Any, key: Any) -> str:
-    return f"{some([element])}" + (f" of {some([key])}" if key is not None else "")
+    return f"element {some([element])}" + (f" of set {some([key])}" if key is not None else "")
 
 
 def _quantile(found: Sequence[float], percent: int) -> float:

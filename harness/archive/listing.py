@@ -275,7 +275,7 @@ def find(store: Path, wanted: str) -> Path:
     found = (
         f"{len(fits)} runs have that in their names, such as {fits[0]}" if fits else "there is no such run"
     )
-    raise ConfigError(f"run {wanted!r}: {found} in {directory}; `splitbrain store list` names them")
+    raise ConfigError(f"run {wanted!r}: {found} in {directory}; `splitbrain store list` shows the runs")
 
 
 def matching(found: Iterable[Row], words: Sequence[str], states: Sequence[str] = ()) -> list[Row]:

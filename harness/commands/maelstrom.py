@@ -118,14 +118,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--availability",
         metavar="SHARE",
-        help="operations that must succeed: total, or a fraction from 0 to 1",
+        help="the share of operations that must succeed, from 0 to 1; total means all",
     )
     add(
         "--consistency-models",
         metavar="MODEL",
         help="the consistency models for transactions (default strict-serializable)",
     )
-    add("--key-count", type=int, metavar="N", help="keys in use at a time")
+    add("--key-count", type=int, metavar="N", help="number of keys in use at a time")
     add("--min-txn-length", type=int, metavar="N", help="minimum number of operations in a transaction")
     add(
         "--max-txn-length",

@@ -41,7 +41,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--tries", type=int, metavar="N",
-        help=f"run it N times, and count the reproductions (default: until a failure shows, at most {TRIES_REAL} times "
+        help=f"replay N times, and count the failures (default: until the failure recurs, at most {TRIES_REAL} times "
         "on real nodes)",
     )  # fmt: skip
     add(

@@ -33,6 +33,7 @@ from splitbrain.harness.verdict import report
 AddArgument = Callable[..., argparse.Action]
 
 STYLES = {"valid": "bold green", "invalid": "bold red", "unknown": "bold yellow"}
+_PRINT_ORDER = {"invalid": 0, "valid": 1, "unknown": 1}  # failures first; the other checks keep their order
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -82,7 +83,8 @@ def _add_cluster_options(add: AddArgument, defaults: configs.Config) -> None:
     add("--nodes", type=int, metavar="N", help=f"number of nodes (default {defaults.nodes})")
     add(
         "--depth", metavar="DEPTH",
-        help=f"sim: fast simulates messages, whole also sockets, HTTP and files (default {defaults.depth})",
+        help=f"sim: `fast` simulates only messages; `whole` also simulates sockets, HTTP and files "
+        f"(default {defaults.depth})",
     )  # fmt: skip
     add("--node-cpus", type=float, metavar="N", help="local, docker: CPU limit of each node")
     add(
@@ -168,7 +170,8 @@ def _add_client_options(add: AddArgument, defaults: configs.Config) -> None:
 def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--fault", action="append", metavar="NAME", dest="faults",
-        help="a kind from `splitbrain faults`, none, or any(...), mix(...) or phases(...) of kinds; repeatable "
+        help="a name from `splitbrain faults`, none, or names combined by any(...), mix(...) or phases(...); "
+        "repeatable "
         f"(default {', '.join(defaults.faults)})",
     )  # fmt: skip
     add(
@@ -177,7 +180,7 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     )  # fmt: skip
     add(
         "--fault-intensity", type=float, metavar="X", dest="fault_intensity",
-        help="2 makes faults twice as frequent (default 1)",
+        help="multiplies the fault rate: 2 makes faults twice as frequent (default 1)",
     )  # fmt: skip
     add(
         "--failover", type=durations.in_seconds, metavar="TIME", dest="failover_s",
@@ -330,7 +333,8 @@ def print_summary(execution: Execution, console: Console, again: str = "") -> No
         else "ran for {:.1f} s, {:.1f} s in total"
     )
     console.print()
-    told = (line for check in execution.checks for line in report.told(check))
+    checks = sorted(execution.checks, key=lambda check: _PRINT_ORDER[check.valid])
+    told = (line for check in checks for line in report.told(check))
     for line in (*told, *report.proofs(result), *report.coverage(result, execution.checks)):
         console.print(line, highlight=False, markup=False, soft_wrap=True)
     console.print()

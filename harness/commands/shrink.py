@@ -109,7 +109,7 @@ class _Display:
         size = f"{len(plan.ops) + len(plan.final):>6} operations {len(plan.faults):>4} faults"
         if plan.config.cluster != "sim" or (step.fails and size != self._last_size):
             self._last_size = size
-            outcome = f"{'fails' if step.fails else 'does not fail'}: {step.stage}"
+            outcome = f"{'fails' if step.fails else 'does not fail'} (stage: {step.stage})"
             self.print(f"  attempt {step.number:>4} {size} {plan.config.time_limit_s:>9g} s   {outcome}")
 
     def result(self, original: Plan, reduction: Reduction, execution: Execution, max_tries: int) -> None:

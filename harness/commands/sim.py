@@ -54,7 +54,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--require-effect",
         action=argparse.BooleanOptionalAction,
-        help="require an injected fault in every seed, or in none (default: each kind in some seed)",
+        help="whether every seed must inject a fault (default: each kind of fault must be injected in some seed)",
     )
     add(
         "--time-limit",

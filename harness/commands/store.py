@@ -162,7 +162,7 @@ def _prune(args: argparse.Namespace) -> int:
     failures = sum(1 for row in done.kept if row.state == "invalid")
     _print(
         f"{len(done.gone)} removed, {len(done.packed)} compressed, {len(done.kept)} kept with {failures} failures: "
-        f"{listing.shown_size(done.size)}, {listing.shown_size(max(0, done.free))} less"
+        f"{listing.shown_size(done.size)}, {listing.shown_size(max(0, done.free))} freed"
     )
     if size_max is not None and done.size > size_max:
         _print(f"this is more than {args.size}: failures and unfinished runs are never removed")

@@ -51,7 +51,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--jobs",
         type=int,
         metavar="N",
-        help="worker processes (default: one for each core; with real nodes one)",
+        help="worker processes (default: one for each core, or just one on a real cluster)",
     )
     add(
         "--as-stated", action="store_true",

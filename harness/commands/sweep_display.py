@@ -136,7 +136,7 @@ class SweepDisplay:
         slowest = tally.recovered_ms_max
         recovery = f", slowest recovery {slowest / 1000:.2f} s" if slowest is not None else ""
         return (
-            f"{tally.seeds}{of} seeds, {self._per_minute():.0f} a minute, {tally.faults} faults injected, "
+            f"{tally.seeds}{of} seeds, {self._per_minute():.0f} seeds a minute, {tally.faults} faults injected, "
             f"{tally.ops} operations, {len(tally.reached)} states reached, "
             f"{tally.by_verdict['invalid']} invalid, {tally.by_verdict['unknown']} unknown{recovery}"
         )

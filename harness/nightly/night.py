@@ -294,7 +294,7 @@ class _NightRunner:
             recheck = self._track(finding)
             self._unshrunk += [recheck] * (task.config.cluster == "sim")
         night.findings.append(finding)
-        self._log(f"{finding.name}: new, {finding.signature}")
+        self._log(f"{finding.name}: new failure: {finding.signature}")
         self._checkpoint(at_once=True)
         return finding
 
@@ -323,7 +323,7 @@ class _NightRunner:
             finding.story = reduction.story
             with self._writing():
                 finding.saved = corpus.update(saved, reduction.plan, reduction.story)
-            self._log(f"{finding.name}: {_size(saved.plan)} became {_size(reduction.plan)}")
+            self._log(f"{finding.name}: shrunk from {_size(saved.plan)} to {_size(reduction.plan)}")
             self._checkpoint(at_once=True)
             if reduction.is_interrupted:
                 raise KeyboardInterrupt

@@ -175,12 +175,12 @@ def _next(finding: Finding) -> Iterator[tuple[str, str]]:
     if finding.saved is not None:
         yield (
             shell_command("splitbrain", "replay", str(from_here(finding.saved.directory))),
-            "runs it again.",
+            "replays the failure.",
         )
     if finding.command:
         yield finding.command, "repeats the seed that found it, without the saved files."
     if finding.run_dir is not None:
-        yield str(from_here(finding.run_dir) / PAGE), "shows it in a browser."
+        yield str(from_here(finding.run_dir) / PAGE), "shows the failure in a browser."
 
 
 def in_short(story: Sequence[str]) -> list[str]:

@@ -66,7 +66,7 @@ class _Collection:
 
 SET = _Collection(
     "set",
-    "adds to sets, read once at the end; finds lost elements",
+    "clients add to sets, which are read once at the end; finds lost elements",
     put="add",
     take="read",
     final="read",
@@ -74,7 +74,7 @@ SET = _Collection(
 )
 SET_FULL = _Collection(
     "set-full",
-    "adds to sets and reads them all the time; finds lost and stale elements, and how long they were stale",
+    "clients add to sets and read them throughout; finds lost elements, and measures how long reads are stale",
     put="add",
     take="read",
     final="read",
@@ -82,7 +82,7 @@ SET_FULL = _Collection(
 )
 QUEUE = _Collection(
     "queue",
-    "enqueues and dequeues; finds elements that are out of order, repeated, or never enqueued",
+    "clients enqueue and dequeue; finds elements that are out of order, repeated, or never enqueued",
     put="enqueue",
     take="dequeue",
     final="",
@@ -90,7 +90,7 @@ QUEUE = _Collection(
 )
 TOTAL_QUEUE = _Collection(
     "total-queue",
-    "enqueues and dequeues, drained at the end; finds lost and repeated elements",
+    "clients enqueue and dequeue, then drain the queues; finds lost and repeated elements",
     put="enqueue",
     take="dequeue",
     final="drain",

@@ -33,7 +33,7 @@ class LogWorkload:
     """See the module."""
 
     name = "log"
-    summary = "sends to and polls from logs like those of Kafka; finds lost, repeated, skipped and reordered messages"
+    summary = "clients send to and poll Kafka-like logs; finds lost, repeated, skipped and reordered messages"
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
@@ -78,7 +78,7 @@ class LockWorkload:
     """See the module."""
 
     name = "lock"
-    summary = "clients that acquire and release locks; finds two holders at a time"
+    summary = "clients acquire and release locks; finds two holders at a time"
     model = "mutex"
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {}
@@ -106,7 +106,7 @@ class LockSetWorkload:
     """See the module."""
 
     name = "lock-set"
-    summary = "adds to a set under a lock with a lease; without fencing, finds elements that a former holder overwrites"
+    summary = "clients add to a set under a leased lock; without fencing, finds elements overwritten by a former holder"
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
@@ -142,7 +142,7 @@ class LeaseWorkload:
 
     name = "lease"
     summary = (
-        "keys that live as long as a lease; finds leases that end too early, or not when they are released"
+        "keys that live as long as a lease; finds leases that end too early, or that outlast their release"
     )
     model = ""
     faults: tuple[str, ...] = ()
@@ -185,7 +185,7 @@ class WatchWorkload:
     """See the module."""
 
     name = "watch"
-    summary = "writes and watches that follow them; finds changes that a watch misses, repeats or reorders"
+    summary = "clients write keys and watch them; finds changes that a watch misses, repeats or reorders"
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {

@@ -24,13 +24,11 @@ class BankWorkload:
     """See the module."""
 
     name = "bank"
-    summary = (
-        "transfers between accounts and reads of all balances; finds half-done transactions and lost updates"
-    )
+    summary = "clients transfer money and read all balances; finds half-done transactions and lost updates"
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
-        "accounts": Option(5, "accounts of a bank", 2, 100),
+        "accounts": Option(5, "number of accounts in each bank", 2, 100),
         "balance": Option(10, "the initial balance of each account", 1, 1_000_000),
         "max_transfer": Option(5, "the largest amount of a transfer", 1, 1_000_000),
     }
@@ -63,7 +61,7 @@ class CounterWorkload:
     """See the module."""
 
     name = "counter"
-    summary = "additions to counters and reads; finds increments that are lost or counted twice"
+    summary = "clients add to counters and read them; finds increments that are lost or counted twice"
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {"negative": Option(default=False, help="whether to subtract, too")}

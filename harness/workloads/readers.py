@@ -45,7 +45,9 @@ class SessionWorkload:
     """See the module."""
 
     name = "session"
-    summary = "appends and reads of single keys; finds sessions that miss their own writes or go back in time"
+    summary = (
+        "clients append to and read single keys; finds sessions that miss their own writes or go back in time"
+    )
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
@@ -93,9 +95,7 @@ class CausalReverseWorkload:
     """See the module."""
 
     name = "causal-reverse"
-    summary = (
-        "writes one after the other, and reads of all; finds a write that is visible without an earlier one"
-    )
+    summary = "clients write keys in sequence and read them all; finds a read that sees a write but not an earlier one"
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {}
@@ -117,10 +117,10 @@ class LongForkWorkload:
     """See the module."""
 
     name = "long-fork"
-    summary = "single writes and reads of groups; finds two writes that are seen in opposite orders"
+    summary = "clients write single keys and read groups of keys; finds two writes seen in opposite orders"
     model = ""
     faults: tuple[str, ...] = ()
-    options: Mapping[str, Option] = {"group": Option(4, "members of a group", 2, 100)}
+    options: Mapping[str, Option] = {"group": Option(4, "number of keys in each group", 2, 100)}
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
         """Reads of a group can be put in a row."""
@@ -157,7 +157,7 @@ class G2Workload:
     """See the module."""
 
     name = "g2"
-    summary = "pairs of inserts that each check for the other first; finds pairs that both succeed"
+    summary = "two clients each insert a row unless the other row exists; finds cases where both succeed"
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {}
@@ -183,7 +183,7 @@ class MultiRegisterWorkload:
     summary = "reads and writes of several registers at once; finds transactions that are visible in part"
     model = ""
     faults: tuple[str, ...] = ()
-    options: Mapping[str, Option] = {"registers": Option(3, "registers of a group", 2, 20)}
+    options: Mapping[str, Option] = {"registers": Option(3, "number of registers in each group", 2, 20)}
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
         """Linearizable group by group."""

@@ -29,7 +29,7 @@ from splitbrain.nemesis.plan.kinds import kind
 Manner = Literal["any", "mix", "phases"]
 DEPTH_MAX = 8
 _TOKEN = re.compile(r"\s*([A-Za-z][A-Za-z0-9-]*|[(),])\s*")
-_REMEDY = "write a kind, or any(...), mix(...), phases(...) of kinds"
+_REMEDY = "write a kind of fault, or combine kinds with any(...), mix(...) or phases(...)"
 
 
 @dataclass(frozen=True, slots=True)

@@ -240,7 +240,7 @@ def _registry(kinds: Iterable[FaultKind]) -> Mapping[str, FaultKind]:
 _MIXED: tuple[FaultKind, ...] = (
     FaultKind(
         "partition",
-        "the network splits: halves, one node, a minority, a ring, a bridge or the leader; leaders also in bursts",
+        "the network splits into halves, a ring or a bridge, or cuts off one node, a minority or successive leaders",
         draw_partitions(TOPOLOGIES),
         draw_flap=cut_leader,
         storm=Storm(cut_leader, HUNT),
@@ -249,7 +249,7 @@ _MIXED: tuple[FaultKind, ...] = (
     FaultKind("latency", "messages take 5 to 300 ms longer, with jitter", draw_latencies, nodes_min=2),
     FaultKind(
         "kill",
-        "processes are killed (SIGKILL) and restarted: the leader, one, a minority, a majority or all; also in storms",
+        "the leader, one node, a minority, a majority or all are killed (SIGKILL) and restarted, at times repeatedly",
         draw_kills(KILL_AIMS),
         draw_flap=draw_kills(("leader",)),
         storm=Storm(draw_kills(STORM_AIMS), CRASHES),
@@ -285,7 +285,7 @@ _PARTITIONS: tuple[FaultKind, ...] = (
     _partition_kind("partition-bridge", "two sides are connected through one node only", "bridge", 3),
     FaultKind(
         "partition-leader",
-        "the current leader is cut off, alone or with a minority; also in bursts",
+        "the current leader is cut off, alone or with a minority; sometimes several times in a row",
         draw_partitions(("leader",)),
         draw_flap=cut_leader,
         storm=Storm(cut_leader, HUNT),
@@ -360,11 +360,11 @@ _LINKS: tuple[FaultKind, ...] = (
 
 _PROCESSES: tuple[FaultKind, ...] = (
     FaultKind(
-        "kill-leader", "the current leader is killed; also in bursts", draw_kills(("leader",)),
+        "kill-leader", "the current leader is killed; sometimes several times in a row", draw_kills(("leader",)),
         draw_flap=draw_kills(("leader",)), category="process",
     ),
     FaultKind(
-        "kill-all", "all processes are killed at once; also in storms", draw_kills(("all",)),
+        "kill-all", "all processes are killed at once; sometimes several times in a row", draw_kills(("all",)),
         storm=Storm(draw_kills(("all",)), CRASHES), category="process",
     ),
     FaultKind(
@@ -423,11 +423,11 @@ _DISKS: tuple[FaultKind, ...] = (
         draw_power_losses(KILL_AIMS, torn=True), category="disk",
     ),
     FaultKind(
-        "lying-disk", "syncs of a minority do nothing, then these nodes lose power", draw_lies,
+        "lying-disk", "a minority of nodes silently skip syncs, then lose power", draw_lies,
         category="disk", survivable=False,
     ),
     FaultKind(
-        "misdirected-write", "writes of a minority overwrite older data", draw_misdirections,
+        "misdirected-write", "on a minority of nodes, writes land on older data", draw_misdirections,
         category="disk", survivable=False,
     ),
     FaultKind(
@@ -435,7 +435,7 @@ _DISKS: tuple[FaultKind, ...] = (
         category="disk", survivable=False,
     ),
     FaultKind(
-        "truncate", "logs of a minority lose up to 16 kB at the end", draw_truncations,
+        "truncate", "a minority of nodes lose up to 16 kB from the end of their logs", draw_truncations,
         category="disk", survivable=False,
     ),
 )  # fmt: skip
@@ -506,7 +506,7 @@ _SUCCESSIONS: tuple[FaultKind, ...] = (
         succession.restarts, "process",
     ),
     _succession(
-        "succession-unsynced", "each new leader has followers with slow disks, which lose power as it is cut off",
+        "succession-unsynced", "each new leader is cut off just as followers with slow disks lose power",
         succession.unsynced, "disk",
     ),
     _succession(

@@ -26,7 +26,7 @@ STALE_READ = [
     "--fault-interval",
     "1",
 ]
-CONFIRMED = "including the counterexample"
+CONFIRMED = "the counterexample is confirmed too"
 
 
 @pytest.fixture(autouse=True)

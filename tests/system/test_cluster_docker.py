@@ -127,7 +127,7 @@ def test_make_docker_finds_a_stale_read_within_three_seeds(engine, tmp_path):
         lambda seed: make_docker(tmp_path, "--bug", "stale-read", "--seed", str(seed + 1)),
         until=lambda done: done.returncode == 1,
     )
-    assert "including the counterexample" in done.stdout
+    assert "the counterexample is confirmed too" in done.stdout
 
 
 def double_vote_options(directory):

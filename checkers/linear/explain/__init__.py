@@ -132,7 +132,15 @@ class Explanation:
     figure: Figure | None = None
 
 
-def explain(operations: Sequence[Operation], model: Model, key: Hashable, outcome: Outcome) -> Explanation:
+def explain(
+    operations: Sequence[Operation],
+    model: Model,
+    key: Hashable,
+    outcome: Outcome,
+    *,
+    recorded: Sequence[Operation] = (),
+    scope: str = "",
+) -> Explanation:
     """The counterexample for one object that is not linearizable.
 
     Args:
@@ -140,6 +148,8 @@ def explain(operations: Sequence[Operation], model: Model, key: Hashable, outcom
         model: the model that they contradict.
         key: the object, None where there is only one.
         outcome: of the search of `checkers.linear.problem.compile_problem` that said no.
+        recorded: the operations as the history has them, if values were removed from the reads in `operations`.
+        scope: says which values the reasons ignore; empty if they ignore none.
     """
     problem = compile_problem(operations, model)
     levels = Levels(problem)
@@ -155,13 +165,19 @@ def explain(operations: Sequence[Operation], model: Model, key: Hashable, outcom
     shown = sorted([*firm, *others], key=lambda operation: operation.call)
     headline = _headline(window, len(operations), failing, model, key)
     reasons, arrows, endings = _reasons(window, core, shown, model)
+    summary = _summary(arrows, endings, originals, originals[failing.invoke_index])
+    if scope:  # the table has the results as recorded, and only the reasons have the reduced ones
+        unreduced = {operation.invoke_index: operation for operation in recorded}
+        shown = [unreduced.get(operation.invoke_index, operation) for operation in shown]
+        reasons, endings = (f"{scope}:", *reasons), (f"{scope}:", *endings)
+        summary = f"{summary} ({scope})"
     figure = Figure(
         headline[0],
         f"held {' or '.join(show(start, _VALUE_CHARS) for start in window.starts)}",
         tuple(_box(operation) for operation in shown),
         arrows,
         tuple(endings),
-        _summary(arrows, endings, originals, originals[failing.invoke_index]),
+        summary,
     )
     rows = max(_OPERATIONS_MIN, min(_OPERATIONS_SHOWN, LINES_MAX - len(headline) - len(reasons)))
     return Explanation(tuple([*headline, *_table(shown, rows), *reasons][:LINES_MAX]), figure)
@@ -263,7 +279,13 @@ def explain_clash(operations: Sequence[Operation], model: Model, key: Hashable) 
 
 
 def explain_part(
-    part: Sequence[Operation], model: Model, key: Hashable, count: int, *, values: Sequence[Hashable] = ()
+    part: Sequence[Operation],
+    model: Model,
+    key: Hashable,
+    count: int,
+    *,
+    values: Sequence[Hashable] = (),
+    recorded: Sequence[Operation] = (),
 ) -> Explanation:
     """The counterexample in a part of an object's ``count`` operations that is impossible by itself.
 
@@ -273,6 +295,7 @@ def explain_part(
         key: the object, None where there is only one.
         count: how many operations it has.
         values: the only ones that are left in what was read, where others were taken out.
+        recorded: the operations as the history has them, with all values.
     """
     outcome = failed_search(part, model) if part else None
     if outcome is None:
@@ -281,13 +304,14 @@ def explain_part(
                 "the operations of two values contradict each other; the smallest such part is too long to show",
             )
         )
-    explanation = explain(part, model, key, outcome)
-    where = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
-    first = f"{where}of {count} operations, these alone have no valid order (model {model.name})"
+    scope = ""
     if values:
         named = ", ".join(show(value, _VALUE_CHARS) for value in values[:_VALUES_SHOWN])
         more = f" and {len(values) - _VALUES_SHOWN} more" if len(values) > _VALUES_SHOWN else ""
-        first += f", ignoring values other than {named}{more}"
+        scope = f"ignoring values other than {named}{more} in each read"
+    explanation = explain(part, model, key, outcome, recorded=recorded, scope=scope)
+    where = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
+    first = f"{where}of {count} operations, these alone have no valid order (model {model.name})"
     rest = (line for line in explanation.lines[1:] if not line.startswith("no order is possible"))
     figure = explanation.figure and replace(explanation.figure, title=first)
     return Explanation((first, *rest), figure)
@@ -305,7 +329,7 @@ def explain_told(
 ) -> Explanation:
     """Operations that contradict each other, and how, in lines, which stand below the figure as well."""
     where = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
-    first = f"{where}of {counted(count, 'operation')} these contradict each other (model {model.name})"
+    first = f"{where}of {counted(count, 'operation')}, these contradict each other (model {model.name})"
     shown = sorted(part, key=lambda operation: operation.call)
     figure = Figure(first, "", tuple(map(_box, shown)), arrows, tuple(why), summary)
     return Explanation((first, *_table(shown), *why), figure)
@@ -328,9 +352,7 @@ def stale_words(seen: Operation, writer: Operation | None, shown: Operation | No
         )
     else:
         last = f"[{writer.invoke_index}]"
-        lines.append(
-            f"  {last} was the last write of {what} until then, and returned before {other} was called"
-        )
+        lines.append(f"  {last} was the most recent write of {what}, and returned before {other} was called")
     did = "saw" if shown.f in _READS else "wrote"
     return [*lines, f"  {other} {did} {_value_after(shown)}, and returned before {name} was called"]
 
@@ -414,7 +436,7 @@ def _that_write_what_they_saw(
 
 def _headline(window: _Window, count: int, failing: Operation, model: Model, key: Hashable) -> list[str]:
     where = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
-    first = f"{where}linearizable up to the completion at index {failing.complete_index}, but not with it"
+    first = f"{where}the history stops being linearizable at index {failing.complete_index}"
     lines = [f"{first} (model {model.name}, {counted(count, 'operation')})"]
     if window.after is None:
         return [*lines, "no order is possible for:"]
@@ -422,7 +444,7 @@ def _headline(window: _Window, count: int, failing: Operation, model: Model, key
     where = f"index {window.after.complete_index}"
     return [
         *lines,
-        f"at {where} every possible order leaves {starts}; from there no order is possible for:",
+        f"at {where} the state must be {starts}; from there, no order is possible for:",
     ]
 
 
@@ -524,10 +546,10 @@ def _dead_ends(
             if isinstance(after, Inconsistent):
                 paths.setdefault(after.reason, _path(problem, end.trail))
                 misfits.append(_misfits(searcher, end, returning, model, shown))
-    lines = [f"in every remaining order {what} is impossible:"]
+    lines = [f"{what} is impossible in any order of these operations:"]
     lines += [_dead_end(reason, path) for reason, path in list(paths.items())[:_REASONS_SHOWN]]
     if len(paths) > _REASONS_SHOWN:
-        lines.append(f"  and so in {len(paths) - _REASONS_SHOWN} states more")
+        lines.append(f"  and likewise in {len(paths) - _REASONS_SHOWN} more states")
     always = [
         item for one in misfits[:1] for item in one.items() if all(item in other.items() for other in misfits)
     ]

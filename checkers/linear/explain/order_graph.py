@@ -107,10 +107,8 @@ def _unwritten(
     for operation in nodes:
         for value in _seen_value(codes[operation.invoke_index]):
             if operation.ret is not None and value not in written:
-                text = (
-                    f"{initial_name} is {show(model.initial(), 40)}, and nothing that can happen between it "
-                )
-                return [text + f"and the return of [{operation.invoke_index}] writes {show(value, 40)}"]
+                text = f"{initial_name} is {show(model.initial(), 40)}, and no operation can have written "
+                return [text + f"{show(value, 40)} between then and the return of [{operation.invoke_index}]"]
     return []
 
 
@@ -146,7 +144,7 @@ def _real_time(facts: _Facts, firm: Sequence[Operation], certain: Sequence[Opera
             b = after.invoke_index
             if before.ret < after.call:
                 facts.edge(
-                    a, b, "real time", f"[{a}] comes before [{b}]: it returned before [{b}] was called"
+                    a, b, "real time", f"[{a}] comes before [{b}]: [{a}] returned before [{b}] was called"
                 )
 
 
@@ -165,15 +163,15 @@ def _saturate(facts: _Facts) -> bool:
     for reader, writer, other in pairs:
         if other in reach.get(writer, ()):
             text = (
-                f"[{reader}] comes before [{other}]: it saw {_value_of(writer)}, "
-                f"and [{other}], which comes after {_name(writer)}, overwrites it"
+                f"[{reader}] comes before [{other}]: [{reader}] saw {_value_of(writer)}, "
+                f"which [{other}] later overwrites"
             )
             found |= facts.edge(reader, other, "forced", text, facts.path(writer, other))
     for reader, writer, other in [] if found else pairs:
         if reader in reach.get(other, ()):
             text = (
                 f"[{other}] comes before {_name(writer)}: [{reader}] saw {_value_of(writer)}, "
-                f"which [{other}], coming before [{reader}], would have replaced"
+                f"and [{other}] comes before [{reader}] but did not overwrite that value"
             )
             found |= facts.edge(other, writer, "forced", text, facts.path(other, reader))
     return found
@@ -193,7 +191,7 @@ def _told(graph: nx.DiGraph, cycle: Sequence[tuple[int, int]], initial_name: str
     ring = " before ".join(_name(before) for before, _ in cycle)
     tail = f"which is a cycle: {ring} before {_name(cycle[0][0])}".replace(_INITIAL_NAME, initial_name)
     if len(lines) > _LINES_MAX:
-        lines = [*lines[: _LINES_MAX - 1], f"  and {len(lines) - _LINES_MAX + 1} steps more"]
+        lines = [*lines[: _LINES_MAX - 1], f"  and {len(lines) - _LINES_MAX + 1} more steps"]
     return Told(("because", *lines, tail), arrows)
 
 
@@ -213,4 +211,4 @@ def _name(node: int) -> str:
 
 
 def _value_of(node: int) -> str:
-    return _INITIAL_NAME if node == INITIAL else f"the value of [{node}]"
+    return _INITIAL_NAME if node == INITIAL else f"the value written by [{node}]"

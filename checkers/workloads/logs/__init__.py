@@ -119,7 +119,9 @@ def _look_at_offsets(book: Book, findings: Findings) -> None:
                     f"{some([message])} ({place})" for message, place in list(found.items())[:3]
                 )
                 at = max(place.turn.call.complete.index for place in found.values())
-                findings.add("inconsistent-offsets", at, f"at offset {offset} of {key} are {told}")
+                findings.add(
+                    "inconsistent-offsets", at, f"offset {offset} of {key} holds different messages: {told}"
+                )
             for message, place in found.items():
                 before = first.setdefault(message, offset)
                 if before != offset:
@@ -149,8 +151,8 @@ def _look_for_lost(book: Book, between: Mapping[tuple[str, object], Between], fi
             continue
         where = f"offset {offset}" if offset is not None else f"an offset below {before}"
         sentence = (
-            f"{some([message])} was sent to {where} of {key} in {sender.call.span}, and never polled; {end[1]} "
-            f"polled up to offset {end[0]}"
+            f"message {some([message])} was sent to {where} of {key} in {sender.call.span} and never polled, "
+            f"although {end[1]} polled up to offset {end[0]}"
         )
         at = max(sender.call.complete.index, end[1].call.complete.index)
         findings.add("lost-write", at, sentence)

@@ -27,8 +27,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "file",
         type=Path,
         metavar="PATH",
-        help="a history, compressed or not, the directory or zip file of a stored run, a directory with histories in "
-        "it, or - for standard input",
+        help="a history file (may be compressed); a stored run (directory or zip file); a directory of histories; "
+        "or - for standard input",
     )
     add(
         "more",

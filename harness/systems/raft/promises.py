@@ -143,7 +143,7 @@ class Promises:
         for voters in filter(None, (config.voters, config.outgoing)):
             found = self.voters_for(name, term, voters)
             if len(found) < majority(len(voters)):
-                return f"Durable Votes: {name} leads term {term}, with votes on disk of {_of(found, voters)}"
+                return f"Durable Votes: {name} leads term {term}, but its votes are on disk at {_of(found, voters)}"
         return ""
 
     def _about_followers(self, core: Core, role: Leader) -> str:
@@ -213,13 +213,15 @@ def about_transfer(core: Core) -> str:
     if not isinstance(role, Leader) or role.transfer_to is None:
         return ""
     if role.transfer_to == core.name:
-        return f"Transfer: {core.name}, leader of term {core.term}, takes no writes while it hands over to itself"
+        return (
+            f"Transfer: {core.name}, leader of term {core.term}, rejects writes during a transfer to itself"
+        )
     sent_us = core.heartbeat_us - core.options.heartbeat_us
     if sent_us <= role.transfer_until_us <= core.now_us + core.options.election_timeout_us_max:
         return ""
     return (
-        f"Transfer: {core.name}, leader of term {core.term}, takes no writes until {role.transfer_to} leads, and waits "
-        "for that longer than an election takes"
+        f"Transfer: {core.name}, leader of term {core.term}, rejects writes until {role.transfer_to} leads, and "
+        "waits longer than an election takes"
     )
 
 
@@ -238,6 +240,6 @@ def _of(found: Sequence[str], voters: Sequence[str]) -> str:
     """Who has done it, of all that could.
 
     >>> _of(["n1"], ["n1", "n2", "n3"]), _of([], ["n1", "n2"])
-    ('only n1 of n1, n2, n3', 'none of n1, n2')
+    ('only n1 (the voters are n1, n2, n3)', 'no node (the voters are n1, n2)')
     """
-    return f"{'only ' if found else ''}{', '.join(found) or 'none'} of {', '.join(voters)}"
+    return f"{'only ' if found else ''}{', '.join(found) or 'no node'} (the voters are {', '.join(voters)})"

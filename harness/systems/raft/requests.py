@@ -74,6 +74,6 @@ def _about_second(name: str, request: Request, first: int, index: int) -> str:
 
 def _about_read(name: str, applied_index: int, committed: int) -> str:
     return (
-        f"Fresh Reads: {name} answers with the state of entry {applied_index}, and entry {committed} was "
-        "committed before the read began"
+        f"Fresh Reads: {name} served a read after applying only up to entry {applied_index}, but entry {committed} "
+        "was committed before the read began"
     )

@@ -64,7 +64,7 @@ def test_so_is_one_with_the_membership_of_another_time(bug):
 
 def test_a_leader_that_waits_for_its_successor_too_long_is_seen_though_no_client_is_stuck_by_then():
     said = broken_by("transfer-never-given-up", faults=("transfer-in-trouble",), nodes=5)
-    assert re.search(r"^Transfer: n\d, leader of term \d+, takes no writes until n\d leads", said)
+    assert re.search(r"^Transfer: n\d, leader of term \d+, rejects writes until n\d leads", said)
 
 
 class Core:
@@ -93,7 +93,9 @@ def written(term, index, *names):
 def test_a_leader_needs_the_votes_of_a_majority():
     assert written(2, 2, "n1", "n2", "n3").check(Core()) == ""
     said = written(2, 2, "n1", "n2").check(Core())
-    assert said == "Durable Votes: n1 leads term 2, with votes on disk of only n1, n2 of n1, n2, n3, n4, n5"
+    assert said == (
+        "Durable Votes: n1 leads term 2, but its votes are on disk at only n1, n2 (the voters are n1, n2, n3, n4, n5)"
+    )
 
 
 def test_only_entries_of_the_own_term_are_committed_by_counting():
@@ -164,7 +166,7 @@ def test_a_follower_whose_log_does_not_refuses_all_that_comes_after_the_snapshot
         ("outsider-campaigns", {"faults": ("membership",)}, "Elections: n. requests votes, but is not a voter"),
         ("recovering-follower-elects", {"faults": ("kill", "partition")}, r"Elections: n. requests .* ms after"),
         ("removed-leader-stays", {"faults": ("membership",)}, "Membership: n. leads term . still"),
-        ("stale-read", {"faults": ("partition-leader",)}, "Fresh Reads: n. answers with the state of entry"),
+        ("stale-read", {"faults": ("partition-leader",)}, "Fresh Reads: n. served a read after applying only"),
         ("read-round-of-earlier-term", {"nodes": 3, "faults": ("stragglers", "transfer-often")}, "Fresh .* round"),
         ("joint-left-early", {"faults": ("membership", "distance")}, "Membership: .* which is not committed"),
         ("transfer-outlasts-reads", {"nodes": 3, "via": "own", "faults": ("transfer-in-trouble",)}, "Transfer: "),

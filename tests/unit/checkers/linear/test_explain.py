@@ -68,7 +68,8 @@ def test_what_is_told_is_a_proof():
         if "contradict each other" in text:
             continue
         assert re.search(
-            r"is impossible:\n  (it|after) |which is a cycle: |nothing that can happen between", text
+            r"in any order of these operations:\n  (it|after) |which is a cycle: |no operation can have written",
+            text,
         ), (
             seed,
             text,
@@ -114,6 +115,7 @@ def test_a_set_is_told_by_the_values_that_matter():
         [Op(n, n + 1, 0, kind, f, None, value) for n, (kind, f, value) in enumerate(rows)], "set"
     )
     text = "\n".join(verdict.evidence)
+    assert "read -> [3,4]" in text.partition("ignoring values other than 4 in each read:")[0], "as recorded"
     assert "ignoring values other than 4" in text
     assert "it got [4] instead of []" in text
 
@@ -158,4 +160,4 @@ def test_values_that_made_no_difference_are_told_in_words():
     verdict = check_linearizable(History.of(lines), model_by_name("cas-register", 0), algorithm="search")
     assert verdict.valid == "invalid"
     evidence = "\n".join(verdict.evidence)
-    assert "every possible order leaves a value that no operation saw; from there" in evidence
+    assert "the state must be a value that no operation saw; from there" in evidence

@@ -184,9 +184,11 @@ def test_each_scope_confirms_its_keys():
     assert "graph checker" not in lines["none"]
     assert (
         lines["counterexample"]
-        == "confirmed by the graph checker on 2 of 2 invalid keys, including the counterexample"
+        == "confirmed by the graph checker on 2 of 2 invalid keys; the counterexample is confirmed too"
     )
-    assert lines["all"] == "confirmed by the graph checker on 3 of 3 keys, including the counterexample"
+    assert (
+        lines["all"] == "confirmed by the graph checker on 3 of 3 keys; the counterexample is confirmed too"
+    )
 
 
 def test_the_counterexample_of_a_long_history_is_confirmed_in_a_window(monkeypatch):
@@ -208,7 +210,7 @@ def test_at_the_bound_the_fast_verdict_stands_and_says_how_much_was_confirmed(mo
     verdict = check_linearizable([*hard, *easy], "register", confirm="all")
     assert verdict.valid == "valid"
     assert verdict.lines()[-1].strip() == (
-        "confirmed by the graph checker on 1 of 2 keys; on the rest its search reached the bound"
+        "confirmed by the graph checker on 1 of 2 keys; on the other keys its search reached the bound"
     )
     assert check_linearizable(hard, "register", confirm="all").lines()[-1].startswith("  not confirmed")
 

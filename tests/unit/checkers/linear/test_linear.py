@@ -59,10 +59,8 @@ def test_a_stale_read_is_told_in_a_circle():
     text = "\n".join(verdict.lines())
     assert "[4..5]  process 1  read -> 1" in text
     assert "0.004000 s .. 0.005000 s" in text
-    assert "[0] comes before [2]: it returned before [2] was called" in text
-    assert (
-        "[4] comes before [2]: it saw the value of [0], and [2], which comes after [0], overwrites it" in text
-    )
+    assert "[0] comes before [2]: [0] returned before [2] was called" in text
+    assert "[4] comes before [2]: [4] saw the value written by [0], which [2] later overwrites" in text
     assert len(verdict.evidence) <= 20
 
 

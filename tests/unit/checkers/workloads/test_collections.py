@@ -65,8 +65,9 @@ def test_set_full_says_when_an_element_was_stale_and_for_how_long():
     verdict = check("set-full", *rows)
     assert verdict.valid == "invalid"
     assert list(verdict.anomalies) == ["stale"]
-    assert "begun 10.0 ms later" in verdict.evidence[0]
-    assert any("stable latency" in note for note in verdict.notes)
+    assert "present at 0.020 s" in verdict.evidence[0]
+    assert "which began at 0.030 s" in verdict.evidence[0]
+    assert any("latency of stable elements" in note for note in verdict.notes)
     loose = check("set-full", *rows, linearizable=False)
     assert loose.valid == "valid"
 

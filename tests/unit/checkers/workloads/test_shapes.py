@@ -81,7 +81,7 @@ def test_what_is_of_unknown_outcome_may_happen_after_what_its_process_does_later
 
 def test_the_order_of_time_is_told_by_lines_where_there_are_no_times():
     verdict = check("list-append", *done((0, "append", "x", 1, 1), (1, "read", "x", None, [])))
-    assert "    T2 before T1: T2 ended with [1], before T1 began with [2]" in verdict.lines()
+    assert "    T2 before T1: T2 ended at index 1, before T1 began at index 2" in verdict.lines()
 
 
 def test_causal_a_write_of_null_cannot_be_told_from_the_initial_value():
@@ -318,8 +318,8 @@ def test_an_option_is_of_its_kind(name, options, kind):
 
 def test_set_full_is_told_by_lines_where_there_are_no_times():
     rows = done((0, "add", None, 1, 1), (1, "read", None, None, []))
-    told = "1 was known with [1]; the read [2..3] of process 1, begun after that, lacks it"
-    assert check("set-full", *rows).evidence == (f"lost (1): {told}, as do later ones",)
+    told = "element 1 was present at index 1, but is missing from the read [2..3] of process 1, which began later"
+    assert check("set-full", *rows).evidence == (f"lost (1): {told}; no later read has it",)
     assert check("set-full", *rows, *done((1, "read", None, None, [1]))).evidence == (f"stale (1): {told}",)
 
 
