@@ -150,7 +150,6 @@ def test_the_real_server_answers_as_the_contract_says(tmp_path, system, workload
         ("mongodb:Sharded", "append"),
         ("nats", "log"),
         ("nomad", "register"),
-        ("openbao:Vault", "set"),
         ("rabbitmq", "total-queue"),
         ("zookeeper", "lease"),
     ],

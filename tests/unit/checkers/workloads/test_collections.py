@@ -65,8 +65,9 @@ def test_set_full_says_when_an_element_was_stale_and_for_how_long():
     verdict = check("set-full", *rows)
     assert verdict.valid == "invalid"
     assert list(verdict.anomalies) == ["stale"]
-    assert "begun 10.0 ms later" in verdict.evidence[0]
-    assert any("stable latency" in note for note in verdict.notes)
+    assert "present at 0.020 s" in verdict.evidence[0]
+    assert "which began at 0.030 s" in verdict.evidence[0]
+    assert any("latency of stable elements" in note for note in verdict.notes)
     loose = check("set-full", *rows, linearizable=False)
     assert loose.valid == "valid"
 
@@ -323,7 +324,7 @@ def test_forks_between_groups_that_overlap_are_not_passed_over():
 @pytest.mark.parametrize(("read_at_n2", "valid"), [([1], "valid"), ([1, 2], "valid"), ([], "invalid")])
 def test_set_checks_the_last_read_of_every_node(read_at_n2, valid):
     reads = (2, 40, 50, "read", None, "ok", read_at_n2), (3, 60, 70, "read", None, "ok", [1])
-    ops = [replace(op, node=f"n{op.process}") for op in history(*ADDED, *reads)]
+    ops = [replace(op, node=f"n{op.process}") for op in history(*ADDED, *reads).lines]
     assert run_checker(CheckerCall("set"), History.of(ops)).valid == valid
 
 
