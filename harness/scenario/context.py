@@ -55,7 +55,7 @@ class Sim:
         ops: the history so far.
         claims: the outcome of the assertions.
         capture: routes what the processes print and log.
-        expected_crashes: the arguments of `expect_crash`.
+        expected_crashes, conditions, programs: the arguments of `expect_crash` and `always`, and the strings of `node`.
     """
 
     def __init__(self, world: World, arg: str | None = None) -> None:
@@ -66,6 +66,8 @@ class Sim:
         self.claims = Assertions(world)
         self.capture = Capture(world, None)
         self.expected_crashes: list[ExpectedCrash] = []
+        self.conditions: list[Callable[[], Any]] = []
+        self.programs: set[str] = set()
         self._free: list[int] = []
         self._processes = 0
 
@@ -84,6 +86,7 @@ class Sim:
         """
         if isinstance(program, str):
             check_spec(name, program)
+            self.programs.add(program)
         elif not callable(program):
             raise ConfigError(
                 f"the program of node {name!r} is {program!r}; give an async function of one host, or MODULE:FUNCTION"
@@ -205,6 +208,7 @@ class Sim:
         if not isinstance(condition, types.FunctionType) or inspect.iscoroutinefunction(condition):
             raise ConfigError(f"sim.always({condition!r}): give a plain function without arguments")
         world = self.world
+        self.conditions.append(condition)
 
         def check() -> None:
             details = {}

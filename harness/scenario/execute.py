@@ -19,10 +19,12 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.checkers.history import Op
 from splitbrain.harness.errors import ConfigError, InternalError, Interrupted, SplitbrainError, Valid
 from splitbrain.harness.interrupts import interruptible
+from splitbrain.harness.scenario import blind_assertions
 from splitbrain.harness.scenario.capture import Capture
 from splitbrain.harness.scenario.checks import check_answers, check_faults, check_properties, check_test
 from splitbrain.harness.scenario.context import Scenario, Sim, Test
 from splitbrain.harness.scenario.crashes import check_nodes, first_unexpected
+from splitbrain.harness.scenario.differences import clock_hint, missing_attribute
 from splitbrain.harness.scenario.faults import (
     LIMIT_S,
     FaultInjector,
@@ -204,7 +206,7 @@ def _run_isolated(
                 result = _run(scenario, sim, injector, timeout_s, setup)
             if not setup.is_complete():
                 return None
-            setup.check_patches()
+            setup.check_patches(sim.programs)
     except (NotSimulated, ConfigError):
         if world.memory is None or not world.memory.needs_rerun:
             raise
@@ -248,6 +250,9 @@ def _run(
     except BaseException as error:  # noqa: BLE001 - whatever the test raises is its verdict, `sys.exit` too
         failure = _unwrap(error)
     crash = first_unexpected(world.crashes, sim.expected_crashes)
+    cause = failure if crash is None else crash.error
+    if cause is not None and (message := missing_attribute(cause)) is not None:
+        raise ConfigError(f"{raised(cause)}: {message}")
     checks = [check_nodes(crash), check_test(failure), check_properties(claims.broken)]
     unsupported = [
         f"{host} caught the error of an unsupported call and continued: {what}"
@@ -255,7 +260,10 @@ def _run(
     ]
     if unsupported:
         checks = [_as_unknown(check) for check in checks]
-    problems = (*unsupported, *injector.problems())
+    assert world.memory is not None, "made with the modules"
+    blind = blind_assertions.find(world.memory, setup.test, sim.conditions)
+    problems = (*unsupported, *injector.problems(), *(one.message for one in blind if one.is_in_test_module))
+    hints = [*filter(None, [clock_hint(cause)]), *(one.message for one in blind if not one.is_in_test_module)]
     checks.append(Check("harness", "unknown" if problems else "valid", problems))
     if sim.model is not None:
         Tripwire.disarm()  # the checker uses numpy and numba
@@ -271,10 +279,10 @@ def _run(
         ops=sim.ops,
         faults=len(injector.injections),
         sim_seconds=world.loop.now_us / 1e6,
-        notes=(*_notes(world), *_model_warnings(sim)),
+        notes=(*_notes(world), *_model_warnings(sim), *hints),
         trace=world.loop.trace_sha256,
         events=injector.events,
-        error=failure if crash is None else crash.error,
+        error=cause,
         crashed_at_us=None if crash is None else crash.time_us,
         model=sim.model,
         reached=claims.reached,

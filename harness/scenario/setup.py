@@ -6,14 +6,17 @@ import asyncio
 import contextlib
 import inspect
 import logging
+import sys
 import types
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
+from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.sim.isolation import import_effects, overrides
 from splitbrain.harness.sim.isolation.memory import Memory
+from splitbrain.harness.sim.isolation.modules import file_of
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.patches.base import Active
 from splitbrain.harness.sim.world import TEST, World, silenced
@@ -88,6 +91,7 @@ class Setup:
         self._world, self._fixtures = world, fixtures
         self._memory = _memory_of(world)
         self._effects = import_effects.ImportEffects(self._memory.user_modules())
+        self.test: Callable[..., Any] | None = None  # the user's function
         self._has_started_nodes = False
         self._early_targets: list[Any] = []  # patched before the first node started
         self._late_targets: list[Any] = []
@@ -116,15 +120,16 @@ class Setup:
         """Let the assignments in the source of this test reach all processes."""
         while isinstance(inner := getattr(test, "func", None), types.FunctionType | types.MethodType):
             test = inner
-        if (code := getattr(inspect.unwrap(test), "__code__", None)) is not None:
+        self.test = inspect.unwrap(test)
+        if (code := getattr(self.test, "__code__", None)) is not None:
             self._memory.names_set_by_test = overrides.assigned_names(code)
 
     def is_complete(self) -> bool:
         """Whether the run has used no module that needed a preparation and did not get it."""
         return self._effects.covers(self._memory.user_modules())
 
-    def check_patches(self) -> None:
-        """Raise `ConfigError` if a patch of the test has not reached the nodes."""
+    def check_patches(self, programs: Collection[str]) -> None:
+        """Raise `ConfigError` if a patch of the test has not reached the nodes, which run these named programs."""
         if not self._has_started_nodes:
             return
         assert self._world.switch is not None, "set with the memory"
@@ -132,6 +137,11 @@ class Setup:
             name = (
                 target.__name__ if isinstance(target, types.ModuleType) else getattr(target, "__module__", "")
             )
+            if _is_run_as_main(str(name), programs):
+                raise ConfigError(
+                    f"the test has patched {name}, but a node runs another copy of it as __main__; give the program as "
+                    f"{name}:FUNCTION"
+                )
             if self._world.switch.is_own(str(name)):
                 raise ConfigError(
                     f"the test has patched {name}, but each node imports its own copy, without the patch; remove "
@@ -169,6 +179,14 @@ class Setup:
                 for name in before.keys() - after.keys():
                     variables.pop(name, None)
                 variables.update((name, value) for name, value in after.items() if before.get(name) != value)
+
+
+def _is_run_as_main(name: str, programs: Collection[str]) -> bool:
+    file = file_of(sys.modules.get(name))
+    scripts = (Path(program).resolve() for program in programs if program.endswith(".py"))
+    if file is None or file.endswith("__init__.py"):
+        return False
+    return name.removesuffix(".__main__") in programs or Path(file).resolve() in scripts
 
 
 def _memory_of(world: World) -> Memory:

@@ -1,8 +1,8 @@
 """Set up a test's function-scoped pytest fixtures again for each run of the simulator.
 
 pytest itself sets up only the fixtures of wider scopes. A plain fixture runs before the world does, with simulated
-clocks and randomness but the real disk and network. An async fixture runs in the world, on the test's host: pytest gets
-a placeholder for it, which is resolved before the test starts.
+clocks and randomness but the real disk and network. An async fixture, and any that needs it, runs in the world on the
+test's host: pytest gets a placeholder for it, which is resolved before the test starts.
 
 pytest has no public interface for this. The private names are those that plugins for reruns use.
 """
@@ -17,17 +17,24 @@ import logging
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
-from splitbrain.harness.errors import ConfigError
+from _pytest.logging import caplog_handler_key
+
 from splitbrain.harness.scenario.setup import Fixtures
 from splitbrain.harness.sim.isolation.import_effects import not_from_imports
 
 
 class _Pending:
-    """An async fixture that has been requested, and will run in the world."""
+    """A fixture that has been requested, and will run in the world."""
 
     def __init__(self, name: str, function: Callable[..., Any], arguments: dict[str, Any]) -> None:
         self.name, self.function, self.arguments = name, function, arguments
         self.value: Any = None
+
+    def __getattr__(self, attribute: str) -> Any:
+        raise AttributeError(
+            f"{attribute}: the async fixture {self.name} runs later, in the simulator; take it as an argument instead "
+            "of calling getfixturevalue"
+        )
 
 
 class PytestFixtures(Fixtures):
@@ -72,14 +79,14 @@ class PytestFixtures(Fixtures):
             vars(item).pop("_instance", None)
             item._obj = None
         item._initrequest()
+        if (caplog_handler := item.stash.get(caplog_handler_key, None)) is not None:
+            caplog_handler.clear()
+            logging.root.addHandler(caplog_handler)
         self._pending, self.is_setting_up = [], True
         try:
             item.session._setupstate.setup(item)
         finally:
             self.is_setting_up = False
-        if (caplog := item.funcargs.get("caplog")) is not None:
-            caplog.clear()
-            logging.root.addHandler(caplog.handler)
 
     def tear_down(self) -> None:
         """Have pytest tear down the item, and nothing of a wider scope."""
@@ -102,7 +109,7 @@ class PytestFixtures(Fixtures):
         return args, kwargs | fresh
 
     def postpone(self, definition: Any, request: Any) -> Any:
-        """Return a placeholder if the fixture is async, else None."""
+        """Return a placeholder if the fixture is async or needs one that is, else None."""
         arguments = {name: request.getfixturevalue(name) for name in definition.argnames}
         function = definition.func
         if (
@@ -111,12 +118,7 @@ class PytestFixtures(Fixtures):
             and hasattr(function, "_loop_scope")
         ):
             function = inspect.unwrap(function)  # pytest-asyncio has wrapped it for a real event loop
-        if not _is_async(function):
-            if pending := next((value for value in arguments.values() if isinstance(value, _Pending)), None):
-                raise ConfigError(
-                    f"the fixture {definition.argname} needs the async fixture {pending.name}, which runs in the "
-                    "simulator; define it with `async def` too"
-                )
+        if not _is_async(function) and not any(isinstance(value, _Pending) for value in arguments.values()):
             return None
         if inspect.ismethod(function) and isinstance(request.instance, type(function.__self__)):
             function = function.__func__.__get__(request.instance)
@@ -129,23 +131,23 @@ class PytestFixtures(Fixtures):
         """Run the async fixtures in the order in which pytest has requested them."""
         async with contextlib.AsyncExitStack() as stack:
             for pending in self._pending:
-                started = pending.function(
-                    **{name: _resolved(value) for name, value in pending.arguments.items()}
-                )
-                if inspect.isasyncgen(started):
-                    pending.value = await anext(started)
-                    stack.push_async_exit(_finisher(started))
-                else:
-                    pending.value = await started
+                await _set_up(pending, stack)
             yield
 
 
-def _finisher(generator: Any) -> Callable[..., Any]:
+async def _set_up(pending: _Pending, stack: contextlib.AsyncExitStack[Any]) -> None:
+    result = pending.function(**{name: _resolved(value) for name, value in pending.arguments.items()})
+    is_async = inspect.isasyncgenfunction(pending.function)
+
     async def finish(kind: Any, *_error: Any) -> None:
         if kind is not GeneratorExit:  # which means that the world has ended
-            await anext(generator, None)
+            _ = await anext(result, None) if is_async else next(result, None)
 
-    return finish
+    if is_async or inspect.isgeneratorfunction(pending.function):
+        pending.value = await anext(result) if is_async else next(result)
+        stack.push_async_exit(finish)
+    else:
+        pending.value = await result if inspect.iscoroutinefunction(pending.function) else result
 
 
 def _is_async(function: Any) -> bool:
@@ -153,4 +155,4 @@ def _is_async(function: Any) -> bool:
 
 
 def _resolved(value: Any) -> Any:
-    return value.value if isinstance(value, _Pending) else value
+    return _resolved(value.value) if isinstance(value, _Pending) else value

@@ -13,6 +13,7 @@ import asyncio
 import functools
 import inspect
 import sys
+import warnings
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -25,6 +26,7 @@ from msgspec.structs import replace
 from splitbrain.harness.campaign.loop import Campaign, Work
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, Interrupted, SetupError, SplitbrainError
+from splitbrain.harness.scenario import blind_assertions
 from splitbrain.harness.scenario.checks import is_pytest_outcome
 from splitbrain.harness.scenario.failure import SHRINK_S
 from splitbrain.harness.sim.isolation.import_effects import remember_imports
@@ -230,6 +232,9 @@ def _run_scenario(scenario: Any, config: Config, seeds: int) -> BaseException | 
     campaign = _run_campaign(config, seeds, subject.run)
     ran = subject.last
     if ran is None or not campaign.tally.has_failure:
+        for note in ran.notes if ran is not None else ():
+            if note.endswith(blind_assertions.REMEDY):
+                warnings.warn(note, stacklevel=1)
         return _error_of_gaps(campaign)
     if is_pytest_outcome(ran.error):
         return ran.error

@@ -175,6 +175,9 @@ class ImportEffects:
             variables = self._variables[module] = dict(vars(module))
             variables.update((name, MISSING) for owner, name in kept if owner == module.__name__)
             if self.uses_process or self._uses_environment:
+                self._contents |= {
+                    id(cls): (cls, dict(vars(cls))) for cls in variables.values() if isinstance(cls, type)
+                }
                 values = (value for value in variables.values() if not is_constant(value))
                 self._contents |= {id(value): (value, dict(_contents_of(value))) for value in values}
 
@@ -240,7 +243,10 @@ class ImportEffects:
             raise
         if statement.class_name is not None:
             cls = variables[statement.class_name]
-            for name in statement.writes & vars(cls).keys():
+            _, unpatched = self._contents.get(id(cls), (cls, vars(cls)))
+            for name in (
+                name for name in statement.writes & unpatched.keys() if vars(cls).get(name) is unpatched[name]
+            ):
                 with contextlib.suppress(AttributeError):  # a member of an enum
                     setattr(cls, name, results[name])
             return
@@ -261,7 +267,7 @@ class ImportEffects:
             for logger in (logging.root, *logging.Logger.manager.loggerDict.values()):
                 if old in getattr(logger, "handlers", ()):
                     logger.handlers.remove(old)  # type: ignore[union-attr]
-        if id(old) in self._contents and type(new) is type(old):
+        if id(old) in self._contents and type(new) is type(old) and not isinstance(old, type):
             _, unpatched = self._contents[id(old)]
             current = _contents_of(old).items()
             _contents_of(new).update(

@@ -266,6 +266,23 @@ class Memory:
         """Return the state of the test's process, which runs first."""
         return self._test_state
 
+    def changed_by_nodes_only(self) -> set[Any]:
+        """Return the keys of the entries that a node has changed, and the test has not; called by the test."""
+        if self._start is None:
+            return set()
+        start, known = self._start, (self._original, self._start, self._test_state)
+        nodes = [state for state in self._process_states if all(state is not other for other in known)]
+
+        def differs(entry: SwapEntry, old: Any, new: Any) -> bool:
+            return old is not new and entry.difference(old, new, None) is not None
+
+        return {
+            entry.key
+            for index, entry in enumerate(self._entries)
+            if any(differs(entry, start[index], state[index]) for state in nodes)
+            and not differs(entry, start[index], entry.save())
+        }
+
     def user_modules(self) -> list[types.ModuleType]:
         """Return the user's modules that the scenario is known to use, in the order in which they were loaded."""
         names = {name for name in _Cache.used & user_modules if not self._switch.is_own(name)}

@@ -38,7 +38,7 @@ PRIVATE_NAMES = [
     "asyncio.base_subprocess:BaseSubprocessTransport._start",
     "concurrent.futures.thread:_threads_queues",
     "logging:Manager._clear_cache",
-    "platform:_Processor.get",
+    "platform:_Processor.from_subprocess",
     "platform:_uname_cache",
     "random:_urandom",
     "importlib._bootstrap:_module_locks",

@@ -113,6 +113,10 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._seq = seq = self._seq + 1
         heappush(self._heap, (self.now_us + delay_us if delay_us > 0 else self.now_us, seq, callback, args))
 
+    def post_ready(self, callback: Callable[[], Any]) -> None:
+        """Call back in this instant, after the callbacks that are ready."""
+        self._ready.append((callback, ()))
+
     def schedule(self, delay_us: int, callback: Callable[..., Any], *args: Any) -> SimTimer:
         """Like `post`, but return a timer that can be cancelled."""
         timer = SimTimer(callback, args)

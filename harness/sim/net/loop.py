@@ -16,6 +16,7 @@ from typing import Any
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.loop import US_PER_S, SimLoop
 from splitbrain.harness.sim.kernel.network import RETRANSMIT_US
+from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net import resolver, transports
 from splitbrain.harness.sim.net.ports import ANY, ANY6, family_of, is_address, plain, seen, source_address
 from splitbrain.harness.sim.net.protocols import NetHost, NetProcess, NetWorld
@@ -23,6 +24,7 @@ from splitbrain.harness.sim.net.sockets import SimSocket, file_part, grouped_err
 from splitbrain.harness.sim.net.transports import DatagramEndpoint, Endpoint, Server, blocked, connected
 
 CONNECT_TIMEOUT_US = 20_000_000
+_RealSocket = socket.socket
 
 
 class NetLoop(SimLoop):
@@ -54,6 +56,7 @@ class NetLoop(SimLoop):
         sock: Any = None, start_serving: bool = True, reuse_port: bool | None = None, **_options: Any,
     ) -> Server:  # fmt: skip
         here = self._world.current().host
+        _check_socket(sock, "host/port", has_address=host is not None or port is not None)
         if sock is not None:
             sock.unlisten()
             address, number = sock.address()
@@ -79,6 +82,7 @@ class NetLoop(SimLoop):
         if ssl is not None:
             factory = functools.partial(self._tls_server, protocol_factory, ssl)
         server = Server(self._world, addresses, factory, is_shared=is_shared, only_ipv6=only_ipv6)
+        server._ssl_context = ssl  # noqa: SLF001 - as asyncio
         server.check()
         if start_serving:
             await server.start_serving()
@@ -88,6 +92,9 @@ class NetLoop(SimLoop):
         self, protocol_factory: Any, path: Any = None, *, ssl: Any = None, sock: Any = None,
         start_serving: bool = True, **_options: Any,
     ) -> Server:  # fmt: skip
+        _check_socket(sock, "path", has_address=path is not None)
+        if sock is None and path is None:
+            raise ValueError("path was not specified, and no sock specified")
         if sock is not None:
             sock.unlisten()
             path = sock.bound
@@ -101,6 +108,7 @@ class NetLoop(SimLoop):
     ) -> tuple[Any, Any]:  # fmt: skip
         if server_hostname is not None and not ssl:
             raise ValueError("server_hostname is only meaningful with ssl")
+        _check_socket(sock, "host/port", has_address=host is not None or port is not None)
         if sock is not None:
             endpoint = sock.endpoint
         elif host is None and port is None:
@@ -158,6 +166,9 @@ class NetLoop(SimLoop):
         self, protocol_factory: Any, path: Any = None, *, ssl: Any = None, sock: Any = None,
         server_hostname: str | None = None, **_options: Any,
     ) -> tuple[Any, Any]:  # fmt: skip
+        _check_socket(sock, "path", has_address=path is not None)
+        if sock is None and path is None:
+            raise ValueError("no path and sock were specified")
         endpoint = sock.endpoint if sock is not None else await self._connect_unix(path)
         return await self._attach(endpoint, protocol_factory, ssl, server_hostname=server_hostname)
 
@@ -168,6 +179,7 @@ class NetLoop(SimLoop):
         """Simulate `socket.socketpair`."""
         name = self._world.current().host.name
         left, right = connected(self._world, (name, "", ""), (name, "", ""))
+        left.out.is_immediate = right.out.is_immediate = True
         return SimSocket(socket.AF_UNIX, endpoint=left), SimSocket(socket.AF_UNIX, endpoint=right)
 
     async def sock_connect(self, sock: Any, address: Any) -> None:
@@ -314,6 +326,17 @@ class NetLoop(SimLoop):
         endpoint = DatagramEndpoint(self._world, sock, remote, protocol)
         protocol.connection_made(endpoint)
         return endpoint
+
+
+def _check_socket(sock: Any, address_name: str, *, has_address: bool) -> None:
+    """Validate the argument `sock`, in asyncio's words."""
+    if sock is not None and has_address:
+        raise ValueError(f"{address_name} and sock can not be specified at the same time")
+    if isinstance(sock, _RealSocket):
+        raise NotSimulated(
+            "this socket was made before the run, and is on the real network; make it in the test, in an async "
+            "fixture or in a node's program"
+        )
 
 
 def _tls_context(context: Any) -> Any:

@@ -43,6 +43,7 @@ KERNEL_BYTES = 1024 * 1024  # the socket buffers of both kernels
 HELD_DATAGRAMS_MAX = 256  # while reading is paused; a kernel drops the rest, too
 DATAGRAM_BYTES_MAX = 65_507
 LOCAL_US = 20
+IMMEDIATE_MAX = 100  # segments of a socket pair in one instant
 SHOWN_BYTES = 60  # of a stalled segment, for the observer
 
 Address = tuple[str, int]
@@ -71,6 +72,8 @@ class Pipe:
         self._stalled_us: int | None = None
         self._retry_us = RETRY_US_MIN
         self._timer: SimTimer | None = None
+        self.is_immediate = False  # as for a socket pair, which is read in the loop's next iteration
+        self._instant_us, self._sent_in_instant = 0, 0
 
     def push(self, item: bytes | None) -> None:
         """Send bytes, or the end of the stream."""
@@ -84,10 +87,24 @@ class Pipe:
             if is_lost:
                 flight_us += RETRANSMIT_US
                 retry_us = 2 * RETRANSMIT_US
+        elif self._takes_no_time():
+            flight_us = 0
         self._queue.append(_Segment(loop.now_us + flight_us, item, loop.now_us, retry_us))
         if self._timer is None:
             self._timer = timer = SimTimer(self._due, ())
-            loop.post(flight_us, timer.fire)
+            if self.is_immediate and not flight_us:
+                loop.post_ready(timer.fire)
+            else:
+                loop.post(flight_us, timer.fire)
+
+    def _takes_no_time(self) -> bool:
+        """Whether the next segment arrives in this instant; an endless exchange must let time pass."""
+        if not self.is_immediate:
+            return False
+        now_us = self._world.loop.now_us
+        self._sent_in_instant = self._sent_in_instant + 1 if now_us == self._instant_us else 1
+        self._instant_us = now_us
+        return self._sent_in_instant <= IMMEDIATE_MAX
 
     def cut(self, size_bytes: int) -> None:
         """Keep only the first `size_bytes` of the data in flight."""
@@ -116,7 +133,11 @@ class Pipe:
     def resume(self) -> None:
         """Resume delivery, because the receiver reads again."""
         if self._queue and self._timer is None:
-            self._wait_until(self._world.loop.now_us)
+            if self._takes_no_time():
+                self._timer = SimTimer(self._due, ())
+                self._world.loop.post_ready(self._timer.fire)
+            else:
+                self._wait_until(self._world.loop.now_us)
 
     def _wait_until(self, at_us: int) -> None:
         loop = self._world.loop
@@ -475,6 +496,7 @@ class Server(asyncio.AbstractServer):
         self.context = contextvars.copy_context()
         self._bind_options = {"is_shared": is_shared, "only_ipv6": only_ipv6}
         self._closed = False
+        self._ssl_context: Any = None  # programs read it, since asyncio offers no other way
         self._forever: asyncio.Future[None] | None = None
         self._finished = world.loop.create_future()  # closed, and with it what it accepted
         self._accepted: dict[Endpoint, None] = {}
@@ -545,7 +567,7 @@ class Server(asyncio.AbstractServer):
             self.close()
 
     def get_loop(self) -> asyncio.AbstractEventLoop:
-        return self.world.loop
+        return self._finished.get_loop()
 
     def is_serving(self) -> bool:
         return self.process.host.ports.has(self)

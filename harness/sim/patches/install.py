@@ -186,7 +186,7 @@ def _apply(patches: Iterable[Patch], originals: list[Original]) -> None:
     for patch in patches:
         current, expected = getattr(patch.owner, patch.name), original_of(patch)
         if expected is None or current is expected:
-            originals.append((patch.owner, patch.name, current))
+            originals.append((patch.owner, patch.name, vars(patch.owner).get(patch.name, current)))
             setattr(patch.owner, patch.name, patch.value)
 
 

@@ -42,7 +42,7 @@ def functions() -> Iterator[Patch]:
     yield simulated_only(resource, "getrusage", _getrusage)
     yield simulated_only(resource, "setrlimit", _ignore)
     yield simulated_only(platform, "uname", _uncached(platform.uname))
-    for owner, name in ((platform, "architecture"), (vars(platform)["_Processor"], "get")):
+    for owner, name in ((platform, "architecture"), (vars(platform)["_Processor"], "from_subprocess")):
         yield simulated_only(owner, name, _on_real_machine(getattr(owner, name)))
 
 

@@ -26,6 +26,7 @@ MODULES: dict[str, Callable[[Any], Iterable[Patch]]] = {
     "multiprocessing": process.multiprocessing_patches,
     "ifaddr": socket_patches.ifaddr_patches,
     "psutil": socket_patches.psutil_patches,
+    "sanic.mixins.startup": process.sanic_patches,
     "uvloop": asyncio_patches.uvloop_patches,
 }
 

@@ -89,6 +89,21 @@ def multiprocessing_patches(module: Any) -> Iterator[Patch]:
     yield from (simulated_only(module, name, _reject_process) for name in MULTIPROCESSING)
 
 
+def sanic_patches(module: Any) -> Iterator[Patch]:
+    """Yield the patch of Sanic, which starts even one worker with `multiprocessing`: that one runs in the process."""
+    real = vars(module.StartupMixin)["serve"].__func__
+
+    def serve(cls: Any, primary: Any = None, **options: Any) -> None:
+        listeners = primary.listeners if primary is not None else {}
+        needs_manager = any(listeners[event] for event in listeners if event.startswith("main_process"))
+        if primary is None or primary.state.workers != 1 or needs_manager:
+            real(cls, primary, **options)
+        else:
+            cls.serve_single(primary)
+
+    yield Patch(module.StartupMixin, "serve", classmethod(serve))
+
+
 def _start_new_thread(
     world: PatchedWorld, function: Callable[..., Any], args: Any, kwargs: Any = None
 ) -> int:

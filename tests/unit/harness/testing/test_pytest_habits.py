@@ -2,9 +2,11 @@
 
 import asyncio
 import contextlib
+import importlib
 import logging
 import os
 import random
+import sys
 import time
 from unittest import mock
 
@@ -139,7 +141,66 @@ def test_what_an_import_takes_from_its_process_differs_by_node_and_follows_the_s
 async def test_patches_outlive_the_statements_that_nodes_repeat(sim, monkeypatch):
     monkeypatch.setattr(shop, "NODE_ID", "fixed")
     monkeypatch.setattr(shop.till, "total", 3)
-    assert await results(sim, lambda: (shop.NODE_ID, shop.till.total)) == [("fixed", 3)] * 2
+    monkeypatch.setattr(shop.Till, "opened_s", -1)
+    seen = await results(sim, lambda: (shop.NODE_ID, shop.till.total, shop.Till.opened_s))
+    assert seen == [("fixed", 3, -1)] * 2
+
+
+@pytest.mark.parametrize(("program", "says"), [("tests.support.shop", "as __main__"), (None, "its own copy")])
+@pytest.mark.filterwarnings("ignore:.*found in sys.modules:RuntimeWarning")
+def test_a_patch_of_a_module_that_nodes_load_again_is_reported(program, says, tmp_path, monkeypatch):
+    (tmp_path / "till_of_a_user.py").write_text("LIMIT = 1\nasync def serve(host): pass\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    module = importlib.import_module(program or "till_of_a_user")
+    monkeypatch.setitem(sys.modules, module.__name__, module)
+
+    async def test(sim):
+        if program is None:
+            sim.isolate(module.__name__)
+        with mock.patch.object(module, "LIMIT", 2, create=True):
+            sim.node("n1", program or module.serve)
+            await asyncio.sleep(1)
+
+    with pytest.raises(ConfigError, match=f"the test has patched {module.__name__}, but .*{says}"):
+        scenarios.run(test, 1)
+
+
+LEADERS = set()
+
+
+async def lead(host):
+    LEADERS.add(host.name)
+    shop.SOLD.append("tea")
+
+
+async def asserts_on_its_own_module(sim):
+    sim.node("n1", lead)
+    await asyncio.sleep(1)
+    assert not LEADERS
+
+
+async def watches_its_own_module(sim):
+    sim.node("n1", lead)
+    sim.always(lambda: len(LEADERS) < 2, "one leader")
+    await asyncio.sleep(1)
+
+
+@pytest.mark.parametrize("test", [asserts_on_its_own_module, watches_its_own_module])
+def test_an_assertion_on_a_global_that_only_nodes_change_is_no_pass(test):
+    result = scenarios.run(test, 1)
+    assert result.valid == "unknown"
+    assert "LEADERS, which only nodes changed" in result.lines[0]
+
+
+def test_an_assertion_on_a_variable_of_the_program_gets_a_warning():
+    @simulate
+    async def test(sim):
+        sim.node("n1", lead)
+        await asyncio.sleep(1)
+        assert not shop.SOLD
+
+    with pytest.warns(UserWarning, match=r"shop\.SOLD, which only nodes changed"):
+        test()
 
 
 def test_a_patch_that_cannot_reach_the_nodes_is_reported():
@@ -216,8 +277,13 @@ async def port(till):
         yield 7000
 
 
+@pytest.fixture
+def address(port):
+    return "test", int(port)
+
+
 @simulate
-async def test_an_async_fixture_runs_in_the_simulator(sim, port):
-    reader, writer = await asyncio.open_connection("test", port)
+async def test_an_async_fixture_and_those_that_need_it_run_in_the_simulator(sim, address):
+    reader, writer = await asyncio.open_connection(*address)
     with contextlib.closing(writer):
         assert await reader.read() == b""

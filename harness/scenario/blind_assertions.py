@@ -1,0 +1,94 @@
+"""Find assertions that cannot see what they are about.
+
+Each process has its own copy of a module's variables, so this passes although two nodes have added themselves:
+
+    LEADERS = set()
+    ...
+    assert len(LEADERS) < 2         # the test's copy is empty
+
+If the variable is in the test's own module, it is there to watch the nodes, and the run is unknown. A variable of
+another module may be read for other reasons, and gets a note.
+"""
+
+from __future__ import annotations
+
+import ast
+import functools
+import inspect
+import linecache
+import types
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, NamedTuple
+
+from splitbrain.harness.sim.isolation.memory import Memory
+from splitbrain.harness.sim.isolation.modules import user_modules
+
+REMEDY = "each process has its own copy of it; report through host.storage, a fixture or a local variable of the test"
+
+
+class BlindAssertion(NamedTuple):
+    """An asserted variable that only nodes have changed."""
+
+    message: str
+    is_in_test_module: bool
+
+
+def find(memory: Memory, test: Callable[..., Any] | None, conditions: Sequence[Any]) -> list[BlindAssertion]:
+    """Look at the `assert` statements of the test, and at the conditions of `Sim.always`."""
+    changed = memory.changed_by_nodes_only()
+    if not changed:
+        return []
+    paths = [(condition, (name,)) for condition in conditions for name in condition.__code__.co_names]
+    if isinstance(test, types.FunctionType):
+        paths += [(test, path) for path in _asserted(test.__code__)]
+    found = {}
+    for function, (name, *attributes) in paths:
+        variables, module = function.__globals__, function.__globals__.get("__name__")
+        if attributes and isinstance(owner := variables.get(name), types.ModuleType):
+            variables, name = vars(owner), attributes[0]  # noqa: PLW2901 - the variable of an imported module
+        if variables.get("__name__") in user_modules and not changed.isdisjoint(_keys_of(variables, name)):
+            message = (
+                f"the test asserts on {variables['__name__']}.{name}, which only nodes changed, but {REMEDY}"
+            )
+            found[message] = BlindAssertion(message, variables["__name__"] == module)
+    return [*found.values()]
+
+
+def _keys_of(variables: dict[str, Any], name: str) -> Iterator[tuple[int, Any]]:
+    """Yield the keys of the swap entries for a variable, its items and its attributes."""
+    if name in variables:
+        yield id(variables), name
+        yield id(variables[name]), None
+        if not isinstance(variables[name], type | types.ModuleType):
+            yield id(getattr(variables[name], "__dict__", None)), None
+
+
+@functools.lru_cache(maxsize=256)
+def _asserted(code: types.CodeType) -> list[tuple[str, ...]]:
+    """Return the global names, each with its first attribute, in the function's own `assert` statements."""
+    try:
+        lines = inspect.getblock(linecache.getlines(code.co_filename)[code.co_firstlineno - 1 :])
+        tree = ast.parse("if True:\n" + "".join(f" {line}" for line in lines))
+    except (SyntaxError, ValueError):
+        return []
+    function = next((node for node in ast.walk(tree) if isinstance(node, ast.AsyncFunctionDef)), None)
+    paths: list[tuple[str, ...]] = []
+    for statement in _asserts_in(function) if function is not None else ():
+        lambdas = [node for node in ast.walk(statement.test) if isinstance(node, ast.Lambda)]
+        deferred = {inner for node in lambdas for inner in ast.walk(node)}  # a node may run these
+        for node in (node for node in ast.walk(statement.test) if node not in deferred):
+            if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
+                paths.append((node.value.id, node.attr))
+            elif isinstance(node, ast.Name):
+                paths.append((node.id,))
+    local_names = {*code.co_varnames, *code.co_cellvars, *code.co_freevars}
+    return [path for path in paths if path[0] not in local_names]
+
+
+def _asserts_in(node: ast.AST) -> Iterator[ast.Assert]:
+    """Yield the assertions outside nested functions, which may be programs of nodes."""
+    for child in ast.iter_child_nodes(node):
+        if isinstance(child, ast.Assert):
+            yield child
+        elif not isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
+            yield from _asserts_in(child)

@@ -1,0 +1,39 @@
+"""Name the difference from plain asyncio that may be behind an exception."""
+
+from __future__ import annotations
+
+import re
+import traceback
+
+from splitbrain.harness.sim.isolation.modules import is_user_file
+
+CLOCKS = frozenset(("time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "now", "utcnow"))
+STRICT_COMPARISON = re.compile(r"(\d+\.\d+) (?:[<>]|not greater than|not less than) (\d+(?:\.\d+)?)")
+
+
+def missing_attribute(error: BaseException | None) -> str | None:
+    """Return a message if the program has used an attribute of asyncio's that its replacement lacks."""
+    if not isinstance(error, AttributeError) or not str(error.name).startswith("_"):
+        return None
+    if not type(error.obj).__module__.startswith("splitbrain.harness.sim."):
+        return None
+    return (
+        f"the program uses the private attribute {error.name}, which the simulator's {type(error.obj).__name__} does "
+        "not have; use asyncio's public interface"
+    )
+
+
+def clock_hint(error: BaseException | None) -> str | None:
+    """Return a note if a failed assertion may be about time: its function reads a clock, or two times are equal."""
+    if not isinstance(error, AssertionError):
+        return None
+    codes = [frame.f_code for frame, _ in traceback.walk_tb(error.__traceback__)]
+    users = [code for code in codes if is_user_file(code.co_filename)]
+    reads_clock = bool(users) and not CLOCKS.isdisjoint(users[-1].co_names)
+    compared = STRICT_COMPARISON.search(str(error))
+    if not reads_clock and not (compared and float(compared[1]) == float(compared[2])):
+        return None
+    return (
+        "simulated time starts in November 2023 and is exact: computing takes no time, timers are never late, and the "
+        "seed orders those that are due together"
+    )
