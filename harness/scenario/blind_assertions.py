@@ -38,6 +38,7 @@ def find(memory: Memory, test: Callable[..., Any] | None, conditions: Sequence[A
     changed = memory.changed_by_nodes_only()
     if not changed:
         return []
+    paths: list[tuple[Any, tuple[str, ...]]]
     paths = [(condition, (name,)) for condition in conditions for name in condition.__code__.co_names]
     if isinstance(test, types.FunctionType):
         paths += [(test, path) for path in _asserted(test.__code__)]

@@ -50,7 +50,8 @@ def _foreign(loop: Any) -> NotSimulated:
 
 
 def _all_tasks(world: PatchedWorld, loop: Any = None) -> set[asyncio.Task[Any]]:
-    return set(filter(world.is_visible, _real_all_tasks(loop)))
+    loop = asyncio.get_running_loop() if loop is None else loop
+    return world.own_tasks(loop, _real_all_tasks(loop))
 
 
 def _as_completed(_world: PatchedWorld, fs: Any, **kwargs: Any) -> Any:

@@ -52,8 +52,8 @@ class PatchedWorld(NetWorld, Protocol):
     def adopt_loop(self, blank: Any) -> None:
         """Turn an event loop of asyncio that is not yet initialized into a simulated one."""
 
-    def is_visible(self, task: asyncio.Task[Any]) -> bool:
-        """Whether the task belongs to the running process."""
+    def own_tasks(self, loop: Any, known: set[asyncio.Task[Any]]) -> set[asyncio.Task[Any]]:
+        """Return the running process's unfinished tasks on a loop, given those that asyncio knows."""
 
     def on_unsupported(self, error: NotSimulated) -> None:
         """Record that the running program has tried an unsupported operation."""

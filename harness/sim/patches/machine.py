@@ -97,6 +97,8 @@ def _no_terminal(*_args: Any) -> NoReturn:
 
 def _ioctl(_world: PatchedWorld, file: Any, *_args: Any) -> NoReturn:
     files = current_files()
-    if descriptor_of(file) <= 2 or (files is not None and files.knows(descriptor_of(file))):
+    if descriptor_of(file) <= 2:
         _no_terminal()
+    if files is not None and files.knows(descriptor_of(file)):
+        raise os_error(errno.EOPNOTSUPP)  # as a file system that cannot clone files
     raise NotSimulated("fcntl.ioctl is not simulated; use the methods of the socket or file")

@@ -93,7 +93,7 @@ def sanic_patches(module: Any) -> Iterator[Patch]:
     """Yield the patch of Sanic, which starts even one worker with `multiprocessing`: that one runs in the process."""
     real = vars(module.StartupMixin)["serve"].__func__
 
-    def serve(cls: Any, primary: Any = None, **options: Any) -> None:
+    def serve(cls: Any, /, primary: Any = None, **options: Any) -> None:
         listeners = primary.listeners if primary is not None else {}
         needs_manager = any(listeners[event] for event in listeners if event.startswith("main_process"))
         if primary is None or primary.state.workers != 1 or needs_manager:

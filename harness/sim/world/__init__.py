@@ -194,8 +194,8 @@ class World(HostWorld):
     def adopt_loop(self, blank: Any) -> None:
         ProgramLoop.adopt(self.loop, blank, self.current())
 
-    def is_visible(self, task: asyncio.Task[Any]) -> bool:
-        return self.loop.is_visible(task)
+    def own_tasks(self, loop: Any, known: set[asyncio.Task[Any]]) -> set[asyncio.Task[Any]]:
+        return self.loop.own_tasks(loop, known)
 
     # -- faults -----------------------------------------------------------------------------------------------
 

@@ -315,8 +315,12 @@ class WorldLoop(NetLoop):
         """Keep a task of the simulator out of `asyncio.all_tasks`."""
         self._hidden.append(task)
 
-    def is_visible(self, task: asyncio.Task[Any]) -> bool:
-        """Whether the running process sees the task in `asyncio.all_tasks`."""
+    def own_tasks(self, loop: Any, known: set[asyncio.Task[Any]]) -> set[asyncio.Task[Any]]:
+        """Simulate `asyncio.all_tasks`; since Python 3.14, `known` lacks the tasks that other threads created."""
+        created = (task for task in self._tasks if task.get_loop() is loop and not task.done())
+        return set(filter(self._is_visible, (*known, *created)))
+
+    def _is_visible(self, task: asyncio.Task[Any]) -> bool:
         owner = self._process_of.get(task)
         if owner is None and hasattr(task, "get_context"):  # made by calling `asyncio.Task`
             owner = task.get_context().get(current_process)

@@ -117,6 +117,7 @@ def test_a_real_loop_from_before_the_run_is_rejected():
         real.call_soon(real.stop)
         with pytest.raises(NotSimulated, match="real clock"):
             World(seed=1, inline_executor=False).run(lambda: asyncio.to_thread(real.run_forever))
+        real._thread_id = None  # since Python 3.13 it still counts as running
 
 
 def test_uvloop_gets_a_simulated_loop(tmp_path, monkeypatch):
