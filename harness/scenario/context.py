@@ -12,6 +12,7 @@ import os
 import random
 import sys
 import types
+from asyncio import sleep  # by name, since tests often patch `asyncio.sleep`
 from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -292,7 +293,7 @@ async def eventually(condition: Callable[[], Any], *, within: float, every: floa
         if loop.time() >= until_s:
             name = getattr(condition, "__qualname__", repr(condition))
             raise AssertionError(f"{name} did not hold within {within:g} s; in the end {outcome}")
-        await asyncio.sleep(every)
+        await sleep(every)
 
 
 def _recorded_value(argument: Any, result: Any) -> Any:

@@ -19,6 +19,7 @@ from splitbrain.harness.timeline.text import render
 
 ROWS_MAX = 40
 SHRINK_S = 10.0
+OTHER_SEEDS = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +30,7 @@ class Failure:
         ran: the smallest run that was found.
         place: the user's source lines that led to the error, with their values.
         story: the timeline.
-        note: what shrinking achieved, or that the program is nondeterministic.
+        note: what shrinking achieved, that the seed matters, or that the program is nondeterministic.
         search: the figures of shrinking; None if the run cannot be repeated.
     """
 
@@ -88,8 +89,21 @@ def explain(
     before, after = len(failed.events), len(smallest.events)
     verb = "is" if after == 1 else "are"
     note = f"{after} of the {before} faults {verb} enough for this failure" if before > after else ""
+    if watched.valid == "invalid" and not runner.config.faults and not failed.events and not failed.late:
+        note = _timing_note(runner, failed.seed)
     timeline = render(events_of(watched, watcher, diverges_at), ROWS_MAX)
     return Failure(watched, failure_location(watched).lines, tuple(timeline), note, search)
+
+
+def _timing_note(runner: ScenarioRunner, seed: int) -> str:
+    """For a failure without faults: say so if the schedule matters, since one run on a real loop may hide it."""
+    for other in range(seed + 1, seed + 1 + OTHER_SEEDS):
+        if runner.run(other, (), ScenarioObserver()).valid == "valid":
+            return (
+                f"seed {other} passes: the failure depends on what the seed chooses, which is random values and the "
+                "timing of messages, timers and threads"
+            )
+    return ""
 
 
 def _with(runner: ScenarioRunner, *, late: tuple[int, ...], require_effect: bool | None) -> ScenarioRunner:

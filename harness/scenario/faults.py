@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+from asyncio import sleep  # by name, since tests often patch `asyncio.sleep`
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
@@ -130,7 +131,7 @@ class FaultInjector:
         steps = [(event.start_ms, 1, event) for event in self.events]
         steps += [(event.stop_ms, 0, event) for event in self.events]
         for at_ms, starts, event in sorted(steps, key=lambda step: (step[0], step[1])):
-            await asyncio.sleep(max(0.0, at_ms / 1000 - self._world.loop.time()))
+            await sleep(max(0.0, at_ms / 1000 - self._world.loop.time()))
             done = await (nemesis.inject(event) if starts else nemesis.heal(event))
             now_ns = self._world.loop.now_us * 1000
             if starts and not done.errors:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import inspect
 import logging
 import sys
 import types
+from asyncio import sleep  # by name, since tests often patch `asyncio.sleep`
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
@@ -81,7 +81,7 @@ def run_trials(world: World) -> None:
     world.host(TRIAL, program)
     world.observer = None
     with silenced(), contextlib.suppress(ConfigError):
-        world.run(lambda: asyncio.sleep(0.001))
+        world.run(lambda: sleep(0.001))
 
 
 class Setup:

@@ -32,8 +32,9 @@ def events_of(
     elif run.error is None:
         failed = (index for index, event in enumerate(observed) if event.text.startswith(ASSERTION_FAILED))
         del observed[next(failed, len(observed)) + 1 :]
-    values = [line for line in failure_location(run).lines if " = " in line]
-    observed = mark_clues(observed, "\n".join([*run.lines, *values]), observer.full_texts)
+    message = "\n".join(run.lines) if run.error is None else str(run.error)
+    values = [line.partition(" = ")[2] for line in failure_location(run).lines]
+    observed = mark_clues(observed, "\n".join([message, *values]), observer.full_texts)
     return merge(sorted(observed, key=lambda event: event.source != NEMESIS), operations)
 
 

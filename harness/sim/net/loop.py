@@ -11,6 +11,7 @@ import errno
 import functools
 import os
 import socket
+from asyncio import sleep  # by name, since tests often patch `asyncio.sleep`
 from typing import Any
 
 from splitbrain.harness.sim.kernel import cpython
@@ -239,7 +240,7 @@ class NetLoop(SimLoop):
         await self._send_handshake(here, target)
         # The kernel of a paused host would accept, and the program would see the connection after the pause.
         while target.paused and port in target.ports:  # noqa: ASYNC110 - a pause has no event
-            await asyncio.sleep(transports.RETRY_US_MIN / US_PER_S)
+            await sleep(transports.RETRY_US_MIN / US_PER_S)
         number = (local_addr[1] if local_addr else 0) or here.free_port()
         for requested in addresses:
             address = plain(requested)
@@ -280,7 +281,7 @@ class NetLoop(SimLoop):
         flight_us, is_lost = transports.LOCAL_US, False
         if src is not dst:
             flight_us, is_lost = network.launch(src.name, dst.name)
-        await asyncio.sleep(flight_us / US_PER_S)
+        await sleep(flight_us / US_PER_S)
         while is_lost:
             await self._back_off(src, dst, started_us, timeout_us)
             is_lost = network.loses(src.name, dst.name)
@@ -297,7 +298,7 @@ class NetLoop(SimLoop):
     async def _back_off(self, src: NetHost, dst: NetHost, started_us: int, wait_us: int) -> None:
         if self.now_us - started_us > CONNECT_TIMEOUT_US:
             raise TimeoutError(errno.ETIMEDOUT, f"connecting {src.name} and {dst.name} timed out")
-        await asyncio.sleep(wait_us / US_PER_S)
+        await sleep(wait_us / US_PER_S)
 
     async def create_datagram_endpoint(
         self, protocol_factory: Any, local_addr: Any = None, remote_addr: Any = None, *, family: int = 0,

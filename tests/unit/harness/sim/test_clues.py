@@ -35,3 +35,18 @@ def test_an_early_event_that_the_failure_names_outlives_a_long_run(noise):
     assert "lines" in timeline
     assert len(timeline.splitlines()) < 80
     assert "job-7f3a cancelled" in timeline
+
+
+def test_a_failure_without_faults_says_if_another_seed_passes():
+    @splitbrain.simulate(seeds=20)
+    async def test(sim):
+        order = []
+        for name in "ab":
+            asyncio.get_running_loop().call_later(1, order.append, name)
+        await asyncio.sleep(2)
+        if order != ["a", "b"]:
+            raise RuntimeError("b was first")
+
+    with pytest.raises(RuntimeError) as raised:
+        test()
+    assert "passes: the failure depends on what the seed chooses" in raised.value.__notes__[0]

@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+from unittest import mock
 
 import pytest
 
@@ -65,3 +66,12 @@ def test_a_failed_assertion_about_time_gets_a_note():
 
     (note,) = scenarios.run(test, 1).notes
     assert "timers are never late" in note
+
+
+def test_the_simulator_does_not_use_a_sleep_that_the_test_has_patched():
+    async def test(sim):
+        with mock.patch("asyncio.sleep") as sleep, pytest.raises(ConnectionRefusedError):
+            await asyncio.open_connection("localhost", 80)
+        assert (sleep.call_count, asyncio.get_running_loop().time() > 0) == (0, True)
+
+    assert scenarios.run(test, 1).valid == "valid"
