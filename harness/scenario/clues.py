@@ -14,13 +14,13 @@ from splitbrain.harness.timeline.events import Event, Kind
 WORD = re.compile(r"\w[\w-]{2,}")
 WORDS_MAX = 200
 CLUES_MAX = 24
-EVENTS_OF_A_WORD = 12
+FIRST_MENTIONS, LAST_MENTIONS = 8, 2  # of one word
 COMMON_SHARE = 0.25  # of the events; a word that more of them mention tells nothing
 EXCERPT_MARGIN = 12  # characters
 
 
 def mark_clues(events: Sequence[Event], failure: str, full_texts: Mapping[Event, str]) -> list[Event]:
-    """Return the events, with the kind `CLUE` for the first ones that mention a rare word of the failure.
+    """Return the events, with the kind `CLUE` for the first and last ones that mention a rare word of the failure.
 
     Args:
         events: in order.
@@ -36,7 +36,8 @@ def mark_clues(events: Sequence[Event], failure: str, full_texts: Mapping[Event,
     clues: dict[int, str] = {}
     for word, indexes in sorted(mentions.items(), key=lambda item: len(item[1])):
         if len(indexes) <= max(1, COMMON_SHARE * len(events)):
-            for index in indexes[:EVENTS_OF_A_WORD]:
+            new = [index for index in indexes if events[index].kind is not Kind.REPEATED_MESSAGE]
+            for index in (*new[:FIRST_MENTIONS], *indexes[-LAST_MENTIONS:]):
                 if len(clues) < CLUES_MAX:
                     clues.setdefault(index, word)
     return [
