@@ -12,6 +12,7 @@ import os
 import random
 import sys
 import types
+from asyncio import sleep  # by name, since tests often patch `asyncio.sleep`
 from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -55,7 +56,7 @@ class Sim:
         ops: the history so far.
         claims: the outcome of the assertions.
         capture: routes what the processes print and log.
-        expected_crashes: the arguments of `expect_crash`.
+        expected_crashes, conditions, programs: the arguments of `expect_crash` and `always`, and the strings of `node`.
     """
 
     def __init__(self, world: World, arg: str | None = None) -> None:
@@ -66,6 +67,8 @@ class Sim:
         self.claims = Assertions(world)
         self.capture = Capture(world, None)
         self.expected_crashes: list[ExpectedCrash] = []
+        self.conditions: list[Callable[[], Any]] = []
+        self.programs: set[str] = set()
         self._free: list[int] = []
         self._processes = 0
 
@@ -84,6 +87,7 @@ class Sim:
         """
         if isinstance(program, str):
             check_spec(name, program)
+            self.programs.add(program)
         elif not callable(program):
             raise ConfigError(
                 f"the program of node {name!r} is {program!r}; give an async function of one host, or MODULE:FUNCTION"
@@ -205,6 +209,7 @@ class Sim:
         if not isinstance(condition, types.FunctionType) or inspect.iscoroutinefunction(condition):
             raise ConfigError(f"sim.always({condition!r}): give a plain function without arguments")
         world = self.world
+        self.conditions.append(condition)
 
         def check() -> None:
             details = {}
@@ -288,7 +293,7 @@ async def eventually(condition: Callable[[], Any], *, within: float, every: floa
         if loop.time() >= until_s:
             name = getattr(condition, "__qualname__", repr(condition))
             raise AssertionError(f"{name} did not hold within {within:g} s; in the end {outcome}")
-        await asyncio.sleep(every)
+        await sleep(every)
 
 
 def _recorded_value(argument: Any, result: Any) -> Any:

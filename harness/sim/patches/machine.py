@@ -42,7 +42,7 @@ def functions() -> Iterator[Patch]:
     yield simulated_only(resource, "getrusage", _getrusage)
     yield simulated_only(resource, "setrlimit", _ignore)
     yield simulated_only(platform, "uname", _uncached(platform.uname))
-    for owner, name in ((platform, "architecture"), (vars(platform)["_Processor"], "get")):
+    for owner, name in ((platform, "architecture"), (vars(platform)["_Processor"], "from_subprocess")):
         yield simulated_only(owner, name, _on_real_machine(getattr(owner, name)))
 
 
@@ -97,6 +97,8 @@ def _no_terminal(*_args: Any) -> NoReturn:
 
 def _ioctl(_world: PatchedWorld, file: Any, *_args: Any) -> NoReturn:
     files = current_files()
-    if descriptor_of(file) <= 2 or (files is not None and files.knows(descriptor_of(file))):
+    if descriptor_of(file) <= 2:
         _no_terminal()
+    if files is not None and files.knows(descriptor_of(file)):
+        raise os_error(errno.EOPNOTSUPP)  # as a file system that cannot clone files
     raise NotSimulated("fcntl.ioctl is not simulated; use the methods of the socket or file")
