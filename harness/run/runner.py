@@ -327,6 +327,12 @@ class _Runner:
         if wait_us > 0:
             await asyncio.sleep(wait_us / US_PER_S)
 
+    def never_worked(self, f: str) -> bool:
+        """Whether no such operation has succeeded. One that only the final phase makes has had no chance yet."""
+        if self.recorder.outcomes[f, "ok"]:
+            return False
+        return not self.plan.reads_every_node or any(op.f == f for op in self.plan.ops)
+
     def time_is_up(self) -> bool:
         """Whether no further operation is to be started."""
         return self.recorder.is_violated or self.cluster.now_ns() >= self.limit_ns
@@ -419,7 +425,7 @@ class _Worker:
                 if await self._perform(op) == "ok":
                     return ""
         timeout_s: float = getattr(self._runner.system.service, "ready_timeout_s", FINAL_TIMEOUT_S)
-        if not self._runner.recorder.outcomes[op.f, "ok"]:  # it never worked: that is no matter of recovery
+        if self._runner.never_worked(op.f):  # that is no matter of recovery
             timeout_s = min(timeout_s, FINAL_NEVER_S)
         deadline_ns, pause_s = now_ns() + timeout_s * 1e9, FINAL_PAUSE_S
         while await self._perform(op) != "ok":

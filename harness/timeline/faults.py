@@ -7,7 +7,7 @@
 >>> describe_heal("kill leader: n3")
 'n3 may start again'
 >>> describe_injection("latency all: n1 n2 40+5 ms")
-'messages of n1 n2 are late: 40+5 ms'
+'messages of n1 n2 are delayed: 40+5 ms'
 >>> describe_injection("loss one: n1 (in) 30%")
 'messages to n1 are lost: 30%'
 >>> describe_injection("something new: n1")

@@ -13,17 +13,11 @@ nightly run is judged as a whole.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
 
 import msgspec
 
-from splitbrain.checkers import Op
 from splitbrain.checkers.words import counted
-from splitbrain.harness.config import Config
-from splitbrain.harness.plan.operations import keys_of
-from splitbrain.harness.record.facts import RunRecord
-from splitbrain.harness.verdict.availability import Availability
 from splitbrain.harness.verdict.checks import Check
 
 CHECK = "exercised"
@@ -120,47 +114,3 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
 def of_checks(checks: Sequence[Check]) -> Exercise | None:
     """Return the figures among the checks of a run; None for a run without clients, such as a scenario."""
     return next((Exercise(**check.details) for check in checks if check.name == CHECK), None)
-
-
-def measure(ops: Sequence[Op], config: Config, record: RunRecord, availability: Availability) -> Exercise:
-    """Return the figures of a run."""
-    load_ns = min(record.end_ns, int(config.time_limit_s * 1e9))
-    answers = Counter(
-        op.node for op in ops if op.node is not None and (op.type == "ok" or op.error == "mismatch")
-    )
-    concurrent, contending = _pairs(ops, load_ns)
-    return Exercise(
-        # A user's test may end in the middle of any fault, however well that fits.
-        failover_s=None if record.is_test_driven and config.failover_s else config.failover_s,
-        leader_changes=None if record.facts.get("is_leaderless") else record.leader_changes,
-        leader_hits=sum(fault.hit_leader for fault in record.faults),
-        restarts=sum(len(fault.killed) for fault in record.faults),
-        answers=dict.fromkeys(record.nodes, 0) | answers,
-        concurrent_pairs=concurrent,
-        contending_pairs=contending,
-        load_s=round(load_ns / 1e9, 3),
-        outage_s=round(availability.share_out_in_all * load_ns / 1e9, 3),
-        longest_outage_s=round(availability.longest_outage_s, 3),
-    )
-
-
-def _pairs(ops: Sequence[Op], load_ns: int) -> tuple[int, int]:
-    """Count the pairs of operations that were in flight together, and those that shared a key."""
-    in_flight: dict[int | str, set[str]] = {}
-    by_key: dict[str, set[int | str]] = {}
-    concurrent = contending = 0
-    for op in ops:
-        if op.time_ns >= load_ns:
-            break
-        if op.type == "invoke":
-            keys = keys_of(op.f, op.key, op.value) or {""}  # without a key there is one object
-            users = [by_key.setdefault(key, set()) for key in keys]
-            concurrent += len(in_flight)
-            contending += len(users[0] if len(users) == 1 else set().union(*users))
-            in_flight[op.process] = keys
-            for processes in users:
-                processes.add(op.process)
-        else:
-            for key in in_flight.pop(op.process, ()):
-                by_key[key].discard(op.process)
-    return concurrent, contending

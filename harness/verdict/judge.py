@@ -46,6 +46,7 @@ from splitbrain.harness.requirements import fault_kinds
 from splitbrain.harness.verdict import availability, effect, exercise
 from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import Span
+from splitbrain.harness.verdict.exercise_figures import exercise_of
 from splitbrain.harness.verdict.linearizable import check_model, crashed, details
 from splitbrain.harness.verdict.signature import crash_anomaly
 
@@ -189,7 +190,7 @@ def check_exercise(
     ops: Sequence[Op], config: Config, record: RunRecord, available: availability.Availability
 ) -> Check:
     """Did the faults that hit the leader cause a failover? A seed of a campaign only notes it if they did not."""
-    figures = exercise.measure(ops, config, record, available)
+    figures = exercise_of(ops, config, record, available)
     gap = figures.gap()
     valid: Valid = "unknown" if gap and config.require_effect is not False else "valid"
     lines = (gap,) if gap else ()

@@ -13,7 +13,7 @@ They nest, but for `mix`, whose parts are kinds.
 ('kill', 'pause')
 >>> parse("mix(kill")
 Traceback (most recent call last):
-splitbrain.nemesis.plan.fault_base.FaultError: fault 'mix(kill' ends too early; write a kind, or any(...), ...
+splitbrain.nemesis.plan.fault_base.FaultError: fault 'mix(kill' ends too early; write a kind of fault, ...
 """
 
 from __future__ import annotations

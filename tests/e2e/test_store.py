@@ -182,7 +182,7 @@ def test_damage_is_found_and_named(store, capsys):
     assert "was modified after the run" in told[str(good[2])]
     assert "plan.json" in told[str(good[3])]
     assert len(told) == 4
-    assert out.endswith("6 runs: 2 whole, 4 damaged or unfinished\n")
+    assert out.endswith("6 runs: 2 intact, 4 damaged or unfinished\n")
 
 
 @pytest.mark.parametrize("action", ["show", "verify", "export"])

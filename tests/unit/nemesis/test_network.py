@@ -103,7 +103,7 @@ def test_netem_goes_to_the_sender(reach):
     run(Network(reach, ADDRESSES, NETEM), lambda network: network.apply(rules(n1_n2=SLOW)))
     ((node, _, script),) = reach.log
     assert node == "n1"
-    assert "qdisc replace dev eth0 parent 5b:10 netem limit 100000 delay 5ms 0ms" in script
+    assert "qdisc replace dev eth0 parent 5b:10 handle 1010: netem limit 100000 delay 5ms 0ms" in script
 
 
 def test_the_queue_goes_to_the_receiver_and_tc_knows_nothing_of_it(reach):

@@ -100,3 +100,14 @@ def test_only_new_plans_on_real_clusters_share_operations():
     assert not shares()
     assert not shares(cluster="local", workload="lock")
     assert not shares(cluster="local", workload_options={"readers": 50})
+
+
+def test_the_first_read_of_a_workload_that_only_adds_gets_the_whole_time_to_succeed():
+    def before_any_operation(workload):
+        config = Config(workload=workload, nodes=3, time_limit_s=0.2, faults=(), recovery_s=0.0)
+        plan = replace(plans.draw(config, seed=1), reads_every_node=True)
+        cluster = make_cluster(plan, systems.by_name("raft"))
+        return runner._Runner(plan, cluster, resolve(config), MemoryRecorder(cluster.now_ns), QuietProgress())
+
+    assert not before_any_operation("set").never_worked("read")
+    assert before_any_operation("set-full").never_worked("read")

@@ -13,9 +13,9 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.subjects.base import Result
 from splitbrain.harness.systems.raft.tunables import TUNABLES
-from splitbrain.harness.verdict import exercise
 from splitbrain.harness.verdict.availability import Availability
 from splitbrain.harness.verdict.exercise import Exercise
+from splitbrain.harness.verdict.exercise_figures import exercise_of
 
 #: Followers wait for 4 s, so that no partition of this run makes them elect another leader.
 PATIENT = {"election_timeout_ms_min": 4_000, "election_timeout_ms_max": 4_100}
@@ -134,7 +134,7 @@ def test_answers_contention_and_outage_are_counted():
     ]
     record = RunRecord(end_ns=10**10, nodes=("n1", "n2"), leader_changes=2)
     outage = Availability(0.5, 3.0, 1.0, 0.3, None, share_out_in_all=0.6)
-    assert exercise.measure(ops, Config(), record, outage).summary() == (
+    assert exercise_of(ops, Config(), record, outage).summary() == (
         "exercised: 2 leader changes, 0 restarts; answers: n1 2, n2 0; 40% of 5 concurrent pairs shared a key; "
         "unavailable 60% of the time, at most 3.0 s at once"
     )
