@@ -64,6 +64,12 @@ class Galera(MariaDB):
             "--wsrep-sync-wait=7",  # a statement waits until its node has applied all earlier commits
         ]
 
+    def form(self, node: Node) -> None:
+        """Create the table only after every node has joined: a write during a first state transfer can break that."""
+        for name, address in node.nodes.items():
+            self.leads(node._replace(name=name, address=address))
+        super().form(node)
+
     def leads(self, node: Node) -> bool:
         with self.connect(node, self.look_timeout_s) as db:
             state = execute(db, "show status like 'wsrep_local_state_comment'").fetchone()[1]

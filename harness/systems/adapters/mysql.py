@@ -43,7 +43,9 @@ class MySQL(Transactions, System):
         return {"init.sql": "create user if not exists test@'%';\ngrant all on *.* to test@'%';\n"}
 
     def _settings(self, node: Node) -> list[str]:
-        return ["--no-defaults", f"--datadir={node.data}/db", "--innodb-buffer-pool-size=64M"]
+        # A server that starts removes the temporary tables that it finds, also those of another node.
+        directories = [f"--datadir={node.data}/db", f"--tmpdir={node.data}"]
+        return ["--no-defaults", *directories, "--innodb-buffer-pool-size=64M"]
 
     def _serving(self, node: Node) -> list[str]:
         return [

@@ -68,7 +68,7 @@ def test_the_kinds_are_those_of_the_code():
         on_compose = kind.category in ("network", "process") and name != "crash"
         expected = set(OF_CLUSTER) - {"sim"} if name in simulated else set() if on_compose else {"compose"}
         assert lacking(kind) == expected, name
-    exceptions = words(page.partition("stays linearizable under every kind except")[2].partition("\n\n")[0])
+    exceptions = words(page.partition("stays linearizable under all but four")[2].partition("\n\n")[0])
     assert exceptions == [name for name, kind in FAULTS.items() if not kind.survivable]
 
 
@@ -79,7 +79,7 @@ def test_the_fields_of_faults_are_those_of_the_code():
         one.__struct_config__.tag: list(fields(one, shared if issubclass(one, Aimed) else ()))
         for one in FAULT_TYPES
     }
-    links = re.search(r"^Faults of links \(`(\w+)` to `(\w+)`", PLANS, re.MULTILINE)
+    links = re.search(r"^Link faults \(`(\w+)` to `(\w+)`", PLANS, re.MULTILINE)
     names = list(told)
     assert names[names.index(links[1]) : names.index(links[2]) + 1] == [
         one.__struct_config__.tag for one in FAULT_TYPES if issubclass(one, Degrading)
