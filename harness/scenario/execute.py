@@ -232,7 +232,9 @@ def _run(
     scenario: Scenario, sim: Sim, injector: FaultInjector, timeout_s: float, setup: Setup
 ) -> ScenarioResult:
     world, claims = sim.world, sim.claims
-    with world.patched():
+    # Patching takes half the time of a short run. A decorated test, which has `fixtures`, has no factory to run.
+    has_factory = not inspect.iscoroutinefunction(scenario) and not hasattr(scenario, "fixtures")
+    with world.patched() if has_factory else contextlib.nullcontext():
         test = _test_of(scenario, sim)
     setup.note_test(scenario if inspect.iscoroutinefunction(scenario) else test)
 

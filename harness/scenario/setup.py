@@ -26,7 +26,7 @@ TRIAL = "<trial>"  # the host of `run_trials`
 
 
 class Fixtures:
-    """What a test runner sets up around each run; a scenario may have one as its attribute `fixtures`.
+    """The fixtures that a test runner sets up around each run; a scenario may have one as its attribute `fixtures`.
 
     Attributes:
         shared: values that outlive a run, and that all processes share.

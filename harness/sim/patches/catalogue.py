@@ -1,4 +1,4 @@
-"""What becomes of each public name of the patched modules that has no patch of its own.
+"""The harmless and the rejected names of the patched modules.
 
 Only code written in C can reach the machine. So a function or class written in Python is as simulated as what it calls,
 and a constant, an exception or a record does nothing. Every other name is listed here, as harmless or as rejected.

@@ -48,7 +48,7 @@ class _LifeCycle:
 
 
 class ProgramLoop(WorldLoop):
-    """See the module. It is made by `adopt`."""
+    """An event loop of a program, on the queues and the clock of the world; it is made by `adopt`."""
 
     @classmethod
     def adopt(cls, world_loop: WorldLoop, blank: Any, process: SimProcess) -> None:
