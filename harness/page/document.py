@@ -59,6 +59,7 @@ CHECKS = {
     "linearizable-with-log": "Linearizability, given the log",
     "online": "Online check",
     "test": "Test",
+    "nodes": "Unhandled exceptions in nodes",
     "property": "Properties",
     "invariants": "Protocol invariants",
     "replicas": "Replica consistency",

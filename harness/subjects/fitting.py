@@ -32,7 +32,7 @@ from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.kinds import kind
 from splitbrain.nemesis.plan.timing import Timing, is_disruptive
 
-Log = Callable[[str], None]
+Log = Callable[[str], object]
 
 SLOTS_MIN = 6  # episodes in a run, of all disruptive kinds together
 TIME_LIMIT_S_MAX = 600

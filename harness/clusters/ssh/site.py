@@ -30,7 +30,8 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 
 from splitbrain.harness.clusters.real import bundle, scratch
-from splitbrain.harness.clusters.ssh.connections import COMMAND_TIMEOUT_S, CommandError, Host, Pool
+from splitbrain.harness.clusters.ssh.connections import COMMAND_TIMEOUT_S, CommandError, Pool
+from splitbrain.harness.clusters.ssh.hosts import Host
 from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux import nfqueue, tc, tree
 from splitbrain.nemesis.linux.network import NetworkError

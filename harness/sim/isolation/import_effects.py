@@ -3,7 +3,7 @@
 Theory of operation
     A module is loaded once, outside the simulation. Most of it is the same in every process, but not this:
 
-        NODE_ID = uuid.uuid4()          # uses the process: each draws its own, from the seed
+        NODE_ID = secrets.token_hex()   # uses the process: each draws its own, from the seed
         NAME = f"node-{NODE_ID}"        # reads a variable that has changed
         class Refused(Exception): ...   # neither, so it stays the same class everywhere
 

@@ -33,6 +33,7 @@ def test_no_real_clock_and_no_unnamed_dice_where_a_seed_rules(package):
     module_dice = re.compile(r"[^.\w]random\.(random|choice|shuffle|randint|seed)\(")
     on_the_real_machine = {
         "sqlite.py",  # called by simulated programs, whose clock that is
+        "cpython.py",  # its self-test inspects a clock method without calling it
         "nfqueue.py",
         "netns.py",
         "backend.py",
