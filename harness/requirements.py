@@ -2,7 +2,7 @@
 
 A fault that the user names is part of the test: without it the verdict is unknown. One run must show an effect of every
 named kind. A campaign must show one in at least one of its seeds, since any single seed may miss it.
-Faults that hit the leader must also cause a failover (`harness.verdict.exercise`), whoever chose them.
+Faults that hit the leader must also cause a failover (`harness.verdict.exercise`), also if they are defaults.
 `Config.require_effect` overrides this: True requires the effect in every run, False in none.
 """
 

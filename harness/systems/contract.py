@@ -63,7 +63,7 @@ class Aborted(Exception):
 
 
 class ClientContext:
-    """What belongs to one client process of the history, whichever connection it uses.
+    """The context of one client process of the history, whichever connection it uses.
 
     Attributes:
         state: for the adapter's own use, such as the position in a log.

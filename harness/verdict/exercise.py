@@ -1,4 +1,4 @@
-"""What a run exercised: leader changes, restarts, answers by node, contention and outage.
+"""The figures of what a run exercised: leader changes, restarts, answers by node, contention and outage.
 
 A fault can be active and still test nothing. If the leader is cut off again and again and no other node ever takes
 over, the code that a partition test is about has not run. The figures of several runs add up, so that a sweep or a

@@ -2,7 +2,7 @@
 
 Rules of this module
     1. Host keys are checked against known_hosts, and an unknown one is rejected unless the configuration of ssh
-       allows it: whoever answers in a host's place would be given root by `sudo`.
+       allows it: an impostor would receive the commands for `sudo`.
     2. At most `CHANNELS_MAX` commands run on a host at a time: sshd refuses more than ten sessions of one connection,
        four are in use all the while, and two shells wait for the next command (`ssh_shell`).
     3. A connection that broke is opened again, once, by whoever needs it next.

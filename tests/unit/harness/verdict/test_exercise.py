@@ -1,4 +1,4 @@
-"""What a run exercised, and that faults without a failover are no pass from any entry point."""
+"""Runs report what they exercised, and faults without a failover are no pass from any entry point."""
 
 import json
 
