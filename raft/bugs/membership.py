@@ -19,6 +19,7 @@ from splitbrain.raft.core import (
     Snapshot,
     TimeoutNow,
 )
+from splitbrain.raft.core.membership import CHANGE_IN_PROGRESS
 from splitbrain.raft.core.progress import Progress
 from splitbrain.raft.core.quorum import reached
 from splitbrain.raft.core.types import Index, NodeId
@@ -31,7 +32,7 @@ class ChangeWhileOpen(Core):
 
     def _refuses_config(self, new: Config) -> str | None:
         refusal = super()._refuses_config(new)
-        return None if refusal == "another change of membership is under way" else refusal
+        return None if refusal == CHANGE_IN_PROGRESS else refusal
 
 
 class ConfigLostAtRestart(Core):

@@ -21,6 +21,8 @@ from splitbrain.raft.core.roles import Leader
 from splitbrain.raft.core.snapshots import Snapshots
 from splitbrain.raft.core.types import Config, EntryKind, Index, NodeId
 
+CHANGE_IN_PROGRESS = "another membership change is in progress"
+
 
 class Membership(Snapshots):
     """The leader's side of a change; what every server does with a configuration entry is in `base`."""
@@ -57,7 +59,7 @@ class Membership(Snapshots):
         if not new.voters or set(new.voters) & set(new.learners):
             return "a cluster needs voters, and no node can be both voter and learner"
         if self.config.outgoing or self._configs[-1][0] > self.commit_index:
-            return "another membership change is in progress"
+            return CHANGE_IN_PROGRESS
         if not self._may_change_config():
             return "the leader has not committed an entry of its own term yet"
         for name in new.voters:

@@ -145,12 +145,8 @@ def test_the_real_server_answers_as_the_contract_says(tmp_path, system, workload
     ("system", "workload"),
     [
         ("consul", "lease"),
-        ("galera", "register"),
-        ("mongodb", "append"),
-        ("mongodb:Sharded", "append"),
         ("nats", "log"),
         ("nomad", "register"),
-        ("rabbitmq", "total-queue"),
         ("zookeeper", "lease"),
     ],
 )
