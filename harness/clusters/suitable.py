@@ -66,9 +66,9 @@ def check(plan: Plan, system: ExternalDriver) -> None:
                 "it, or fix `programs`"
             )
     _check_source(plan, system)
-    is_direct = bypasses_libc(plan, system)
+    is_direct = _bypasses_libc(plan, system)
     for event in plan.faults:
-        if why := why_not(event, plan.nodes, system, is_direct=is_direct):
+        if why := _why_not(event, plan.nodes, system, is_direct=is_direct):
             raise ConfigError(
                 f"the system {system.name} cannot be tested with the fault {kind_of(event)!r}: {why}"
             )
@@ -86,14 +86,14 @@ def _check_workload(plan: Plan, system: ExternalDriver) -> None:
         raise ConfigError(why)
 
 
-def bypasses_libc(plan: Plan, system: ExternalDriver) -> bool:
+def _bypasses_libc(plan: Plan, system: ExternalDriver) -> bool:
     """Whether a program of the system makes system calls without the C library, as far as can be seen from here."""
     programs = programs_of(system, plan.nodes) if plan.config.cluster == "local" else list(system.programs)
     return system.system.calls_kernel or any(map(asks_kernel, programs))
 
 
-def why_not(event: FaultEvent, nodes: Sequence[str], system: ExternalDriver, *, is_direct: bool) -> str:
-    """Return why a fault cannot affect the system, or ""; `is_direct` is the result of `bypasses_libc`."""
+def _why_not(event: FaultEvent, nodes: Sequence[str], system: ExternalDriver, *, is_direct: bool) -> str:
+    """Return why a fault cannot affect the system, or ""; `is_direct` is the result of `_bypasses_libc`."""
     asked = needs(event.fault, nodes)
     if why := system.system.unfelt.get(kind_of(event)):
         return why

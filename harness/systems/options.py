@@ -7,15 +7,14 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
+from splitbrain.harness.errors import TYPE_NAMES
 from splitbrain.harness.systems.contract import System
-
-_KINDS: Mapping[type, str] = {bool: "true or false", int: "a whole number", float: "a number", str: "a word"}
 
 
 def options_of(system: System) -> dict[str, Any]:
     """Return the public strings, numbers and booleans of an adapter, without those that every `System` has."""
     names = [name for name in dir(type(system)) if not name.startswith("_") and not hasattr(System, name)]
-    return {name: getattr(system, name) for name in names if type(getattr(type(system), name)) in _KINDS}
+    return {name: getattr(system, name) for name in names if type(getattr(type(system), name)) in TYPE_NAMES}
 
 
 def with_options(system: System, options: Mapping[str, Any]) -> System:
@@ -36,6 +35,6 @@ def with_options(system: System, options: Mapping[str, Any]) -> System:
         kind = type(getattr(type(system), name))
         is_convertible = (kind, type(value)) in ((float, int), (str, int), (str, float))
         if type(value) is not kind and not is_convertible:
-            raise ValueError(f"{name} is {json.dumps(value, default=str)}; give {_KINDS[kind]}")
+            raise ValueError(f"{name} is {json.dumps(value, default=str)}; give {TYPE_NAMES[kind]}")
         setattr(changed, name, kind(value))
     return changed

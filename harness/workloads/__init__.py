@@ -12,7 +12,7 @@ from splitbrain.checkers.catalogue import run_checker
 from splitbrain.checkers.check import call_of
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
 from splitbrain.harness.config import Config
-from splitbrain.harness.errors import ConfigError, unknown_name
+from splitbrain.harness.errors import TYPE_NAMES, ConfigError, unknown_name
 from splitbrain.harness.own_code import MAELSTROM, is_place, made
 from splitbrain.harness.workloads.base import Option, Workload, defaults_of
 from splitbrain.harness.workloads.collections import QUEUE, SET, SET_FULL, TOTAL_QUEUE
@@ -164,10 +164,7 @@ def _fitting(name: str, value: Any, option: Option) -> Any:
     if kind is float and type(value) is int:
         value = float(value)
     if type(value) is not kind:
-        raise ConfigError(f"workload option {name} is {json.dumps(value)}; give {_KINDS[kind]}")
+        raise ConfigError(f"workload option {name} is {json.dumps(value)}; give {TYPE_NAMES[kind]}")
     if isinstance(value, int | float) and kind is not bool and not option.low <= value <= option.high:
         raise ConfigError(f"workload option {name} is {value}; give {option.low:g} to {option.high:g}")
     return value
-
-
-_KINDS: Mapping[type, str] = {bool: "true or false", int: "a whole number", float: "a number", str: "a word"}
