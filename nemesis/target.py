@@ -101,6 +101,7 @@ class DiskRule:
 HEALTHY_DISK = DiskRule()
 # Of troubles: how often a machine lost power, and how much that was not synced went with it, where that is counted.
 POWER_LOSSES, BYTES_LOST = "power losses", "bytes lost"
+BYPASSED = "bypassed: "  # followed by a file whose unsynced writes a power loss could not discard
 
 
 @dataclass(frozen=True, slots=True)

@@ -187,10 +187,9 @@ class LocalCluster(RealCluster):
         tree.send(self._processes[node].pid, signal.SIGKILL)
         await asyncio.to_thread(self._processes[node].wait, KILL_TIMEOUT_S)
 
-    async def _lose(self, node: str, *, torn: bool) -> int:
+    async def _lose(self, node: str, *, torn: bool) -> power.Loss:
         assert self._shims is not None, "the cluster is open"
-        lost = await asyncio.to_thread(power.lose, self._data_of(node), self._shims.synced(node), torn=torn)
-        return sum(lost.values())
+        return await asyncio.to_thread(power.cut, self._data_of(node), self._shims.synced(node), torn=torn)
 
     async def _start(self, node: str) -> None:
         assert self._net is not None, "the cluster is open"

@@ -11,7 +11,8 @@
  *   c INODE                     it was made
  *   w INODE PLACE LENGTH OLD    so much was written there, over these bytes: in hex, or zN for N zeros; LENGTH 0 where
  *                               these bytes were cut off
- *   s INODE SIZE                it was synced, and is so long: what is above outlives the machine
+ *   s INODE SIZE MTIME          it was synced, and is so long: what is above outlives the machine; MTIME in nanoseconds
+ *   m INODE                     it was mapped for writing, so its writes and syncs cannot be followed
  * A sync that lies says that it is done, does nothing and adds no line.
  *
  * The process dies (SIGKILL), once, before a sync, after one, or when it renames a file below the directory, which is
@@ -220,12 +221,21 @@ static size_t total(const struct iovec *parts, int count) {
 static int synced(int descriptor, int result) {
   struct stat file;
   if (result == 0 && is_noted(descriptor) && fstat(descriptor, &file) == 0) {
-    char line[72];
-    int size = snprintf(line, sizeof line, "s %llu %lld\n", (unsigned long long)file.st_ino, (long long)file.st_size);
+    char line[96];
+    int size = snprintf(line, sizeof line, "s %llu %lld %lld\n", (unsigned long long)file.st_ino, (long long)file.st_size,
+                        (long long)file.st_mtim.tv_sec * 1000000000 + file.st_mtim.tv_nsec);
     note(line, (size_t)size);
   }
   if (rule->crash == AFTER_SYNC && result == 0 && is_concerned(descriptor)) crash_at(AFTER_SYNC);
   return result;
+}
+
+/* Adds a line that names only a file. */
+static void note_file(char what, int descriptor) {
+  struct stat file;
+  char line[48];
+  if (!is_noted(descriptor) || fstat(descriptor, &file) != 0) return;
+  note(line, (size_t)snprintf(line, sizeof line, "%c %llu\n", what, (unsigned long long)file.st_ino));
 }
 
 /* Opens, for a program that may make a file by that, or empty one. */
@@ -233,7 +243,6 @@ static int open_noted(int directory_fd, const char *path, int flags, mode_t mode
   int was_there = synced_log < 0 || syscall(SYS_faccessat, directory_fd, path, F_OK) == 0;
   int cuts = synced_log >= 0 && was_there && (flags & O_TRUNC) && (flags & O_ACCMODE) != O_RDONLY;
   int descriptor = (int)syscall(SYS_openat, directory_fd, path, cuts ? flags & ~O_TRUNC : flags, mode);
-  struct stat file;
   if (descriptor < 0) return descriptor;
   if (cuts) {
     note_cut(descriptor, 0);
@@ -244,10 +253,7 @@ static int open_noted(int directory_fd, const char *path, int flags, mode_t mode
       return -1;
     }
   }
-  if (!was_there && is_noted(descriptor) && fstat(descriptor, &file) == 0) {
-    char line[48];
-    note(line, (size_t)snprintf(line, sizeof line, "c %llu\n", (unsigned long long)file.st_ino));
-  }
+  if (!was_there) note_file('c', descriptor);
   return descriptor;
 }
 
@@ -338,6 +344,32 @@ int ftruncate64(int fd, off64_t size) {
   FIND(ftruncate64);
   note_cut(fd, size);
   return real_ftruncate64(fd, size);
+}
+
+/* A stream opens and writes inside the C library: only its creation and its syncs are seen. */
+#define FOPEN_STAND_IN(name)                                                  \
+  FIND(name);                                                                 \
+  int was_there = synced_log < 0 || access(path, F_OK) == 0;                  \
+  FILE *stream = real_##name(path, mode);                                     \
+  if (stream != NULL && !was_there) note_file('c', fileno(stream));           \
+  return stream
+
+FILE *fopen(const char *path, const char *mode) { FOPEN_STAND_IN(fopen); }
+
+FILE *fopen64(const char *path, const char *mode) { FOPEN_STAND_IN(fopen64); }
+
+/* Without dlsym, which may allocate: allocators call this while they start. */
+void *mmap64(void *address, size_t size, int rights, int flags, int fd, off64_t place) {
+  if (fd >= 0 && (flags & MAP_SHARED) && (rights & PROT_WRITE)) note_file('m', fd);
+#ifdef SYS_mmap2
+  return (void *)syscall(SYS_mmap2, address, size, rights, flags, fd, (long)(place / 4096));
+#else
+  return (void *)syscall(SYS_mmap, address, size, rights, flags, fd, place);
+#endif
+}
+
+void *mmap(void *address, size_t size, int rights, int flags, int fd, off_t place) {
+  return mmap64(address, size, rights, flags, fd, place);
 }
 
 /* The mode is there only where a file may be made. */

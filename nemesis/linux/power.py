@@ -8,6 +8,8 @@ Rules of this module
     3. Names are as durable as in a journal: a file that was synced is found by its last name, and one that was removed
        does not come back.
     4. With `torn` the first half of the first write that is lost stays, in each file.
+    5. Writes can bypass the library: through a mapping, a stream, or a direct system call. `cut` names the files that
+       show signs of this, since their unsynced data may have survived.
 
 `python -m splitbrain.nemesis.linux.power DIRECTORY FILE [torn]` does it where the files are.
 
@@ -25,12 +27,13 @@ Rules of this module
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
+
+import msgspec
 
 from splitbrain.nemesis.linux.disk import SYNCED_VARIABLE
 
@@ -51,14 +54,30 @@ class Notes:
         size: when it was synced last; None where it never was.
         is_new: it was made while notes were taken.
         changes: since it was synced last.
+        modified_ns: its modification time at that sync.
+        is_mapped: a process mapped it for writing.
     """
 
     size: int | None = None
     is_new: bool = False
     changes: list[Change] = field(default_factory=list)
+    modified_ns: int | None = None
+    is_mapped: bool = False
 
 
 UNKNOWN = Notes()
+
+
+class Loss(msgspec.Struct, frozen=True):
+    """The result of one power loss.
+
+    Attributes:
+        lost_bytes: how many unsynced bytes were discarded.
+        bypassed: the files whose writes could not be followed.
+    """
+
+    lost_bytes: int
+    bypassed: tuple[str, ...] = ()
 
 
 def environment(file: Path) -> dict[str, str]:
@@ -66,20 +85,52 @@ def environment(file: Path) -> dict[str, str]:
     return {SYNCED_VARIABLE: str(file)}
 
 
+def cut(directory: Path, synced: Path, *, torn: bool) -> Loss:
+    """Discard the unsynced writes below a directory, and name the files for which that is impossible."""
+    known = _read(synced)
+    bypassed = tuple(
+        str(file.relative_to(directory))
+        for file in _files(directory)
+        if _was_bypassed(file, known.get(file.stat().st_ino, UNKNOWN))
+    )
+    return Loss(sum(lose(directory, synced, torn=torn).values()), bypassed)
+
+
+def _files(directory: Path) -> list[Path]:
+    return [
+        file
+        for file in sorted(directory.rglob("*"), reverse=True)
+        if file.is_file() and not file.is_symlink()
+    ]
+
+
+def _was_bypassed(file: Path, notes: Notes) -> bool:
+    """Whether the file has writes that `lose` cannot undo. It can undo an append that it did not see."""
+    status = file.stat()
+    if notes == UNKNOWN:
+        return status.st_size > 0
+    is_overwritten = status.st_size <= (notes.size or 0) and notes.modified_ns not in (
+        None,
+        status.st_mtime_ns,
+    )
+    return notes.is_mapped or (is_overwritten and not notes.changes)
+
+
 def lose(directory: Path, synced: Path, *, torn: bool) -> dict[str, int]:
     """Lets files below a directory forget what was not synced; how many bytes that was written of which."""
     known = _read(synced)
     lost: dict[str, int] = {}
     durable: list[str] = []
-    for file in sorted(directory.rglob("*"), reverse=True):
-        if not file.is_file() or file.is_symlink():
-            continue
+    for file in _files(directory):
         inode = file.stat().st_ino
         if (notes := known.get(inode, UNKNOWN)) == UNKNOWN:
             continue
+        if notes.is_mapped:  # msync may have made any of it durable
+            durable.append(f"m {inode}\n")
+            continue
         kept = _undo(file, notes, torn=torn)
         if file.exists():
-            durable.append(f"s {inode} {file.stat().st_size}\n")
+            durable.append(f"s {inode} {file.stat().st_size} {file.stat().st_mtime_ns}\n")
         gone = sum(change.length for change in notes.changes) - kept
         if gone > 0:
             lost[str(file.relative_to(directory))] = gone
@@ -123,7 +174,11 @@ def _read(synced: Path) -> dict[int, Notes]:
         if what == "c":
             known[inode] = Notes(is_new=True)
         elif what == "s":
-            known[inode] = Notes(int(values[0]))
+            size, *modified_ns = map(int, values)
+            is_mapped = known.get(inode, UNKNOWN).is_mapped
+            known[inode] = Notes(size, modified_ns=next(iter(modified_ns), None), is_mapped=is_mapped)
+        elif what == "m":
+            known.setdefault(inode, Notes()).is_mapped = True
         elif inode in known:  # of others nobody knows what they were before
             known[inode].changes.append(_change(values))
     return known
@@ -136,7 +191,7 @@ def _change(values: Sequence[str]) -> Change:
 
 
 def argv(directory: Path, synced: Path, *, torn: bool) -> list[str]:
-    """The command line that does it on another machine; `lost_bytes` reads what it says."""
+    """The command line that does it on another machine; `loss_in` reads its output."""
     return [
         "python3",
         "-m",
@@ -147,20 +202,20 @@ def argv(directory: Path, synced: Path, *, torn: bool) -> list[str]:
     ]
 
 
-def lost_bytes(said: str) -> int:
-    """How much was lost there."""
-    return sum(json.loads(said).values())
+def loss_in(output: str) -> Loss:
+    """Decode the output of that command."""
+    return msgspec.json.decode(output, type=Loss)
 
 
 def main(arguments: list[str]) -> int:
     """Lose, and say what."""
     directory, synced, *torn = arguments
     try:
-        lost = lose(Path(directory), Path(synced), torn=bool(torn))
+        loss = cut(Path(directory), Path(synced), torn=bool(torn))
     except OSError as error:
         sys.stderr.write(f"{error}\n")
         return 1
-    sys.stdout.write(json.dumps(lost) + "\n")
+    sys.stdout.write(msgspec.json.encode(loss).decode() + "\n")
     return 0
 
 

@@ -28,6 +28,7 @@ from pathlib import Path
 FELT_VARIABLE = (
     "SPLITBRAIN_CLOCK_FELT"  # as `clock` has it; this file is started without the others of its package
 )
+DISK_VARIABLE = "SPLITBRAIN_DISK_DIR"  # as `disk` has it; set if the run has disk faults
 PREPARED = ".splitbrain-prepared"
 PREPARE_TIMEOUT_S = 120.0
 RETRY_PAUSE_S = 0.3
@@ -104,7 +105,22 @@ def _prepare(order: Order) -> None:
                     f"{' '.join(command)} still fails after {PREPARE_TIMEOUT_S:g} s, with exit code {code}"
                 )
             time.sleep(RETRY_PAUSE_S)
+    if DISK_VARIABLE in os.environ:
+        _sync([Path(), *Path().rglob("*")])
     Path(PREPARED).touch()
+    if DISK_VARIABLE in os.environ:
+        _sync([Path(PREPARED), Path()])
+
+
+def _sync(paths: list[Path]) -> None:
+    """Make the installation durable: a power loss is to test the server, not the commands that prepared it."""
+    for path in paths:
+        if not path.is_symlink() and (path.is_file() or path.is_dir()):
+            descriptor = os.open(path, os.O_RDONLY)
+            try:
+                os.fsync(descriptor)
+            finally:
+                os.close(descriptor)
 
 
 def _together(commands: list[list[str]]) -> int:

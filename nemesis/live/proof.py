@@ -27,6 +27,7 @@ from splitbrain.nemesis.live import aspects
 from splitbrain.nemesis.live.nemesis import Nemesis
 from splitbrain.nemesis.plan.impacts import Impact
 from splitbrain.nemesis.target import (
+    BYPASSED,
     BYTES_LOST,
     HEALTHY_DISK,
     POWER_LOSSES,
@@ -154,6 +155,9 @@ class Prover:
             begun.found.append(await self._safely(lambda probes: self._met(probes, begun)))
         for node, before in begun.troubles.items():
             begun.found.append(await self._safely(functools.partial(_troubled, node, before)))
+        for node, rule in begun.impact.disks.items():
+            if rule.lose_unsynced and (doubt := await self._safely(functools.partial(_bypassed, node))).lines:
+                return merge([doubt, *(found for found in begun.found if found.verdict == "refuted")])
         return merge(begun.found)
 
     async def _probe(self, probes: ProbeTarget, begun: Begun) -> None:
@@ -306,6 +310,21 @@ def _lost(node: str, troubles: Mapping[str, int]) -> Evidence:
     if not troubles.get(POWER_LOSSES):
         return NOTHING
     line = f"{node} lost power {troubles[POWER_LOSSES]} times so far, and {troubles[BYTES_LOST]} unsynced bytes with it"
+    return Evidence("unproved", (line,))
+
+
+async def _bypassed(node: str, probes: ProbeTarget) -> Evidence:
+    """Report files that keep their unsynced writes in a power loss. One such file voids all other proof of it."""
+    files = [
+        name.removeprefix(BYPASSED) for name in await probes.probe_troubles(node) if name.startswith(BYPASSED)
+    ]
+    if not files:
+        return NOTHING
+    others = f" and {len(files) - 1} more files" if len(files) > 1 else ""
+    line = (
+        f"{node} wrote {files[0]}{others} through mmap or without libc, so the LD_PRELOAD shim could not discard "
+        "its unsynced writes"
+    )
     return Evidence("unproved", (line,))
 
 

@@ -272,3 +272,37 @@ def test_a_write_over_synced_bytes_tears_in_the_middle(tmp_path, data, file):
     synced = wrote_under_a_lie(script, tmp_path, data, file)
     assert power.lose(data, synced, torn=True) == {"file": 4}
     assert (data / "file").read_bytes() == b"abABefgh"
+
+
+SYNCED_FILE = (
+    "end = os.open(path, os.O_CREAT | os.O_RDWR); os.write(end, b'synced'); os.fsync(end); time.sleep(0.02)"
+)
+STREAM = "stream = ctypes.c_void_p(libc.fopen(path.encode(), b'{}')); libc.fputs(b'NEW', stream); libc.fflush(stream)"
+
+
+@pytest.mark.parametrize(
+    ("writes", "bypassed", "left"),
+    [
+        (f"{SYNCED_FILE}; os.pwrite(end, b'NEW', 0)", (), b"synced"),
+        (f"{SYNCED_FILE}; {STREAM.format('a')}", (), b"synced"),
+        (STREAM.format("w"), (), None),
+        (f"{SYNCED_FILE}; {STREAM.format('r+')}", ("file",), b"NEWced"),
+        (
+            f"{SYNCED_FILE}; pages = mmap.mmap(end, 6); os.fsync(end); pages[:3] = b'NEW'",
+            ("file",),
+            b"NEWced",
+        ),
+        ("os.system(f'env -u LD_PRELOAD sh -c \"printf NEW >{path}\"')", ("file",), b"NEW"),
+    ],
+    ids=["pwrite", "stream appends", "stream creates", "stream overwrites", "mmap", "without the shim"],
+)
+def test_unsynced_writes_are_discarded_or_else_reported(tmp_path, data, file, writes, bypassed, left):
+    script = (
+        "import ctypes, mmap, os, sys, time\n"
+        "libc, path = ctypes.CDLL(None), sys.argv[1] + '/file'\n"
+        f"libc.fopen.restype = ctypes.c_void_p\n{writes}\n"
+        "print(flush=True), sys.stdin.readline()\n"
+    )
+    synced = wrote_under_a_lie(script, tmp_path, data, file)
+    assert power.cut(data, synced, torn=False).bypassed == bypassed
+    assert ((data / "file").read_bytes() if (data / "file").exists() else None) == left

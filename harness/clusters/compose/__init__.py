@@ -46,7 +46,7 @@ from splitbrain.harness.errors import ConfigError, SetupError, SplitbrainError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.base import Service
 from splitbrain.nemesis.linux import backend as backends
-from splitbrain.nemesis.linux import tree
+from splitbrain.nemesis.linux import power, tree
 from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.plan.faults import FaultError
 from splitbrain.nemesis.target import LinkProbe, ProcessState
@@ -353,7 +353,7 @@ class ComposeCluster(RealCluster):
         except OSError:
             return "down"
 
-    async def _lose(self, node: str, *, torn: bool) -> int:
+    async def _lose(self, node: str, *, torn: bool) -> power.Loss:
         raise NotImplementedError(f"disk faults are not supported here: {node} {torn}")
 
     async def _wall_ahead_ms(self, node: str) -> float:

@@ -291,17 +291,16 @@ class DockerCluster(RealCluster):
     async def _kill(self, node: str) -> None:
         await self._call(f"{node} was not killed", lambda: docker_node.kill(self._box, node))
 
-    async def _lose(self, node: str, *, torn: bool) -> int:
+    async def _lose(self, node: str, *, torn: bool) -> power.Loss:
         """From here where the container's files can be seen from here, which takes milliseconds."""
         box = self._box
         if box.is_here:
             assert self._shims is not None, "the cluster is open"
             data = Path(f"/proc/{box.pid(node)}/root{DATA}")
-            lost = await asyncio.to_thread(power.lose, data, self._shims.synced(node), torn=torn)
-            return sum(lost.values())
+            return await asyncio.to_thread(power.cut, data, self._shims.synced(node), torn=torn)
         synced = Path(SHIM_FILES / shims.file_of(node, shims.SYNCED))
         script = shlex.join(power.argv(DATA, synced, torn=torn))
-        return power.lost_bytes(
+        return power.loss_in(
             await self._call(f"cannot inject data loss on {node}", lambda: box.run(node, script))
         )
 

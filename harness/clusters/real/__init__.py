@@ -28,6 +28,7 @@ import signal
 import sys
 import time
 from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from random import Random
@@ -57,10 +58,11 @@ from splitbrain.harness.systems.base import (
     Service,
 )
 from splitbrain.harness.systems.external import ExternalService
-from splitbrain.nemesis.linux import children, clock
+from splitbrain.nemesis.linux import children, clock, power
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.network import Network, NetworkError
 from splitbrain.nemesis.target import (
+    BYPASSED,
     BYTES_LOST,
     HEALTHY_DISK,
     POWER_LOSSES,
@@ -153,10 +155,10 @@ class RealCluster(ABC):
         self._kinds = shims.needed(plan)
         self._notes_synced = shims.loses_power(plan)
         self._disks: dict[str, DiskRule] = {}
-        self._unlost: set[str] = set()  # died by themselves while their disk was to lose what was not synced
+        self._unlost: set[str] = set()  # ended while their disk was to lose what was not synced
         self._clients: Clients | None = None  # of a system whose nodes are not spoken to from here
         self._ready_timeout_s = READY_TIMEOUT_S
-        self._lost_bytes: dict[str, list[int]] = {}  # that were not synced, each time the power went
+        self._losses: dict[str, list[power.Loss]] = {}
         self._crash_in_change: set[str] = set()  # that die in their next change of membership
         self._slow = SlowProcesses(self._may_run, self._signal)
         logs = {node: self.log_file(node) for node in self._nodes}
@@ -540,19 +542,20 @@ class RealCluster(ABC):
 
     async def kill(self, node: str) -> None:
         """SIGKILL; what was written and not synced survives in the kernel, unless the disk is one that loses it."""
-        if not await self._is_up(node):
-            return
-        self._up.discard(node)
-        self._paused.discard(node)
-        await self._kill(node)
-        if self._disks.get(node, HEALTHY_DISK).lose_unsynced:
+        if await self._is_up(node):
+            self._up.discard(node)
+            self._paused.discard(node)
+            await self._kill(node)
+            if self._disks.get(node, HEALTHY_DISK).lose_unsynced:
+                self._unlost.add(node)
+        if node in self._unlost:
             await self._lose_unsynced(node)
 
     async def _lose_unsynced(self, node: str) -> None:
         rule = self._disks.get(node, HEALTHY_DISK)
         torn = Random(f"{self._plan.seed}/{node}/{self._starts}").random() < rule.torn_write
         self._unlost.discard(node)
-        self._lost_bytes.setdefault(node, []).append(await self._lose(node, torn=torn))
+        self._losses.setdefault(node, []).append(await self._lose(node, torn=torn))
 
     async def start(self, node: str) -> None:
         """Start the node again on its data, unless it runs."""
@@ -591,6 +594,7 @@ class RealCluster(ABC):
         """Make the node's disk exactly this; a disk that lied may have left what no node can start from."""
         if self._shims is None:
             return
+        was_losing = self._disks.get(node, HEALTHY_DISK).lose_unsynced
         self._disks[node] = rule
         if rule.lying_sync:
             self._excused.add(node)
@@ -600,6 +604,8 @@ class RealCluster(ABC):
         else:
             self._sick_disks.discard(node)
         await self._shims.set_disk(node, rule)
+        if rule.lose_unsynced and not was_losing and not await self._is_up(node):
+            await self._lose_unsynced(node)  # no kill will follow: another fault has stopped the node already
 
     async def set_slowness(self, node: str, factor: float) -> None:
         """Let the node's process take so many times as long."""
@@ -719,9 +725,9 @@ class RealCluster(ABC):
     async def probe_troubles(self, node: str) -> Mapping[str, int]:
         """What the library in front of the disk counted, what went with the power, how often a process was held."""
         struck = dict(self._shims.struck(node)) if self._shims is not None else {}
-        lost = self._lost_bytes.get(node, [])
-        if lost:
-            struck |= {POWER_LOSSES: len(lost), BYTES_LOST: sum(lost)}
+        if losses := self._losses.get(node):
+            struck |= {POWER_LOSSES: len(losses), BYTES_LOST: sum(loss.lost_bytes for loss in losses)}
+            struck |= Counter(f"{BYPASSED}{file}" for loss in losses for file in loss.bypassed)
         return struck | ({"slow": self._slow.held[node]} if node in self._slow.held else {})
 
     async def probe_met(self) -> Mapping[Link, int]:
@@ -764,8 +770,8 @@ class RealCluster(ABC):
         """SIGKILL, and wait for the end."""
 
     @abstractmethod
-    async def _lose(self, node: str, *, torn: bool) -> int:
-        """Let the files of a node that is down forget what was not synced; how many bytes that were."""
+    async def _lose(self, node: str, *, torn: bool) -> power.Loss:
+        """Let the files of a node that is down forget what was not synced."""
 
     @abstractmethod
     async def _start(self, node: str) -> None:

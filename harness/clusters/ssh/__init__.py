@@ -241,9 +241,9 @@ class SshCluster(RealCluster):
     async def _kill(self, node: str) -> None:
         await self._site.pool.call(self._site.kill, node)
 
-    async def _lose(self, node: str, *, torn: bool) -> int:
+    async def _lose(self, node: str, *, torn: bool) -> power.Loss:
         synced = Path(self._site.directory / shims.file_of(node, shims.SYNCED))
-        return power.lost_bytes(await self._beside(node, power.argv(self._data, synced, torn=torn)))
+        return power.loss_in(await self._beside(node, power.argv(self._data, synced, torn=torn)))
 
     async def _start(self, node: str) -> None:
         site = self._site

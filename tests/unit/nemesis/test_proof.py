@@ -35,7 +35,7 @@ from splitbrain.nemesis.plan.faults import (
 )
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.trigger import Trigger
-from splitbrain.nemesis.target import LinkProbe, LinkRule, Members
+from splitbrain.nemesis.target import BYPASSED, LinkProbe, LinkRule, Members
 
 ONE = {"aim": "one", "nodes": ("n2",)}
 LEADER = {"aim": "leader", "nodes": ("n2",)}
@@ -451,3 +451,14 @@ def test_a_burst_that_is_too_quick_for_the_cluster_does_not_pile_up():
     assert injector.problems == []
     missing = without_effect(["partition"], [r for r in injector.faults if r.is_late], Overlaps([]))
     assert missing == {"partition": "the cluster was too slow for it"}
+
+
+@pytest.mark.parametrize("fault", [PowerLoss(aim="all", nodes=("n1", "n2", "n3")), LyingDisk(**ONE)])
+def test_a_power_loss_that_one_file_bypassed_is_not_proved(monkeypatch, fault):
+    async def troubles(_cluster, node):
+        return {f"{BYPASSED}data": 1} if node == "n2" else {}
+
+    monkeypatch.setattr("splitbrain.harness.clusters.sim.SimCluster.probe_troubles", troubles)
+    (record,) = records_of(planned(event(fault)))
+    assert record.evidence.verdict == "unproved"
+    assert record.evidence.lines[0].startswith("n2 wrote data through mmap")
