@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from splitbrain.checkers.text import shell_command
-from splitbrain.harness.config import Config
+from splitbrain.harness.config import Config, changed_settings
 from splitbrain.harness.paths import from_here, map_paths
 
 #: Settings whose flag is not their name without its unit.
@@ -29,10 +29,9 @@ def command_of(config: Config, seed: int) -> str:
     config = map_paths(config, from_here)  # so that the command works in another checkout
     scenario = config.scenario
     if scenario is None:
-        words, names = ["run"], [name for name in Config.__struct_fields__ if name not in ("seed", "store")]
-        defaults = Config()
+        words = ["run"]
         settings = {
-            name: getattr(config, name) for name in names if getattr(config, name) != getattr(defaults, name)
+            name: value for name, value in changed_settings(config).items() if name not in ("seed", "store")
         }
         if settings.get("require_effect") is False and "faults" not in settings:
             del settings["require_effect"]

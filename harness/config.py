@@ -208,6 +208,16 @@ _LIMITS: tuple[tuple[str, str, float, float, str], ...] = (
 _ABOVE_0 = frozenset({"nodes", "concurrency", "rate_hz", "keys"})
 
 
+def changed_settings(config: Config) -> dict[str, Any]:
+    """Return the settings that differ from their defaults."""
+    defaults = Config()
+    return {
+        name: value
+        for name, value in msgspec.structs.asdict(config).items()
+        if value != getattr(defaults, name)
+    }
+
+
 def load(file: Path | None, options: Mapping[str, Any], *, beside: Path | None = None) -> Config:
     """Defaults, overlaid by the file, overlaid by the options that are not None.
 

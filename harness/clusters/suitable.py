@@ -25,9 +25,6 @@ from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of
 
 TOLD_BY_PROTOCOL = ("leader", "deposed")  # the system is asked who leads
-IN_EVERY_IMAGE = frozenset(
-    {"python3", "python", "sh", "bash", "env", "mkdir", "cp", "touch", "sleep", "true"}
-)
 CLOCK_HELP = "use a separate machine for each node (--cluster ssh) and set its clock there"
 DISK_HELP = "inject disk faults below it, with device-mapper or FUSE"
 
@@ -124,22 +121,14 @@ def programs_of(system: ExternalDriver, nodes: Sequence[str]) -> list[Path]:
 
 
 def _check_source(plan: Plan, system: ExternalDriver) -> None:
-    """Reject a run whose programs would come from nowhere, or silently from another place than the user chose."""
-    config, service = plan.config, system.service
-    if config.cluster not in ("local", "docker"):
+    """Reject a run whose programs would silently come from another place than the user chose."""
+    config = plan.config
+    if config.cluster not in ("local", "docker") or config.binaries is None:
         return
     commands = [name for name in system.commands(plan.nodes) if "/" not in name]
-    if config.binaries is not None:
-        if commands and not any(shutil.which(name, path=config.binaries) for name in commands):
-            raise ConfigError(
-                f"binaries is {config.binaries}, which has no program {' or '.join(commands)}; give the "
-                "directory that holds the server",
-                setting="binaries",
-            )
-        return
-    missing = [name for name in commands if name not in IN_EVERY_IMAGE]
-    if missing and config.cluster == "docker" and not (service.install or service.programs or service.image):
+    if commands and not any(shutil.which(name, path=config.binaries) for name in commands):
         raise ConfigError(
-            f"the system {system.name} needs the program {missing[0]}, and its adapter names no package that "
-            "installs it in a container; give --binaries DIR or --image NAME"
+            f"binaries is {config.binaries}, which has no program {' or '.join(commands)}; give the "
+            "directory that holds the server",
+            setting="binaries",
         )

@@ -31,14 +31,14 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness import systems, workloads
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.loop import Campaign
-from splitbrain.harness.config import Config
+from splitbrain.harness.config import Config, changed_settings
 from splitbrain.harness.errors import Interrupted, SetupError
 from splitbrain.harness.own_code import short
 from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.cluster import summarize
-from splitbrain.harness.subjects.fitting import changed_settings, fitted
+from splitbrain.harness.subjects.fitting import fitted
 from splitbrain.harness.systems.contract import OPERATIONS
 from splitbrain.harness.systems.external import ExternalDriver
 

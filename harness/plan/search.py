@@ -36,7 +36,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from splitbrain.harness import systems, workloads
-from splitbrain.harness.config import OPERATIONS_MAX, Config
+from splitbrain.harness.config import OPERATIONS_MAX, Config, changed_settings
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.plan.focus import BROAD, PERIOD, PERIODIC, ROUND, Focus
@@ -351,6 +351,5 @@ def stated_in(values: Mapping[str, Any]) -> tuple[str, ...]:
 
 def nondefault_settings(config: Config) -> dict[str, Any]:
     """Return the client settings that differ from their defaults, and the options of the system."""
-    defaults = Config()
-    changed = (name for name in CLIENT_SETTINGS if getattr(config, name) != getattr(defaults, name))
-    return {name: getattr(config, name) for name in changed} | {**config.system_options}
+    changed = changed_settings(config)
+    return {name: changed[name] for name in CLIENT_SETTINGS if name in changed} | {**config.system_options}

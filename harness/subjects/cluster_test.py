@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.base import Cluster
+from splitbrain.harness.config import changed_settings
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.requirements import for_campaign
 from splitbrain.harness.run.by_test import Ask
@@ -26,7 +27,7 @@ from splitbrain.harness.scenario.context import eventually
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.subjects.base import Reduction, StoredRun, Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
-from splitbrain.harness.subjects.fitting import changed_settings, fitted
+from splitbrain.harness.subjects.fitting import fitted
 from splitbrain.harness.subjects.settings import load_test
 from splitbrain.harness.systems.contract import Refused
 from splitbrain.harness.verdict.checks import Check

@@ -66,14 +66,6 @@ def fitted(config: Config, stated: Collection[str], log: Log = _to_stderr) -> Co
     return replace(config, **{name: value for name, value in derived.items() if name not in stated})
 
 
-def changed_settings(config: Config) -> tuple[str, ...]:
-    """Return the settings that differ from their defaults; a program that makes a `Config` has set those."""
-    defaults = Config()
-    return tuple(
-        name for name in Config.__struct_fields__ if getattr(config, name) != getattr(defaults, name)
-    )
-
-
 def _derived(config: Config, timing: Timing, disruptive_kinds: int) -> dict[str, Any]:
     """Return the settings that follow from the times. None is shorter than its default."""
     slot_s = timing.slot_ms / 1000

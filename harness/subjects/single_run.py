@@ -9,7 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from splitbrain.harness import plan as plans
-from splitbrain.harness.config import Config
+from splitbrain.harness.config import Config, changed_settings
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
 from splitbrain.harness.requirements import for_single_run
@@ -19,7 +19,7 @@ from splitbrain.harness.seeds import fresh_seed
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
-from splitbrain.harness.subjects.fitting import adapted, changed_settings, fitted
+from splitbrain.harness.subjects.fitting import adapted, fitted
 from splitbrain.harness.verdict.results import Run, run_of
 
 

@@ -153,3 +153,22 @@ def test_the_disk_is_full(tmp_path):
     one_sentence(done, "No space left on device; ", "is kept")
     assert int(done.stdout.split()[-1]) > 100, "what was recorded is there"
     assert directories() == set()
+
+
+@pytest.mark.usefixtures("engine")
+def test_an_adapter_that_installs_nothing_may_use_any_program_of_the_image(tmp_path):
+    def check(program):
+        adapter = tmp_path / f"uses_{program}.py"
+        adapter.write_text(
+            "import splitbrain\nclass Db(splitbrain.System):\n    port = 1\n"
+            f"    def start(self, node): return [{program!r}]\n"
+        )
+        settings = config.Config(system=f"{adapter}:Db", cluster="docker", nodes=1, faults=())
+        docker.check(plan.draw(settings, 0))
+
+    check("perl")
+    with pytest.raises(
+        SplitbrainError, match=r"needs the program absent, .* give --binaries DIR or --image NAME"
+    ):
+        check("absent")
+    assert labelled() == []

@@ -121,6 +121,7 @@ def check(plan: Plan) -> None:
         promised.check(client, limits_of(plan))
         images.ensure(client, _say, balancer=plan.config.via == "lb")
         system_image.ensure(client, system_of(plan.config).service, _say)
+        system_image.check_programs(client, system_of(plan.config), plan.nodes)
         for prefix in system_image.installation(plan.config.binaries):
             if not containers.sees_our_files(client, prefix):
                 raise ConfigError(

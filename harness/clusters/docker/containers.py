@@ -218,6 +218,14 @@ def _is_abandoned(labels: Mapping[str, str], running: Collection[str]) -> bool:
     return bool(container) and not any(one.startswith(str(container)) for one in running)
 
 
+def owner_labels(client: Any) -> dict[str, str]:
+    """Return the labels by which `sweep` finds a container or network that this process left behind."""
+    labels = {OWNER_LABEL: owners.identity(os.getpid()), HOST_LABEL: this_host()}
+    if (container := this_container(client)) is not None:
+        labels[CONTAINER_LABEL] = container
+    return labels
+
+
 class Box:
     """The containers and the network of one run.
 
@@ -234,11 +242,7 @@ class Box:
         self.bridge = f"sb-{number}"
         self._is_here: bool | None = None if os.geteuid() == 0 and shutil.which("nsenter") else False
         self._client = client
-        self._labels = {
-            RUN_LABEL: self.name, OWNER_LABEL: owners.identity(os.getpid()), HOST_LABEL: this_host()
-        }  # fmt: skip
-        if (container := this_container(client)) is not None:
-            self._labels[CONTAINER_LABEL] = container
+        self._labels = {RUN_LABEL: self.name, **owner_labels(client)}
         self._containers: dict[str, Any] = {}
         self._pids: dict[str, int] = {}
         self._followers: list[threading.Thread] = []

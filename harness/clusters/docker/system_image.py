@@ -11,14 +11,14 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.clusters.docker import builder, images
+from splitbrain.harness.clusters.docker import builder, containers, images
 from splitbrain.harness.clusters.real import scratch
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.systems.external import ExternalService
+from splitbrain.harness.systems.external import ExternalDriver, ExternalService
 
 NAME = "splitbrain-system"
 _ON_USER_IMAGE = """FROM {node} AS node
@@ -33,6 +33,8 @@ RUN mkdir -p /data /run/splitbrain-control && chown 10001:10001 /data /run/split
 VOLUME /data
 ENTRYPOINT []
 """
+_PRINT_MISSING = 'for name; do command -v -- "$name" >/dev/null || printf "%s\\n" "$name"; done'
+_LOOKUP_TIMEOUT_S = 60
 _SYSTEM_PREFIXES = (Path("/"), Path("/usr"))
 
 
@@ -109,3 +111,30 @@ def ensure(client: Any, service: object, say: images.Say) -> None:
             else "give an image of Debian 12 or newer, or one that has Python 3.11, tc and iptables"
         )
         raise SetupError(f"cluster 'docker': no image for {service.name}: {error}; {remedy}") from None
+
+
+def check_programs(client: Any, system: object, nodes: Sequence[str]) -> None:
+    """Reject an adapter that installs nothing, unless the image of a node already has its programs."""
+    if not isinstance(system, ExternalDriver):
+        return
+    service = system.service
+    if service.install or service.programs or service.image or service.binaries:
+        return
+    names = [name for name in system.commands(nodes) if "/" not in name]
+    container = client.containers.create(
+        image_of(service),
+        entrypoint=["sh", "-c", _PRINT_MISSING, "sh", *names],
+        network_mode="none",
+        labels=containers.owner_labels(client),
+    )
+    try:
+        container.start()
+        container.wait(timeout=_LOOKUP_TIMEOUT_S)
+        missing = container.logs().decode(errors="replace").splitlines()
+    finally:
+        container.remove(force=True, v=True)
+    if missing:
+        raise ConfigError(
+            f"the system {system.name} needs the program {missing[0]}, and its adapter names no package that "
+            "installs it in a container; give --binaries DIR or --image NAME"
+        )

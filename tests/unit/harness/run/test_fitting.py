@@ -123,10 +123,6 @@ def test_default_faults_that_cannot_apply_are_left_out_with_a_note(of):
         ({"faults": ("kill",), "nodes": 3}, "cannot be tested with the fault 'kill'"),
         ({"nodes": 5}, "runs on exactly 3; give --nodes 3"),
         ({"nodes": 3, "binaries": "/nowhere"}, "/nowhere, which has no program db-server"),
-        (
-            {"nodes": 3, "cluster": "docker"},
-            "needs the program db-server, .* give --binaries DIR or --image NAME",
-        ),
     ],
 )
 def test_what_cannot_run_is_rejected_up_front(of, settings, message):
