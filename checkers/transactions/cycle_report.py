@@ -73,7 +73,7 @@ def _settled(
     assert step.choice is not None
     later, earlier = (names[place] for place in step.choice)
     lines = [
-        f"{earlier} wrote before {later}, since the other order is a cycle: {_arrows(step.circle, names)}"
+        f"{earlier} wrote before {later}, since the opposite order would create the cycle {_arrows(step.circle, names)}"
     ]
     for edge in step.circle:
         if edge not in known and edge.kind not in (WW, RW):

@@ -153,7 +153,7 @@ class Lists:
         longest = self.everyone[self.longest(number)[0]]
         after = "was appended after it" if where.startswith("before") else "which was appended before it"
         joint = ", and " if where.startswith("before") else ", "
-        told = f"{show_value(self.value(version))} stands {where} in {key}{joint}{after}"
+        told = f"{show_value(self.value(version))} appears {where} in key {key}{joint}{after}"
         self.findings.add("incompatible-order", longest.call.complete.index, told, shown(one), shown(longest))
 
     def look_at_keys(self) -> None:
@@ -233,10 +233,10 @@ class Lists:
         if self.versions.longest[edge.why] < 0:
             return ""
         place, order = self.longest(edge.why)
-        key, span = self.versions.columns.keys[edge.why], self.everyone[place].call.span
+        span = self.everyone[place].call.span
         if later not in order:
-            return f": {span} read {key} without {show_value(later)}"
-        return "" if place in (edge.first, edge.second) else f", as {span} read it"
+            return f": the read {span} saw the first element, but not yet {show_value(later)}"
+        return "" if place in (edge.first, edge.second) else f": the read {span} shows this order"
 
     def _neighbours(self, edge: Edge, wrote: Mapping[Any, Any], writes: Mapping[Any, Any]) -> tuple[Any, Any]:
         """Two elements of which the second stands behind the first, as near as there are."""

@@ -177,7 +177,7 @@ class _Causes:
             causes = self._last_writes(node, key)
             if self._is_initial(value) and causes:
                 by = self._named(causes[0])
-                what = f"read the initial value of {some([key])}, although it was caused by {by}"
+                what = f"read the initial value of key {some([key])}, although {by} causally precedes it"
                 sentence = f"{self._named(node)} {what}"
                 self._findings.add("write-co-init-read", call.complete.index, sentence)
                 continue
@@ -187,8 +187,8 @@ class _Causes:
             )
             if over is not None:
                 sentence = (
-                    f"{self._named(node)} read {some([value])} of {some([key])}, although it was caused by "
-                    f"{self._named(over)}, and that by the write of {some([value])}"
+                    f"{self._named(node)} read {some([value])} from key {some([key])}, although that value was "
+                    f"overwritten by {self._named(over)}, which causally precedes the read"
                 )
                 self._findings.add("write-co-read", call.complete.index, sentence)
 

@@ -117,7 +117,7 @@ def check_unique_ids(history: History) -> Verdict:
             findings.add(
                 "duplicate-id",
                 call.complete.index,
-                f"{some([hashable(call.result)])} was given to {first.span} of process {first.process} "
+                f"the ID {some([hashable(call.result)])} was returned to {first.span} of process {first.process} "
                 f"and to {call.span} of process {call.process}",
             )
     return findings.verdict(

@@ -27,7 +27,7 @@ def check_echo(history: History) -> Verdict:
             findings.add(
                 "altered",
                 call.complete.index,
-                f"the echo {call.span} of process {call.process} is {came}, and {sent} was sent",
+                f"{call.span} of process {call.process} sent <{sent}>, but the reply was <{came}>",
             )
     cause = "" if answered else "nothing was echoed: there is nothing to check"
     return findings.verdict(ECHO, len(calls), 1, cause)

@@ -106,8 +106,8 @@ def _look_at_set(key: Any, calls: Sequence[Call], findings: Findings) -> int:
                 if at < call.call and e in begun and e not in there and e not in acknowledged
             ]
             at = call.complete.index
-            findings.several("lost", lost, key, at, f"acknowledged, and not in {_of(call)}")
-            findings.several("diverged", gone, key, at, f"in another read, and not in {_of(call)}")
+            findings.several("lost", lost, key, at, f"acknowledged, but missing from {_of(call)}")
+            findings.several("diverged", gone, key, at, f"seen by another read, but missing from {_of(call)}")
             judged += sum(at < call.call for at in acknowledged.values()) + len(gone)
     return judged
 

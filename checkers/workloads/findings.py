@@ -15,6 +15,14 @@ EXAMPLES_MAX = 3
 _SHOWN = 8
 _CHARS = 40
 
+#: What the counts of a valid history mean, by their names in Jepsen.
+HARMLESS = {
+    "recovered": "recovered (not acknowledged, but present later)",
+    "stable": "stable (added and never lost)",
+    "never-read": "never-read (no read shows whether it was added)",
+    "failed": "failed (the add was rejected)",
+}
+
 
 @dataclass(slots=True)
 class Findings:
@@ -46,7 +54,7 @@ class Findings:
         """Elements of one key for which the same is wrong, and what that is."""
         if elements:
             self.count(name, len(elements) - 1)
-            of = f" of {some([key])}" if key is not None else ""
+            of = f" in key {some([key])}" if key is not None else ""
             self.add(name, at, f"{some(elements)}{of}: {what}")
 
     def seen(self, call: Call) -> list[Any] | None:
@@ -71,7 +79,7 @@ class Findings:
             for _, sentence in sorted(found)[:EXAMPLES_MAX]
         ]
         harmless = {name: count for name, count in self.counts.items() if name not in self.wrong}
-        counted = ", ".join(f"{name} {count}" for name, count in harmless.items())
+        counted = ", ".join(f"{count} {HARMLESS.get(name, name)}" for name, count in harmless.items())
         return Verdict(
             valid="invalid" if lines else "unknown" if cause else "valid",
             checker=checker,

@@ -60,10 +60,10 @@ def check_long_fork(history: History) -> Verdict:
         reads.sort(key=lambda read: (len(read[1]), read[0].call))
         for (one, fewer), (other, more) in itertools.pairwise(reads):
             if not fewer <= more:
+                first, second = some(_ordered(fewer - more)), some(_ordered(more - fewer))
                 sentence = (
-                    f"{one.span} of process {one.process} saw {some(_ordered(fewer - more))} and not "
-                    f"{some(_ordered(more - fewer))}; {other.span} of process {other.process} saw the latter and not "
-                    "the former"
+                    f"{one.span} of process {one.process} saw the write of {first} but not of {second}; "
+                    f"{other.span} of process {other.process} saw the write of {second} but not of {first}"
                 )
                 findings.add("long-fork", max(one.complete.index, other.complete.index), sentence)
     compared = any(len(reads) > 1 for reads in groups.values())

@@ -137,7 +137,7 @@ def _note_early(findings: Findings, hold: Call, look: Call, until_ns: int) -> No
     left_ms = (until_ns - look.complete.time_ns) / 1e6
     where = some([hashable(look.key)])
     sentence = (
-        f"{look.span} of process {look.process} found nothing at {where}, {left_ms:.0f} ms before the lease of "
-        f"{hold.span} could end"
+        f"{look.span} of process {look.process} found key {where} gone, {left_ms:.0f} ms before the lease from "
+        f"operation {hold.span} was due to expire"
     )
     findings.add("expired-early", look.complete.index, sentence)

@@ -19,7 +19,7 @@ Rules of this module
 >>> from splitbrain.checkers import History, Op
 >>> lines = [Op(i, i, 0, ("invoke", "ok")[i % 2], "add", value=i // 2, revision=(None, 7)[i % 2]) for i in range(2, 6)]
 >>> check_revisions(History.of(lines)).evidence[0]
-'repeated (1): [4..5] of process 0 made revision 7, and so did [2..3] of process 0'
+'repeated (1): [4..5] of process 0 created revision 7, and so did [2..3] of process 0'
 """
 
 from __future__ import annotations
@@ -62,11 +62,11 @@ def check_revisions(history: History, *, reads: str = "key") -> Verdict:
     for call, before in _with_the_highest_before(told, by_key=reads == "key"):
         revision, changes = _revision(call), _changes(call)
         if changes and made.setdefault(revision, call) is not call:
-            sentence = f"{_who(call)} made revision {revision}, and so did {_who(made[revision])}"
+            sentence = f"{_who(call)} created revision {revision}, and so did {_who(made[revision])}"
             findings.add("repeated", call.complete.index, sentence)
         elif before and revision < _revision(before) + changes:
-            what = "made" if changes else "saw"
-            known = f"{_who(before)} had ended with {_revision(before)}"
+            what = "created" if changes else "saw"
+            known = f"{_who(before)} had already returned revision {_revision(before)}"
             sentence = f"{_who(call)} {what} revision {revision}, after {known}"
             findings.add("backwards", call.complete.index, sentence)
     cause = "" if told else "no response has a revision: there is nothing to check"

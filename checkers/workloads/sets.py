@@ -164,9 +164,11 @@ def _follow(
         stable_ms += one.stable_ms
         lost_ms += one.lost_ms
     return [
-        f"latency of {name} elements, in ms: "
-        + "  ".join(f"p{q} {_quantile(found, q):.1f}" for q in (50, 95, 100))
-        for name, found in (("stable", stable_ms), ("lost", lost_ms))
+        f"{meaning}, in ms: " + "  ".join(f"p{q} {_quantile(found, q):.1f}" for q in (50, 95, 100))
+        for meaning, found in (
+            ("time from an add until all later reads showed the element", stable_ms),
+            ("time from an add until the last read that missed the lost element", lost_ms),
+        )
         if any(found) and timed
     ]
 

@@ -216,9 +216,9 @@ def _efficiency(result: Mapping[str, Any]) -> str:
     """The figures that the tasks of Maelstrom's learners ask for."""
     facts, latency_ms = result["facts"], result["latency_ms"]
     per_op = facts["messages_per_op"]
-    said = f"{facts['messages_sent']} messages between nodes, {per_op:g} for each operation"
+    said = f"{facts['messages_sent']} messages between nodes, {per_op:g} per operation"
     if latency_ms:
-        said += f"; operations took {latency_ms['p50']:g} ms (median) to {latency_ms['max']:g} ms"
+        said += f"; operation latency: median {latency_ms['p50']:g} ms, maximum {latency_ms['max']:g} ms"
     return said
 
 

@@ -347,7 +347,10 @@ def print_summary(execution: Execution, console: Console, again: str = "") -> No
     )
     if verdict == "invalid":
         console.print(
-            f"failure: {one_line(result['signature'])}", highlight=False, markup=False, soft_wrap=True
+            f"failure signature: {one_line(result['signature'])}",
+            highlight=False,
+            markup=False,
+            soft_wrap=True,
         )
     if verdict != "valid" and again:
         console.print(f"again: {again}", highlight=False, markup=False, soft_wrap=True)

@@ -68,7 +68,7 @@ def _list(args: argparse.Namespace) -> int:
         _print("no run" + (" matches" if rows else f" in {args.store}"))
         return EXIT_VALID
     wide = max(len(row.name) for row in shown)
-    _print(f"{'state':<10} {'run':<{wide}} {'operations':>10} {'faults':>6} {'size':>7}  what failed")
+    _print(f"{'state':<10} {'run':<{wide}} {'operations':>10} {'faults':>6} {'size':>7}  failure signature")
     for row in shown:
         figures = f"{row.ops:>10} {row.faults:>6} {listing.shown_size(row.size):>7}"
         _print(f"{row.state:<10} {row.name:<{wide}} {figures}  {row.signature or row.why}".rstrip())

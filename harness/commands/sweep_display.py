@@ -13,11 +13,13 @@ from rich.table import Table
 from rich.text import Text
 
 from splitbrain.checkers.text import one_line
+from splitbrain.checkers.words import counted
 from splitbrain.harness.campaign.tally import Group, Tally
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import JSON_VALID
 from splitbrain.harness.record import files
 from splitbrain.harness.subjects.base import Result
+from splitbrain.harness.verdict.signature import describe
 
 SEEDS_SHOWN = 6
 GROUPS_SHOWN = 12
@@ -55,7 +57,7 @@ class SweepDisplay:
         """Show a result that has just arrived."""
         if result.valid == "invalid" and self._live is None:
             where = f"  {result.run_dir}" if result.run_dir else ""
-            self._print(f"seed {result.seed}: invalid, {one_line(result.signature + where)}")
+            self._print(f"seed {result.seed}: invalid: {one_line(describe(result.signature) + where)}")
             self._print(f"    again: {result.command}")
         self.refresh()
 
@@ -74,7 +76,8 @@ class SweepDisplay:
         for group in groups[:GROUPS_SHOWN]:
             first = group.first
             seeds = " ".join(map(str, group.seeds[:SEEDS_SHOWN])) + " ..." * (group.count > SEEDS_SHOWN)
-            lines.append(f"{first.valid}: {group.count} x {one_line(first.signature)}  (seeds {seeds})")
+            finding = describe(first.signature) if first.valid == "invalid" else first.signature
+            lines.append(f"{first.valid} in {counted(group.count, 'seed')} ({seeds}): {one_line(finding)}")
             if first.valid == "unknown":
                 lines.append(f"    {one_line(first.reason)}")
             if first.command:
@@ -136,13 +139,13 @@ class SweepDisplay:
         slowest = tally.recovered_ms_max
         recovery = f", slowest recovery {slowest / 1000:.2f} s" if slowest is not None else ""
         return (
-            f"{tally.seeds}{of} seeds, {self._per_minute():.0f} seeds a minute, {tally.faults} faults injected, "
-            f"{tally.ops} operations, {len(tally.reached)} states reached, "
+            f"{tally.seeds}{of} seeds, {self._per_minute():.0f} seeds per minute, {tally.faults} faults injected, "
+            f"{tally.ops} operations, {len(tally.reached)} distinct cluster states covered, "
             f"{tally.by_verdict['invalid']} invalid, {tally.by_verdict['unknown']} unknown{recovery}"
         )
 
     def _table(self) -> Rows:
-        table = Table("verdict", "times", "what", "first seeds", box=None, pad_edge=False)
+        table = Table("verdict", "seeds", "failure signature", "first seeds", box=None, pad_edge=False)
         for group in self._groups()[:GROUPS_SHOWN]:
             first = group.first
             row = (

@@ -84,17 +84,15 @@ class LivenessRecord:
             return []
         bound_s = self.plan.bound_ms / 1000
         worst = min(self.stuck, key=lambda client: (self.stuck[client], client))
-        outside = (
-            f"outside it {'; '.join(self.outside)}" if self.outside else "with no faulty node outside it"
-        )
+        outside = "; ".join(self.outside) or "none"
         return [
             (
                 f"no progress: {len(self.stuck)} of {len(self.answered)} clients of a healthy majority did not get "
                 f"{self.plan.needed} operations answered within {bound_s:g} s"
             ),
-            f"healthy: {', '.join(self.plan.core)}; {outside}",
-            f"client {worst} got {self.stuck[worst]} answers"
-            + (f", and none to {self.silent[worst]}" if worst in self.silent else ""),
+            f"healthy nodes: {', '.join(self.plan.core)}; faults still active on the other nodes: {outside}",
+            f"client {worst} completed {self.stuck[worst]} operations in that time"
+            + (f"; every {self.silent[worst]} request failed or timed out" if worst in self.silent else ""),
         ]
 
 

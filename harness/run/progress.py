@@ -96,6 +96,6 @@ class LiveProgress:
 
 def _counts(recorder: Recorder) -> str:
     return (
-        f"{len(recorder.ops)} lines: {recorder.count('ok')} ok, {recorder.count('fail')} fail, "
+        f"{len(recorder.ops)} history events: {recorder.count('ok')} ok, {recorder.count('fail')} fail, "
         f"{recorder.count('info')} info"
     )

@@ -94,7 +94,7 @@ def too_little(
     worst = sorted((one for one in shares if shares[one] > 0), key=lambda one: -shares[one])[:FAULTS_NAMED]
     return [
         what,
-        *(f"active for {shares[one]:.0%} of that time: {one} ({names[one]})" for one in worst),
+        *(f"the fault {one} was active for {shares[one]:.0%} of the outage ({names[one]})" for one in worst),
         "use fewer kinds of faults, or a longer --fault-interval",
     ]
 

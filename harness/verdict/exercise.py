@@ -96,15 +96,17 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         parts = [", ".join(events)]
         if any(self.answers.values()):
             shown = [f"{node} {count}" for node, count in self.answers.items()]
-            parts.append(f"answers: {', '.join(shown[:NODES_SHOWN] + ['...'] * (len(shown) > NODES_SHOWN))}")
+            parts.append(
+                f"responses by node: {', '.join(shown[:NODES_SHOWN] + ['...'] * (len(shown) > NODES_SHOWN))}"
+            )
         parts.append(
-            f"{self.contending_pairs / self.concurrent_pairs:.0%} of {self.concurrent_pairs} concurrent pairs "
-            "shared a key"
+            f"{self.contending_pairs / self.concurrent_pairs:.0%} of {self.concurrent_pairs} pairs of "
+            "concurrent operations shared a key"
             if self.concurrent_pairs
             else "no concurrent operations"
         )
         parts.append(
-            f"unavailable {self.outage_s / self.load_s:.0%} of the time, at most {self.longest_outage_s:.1f} s at once"
+            f"unavailable {self.outage_s / self.load_s:.0%} of the time, longest outage {self.longest_outage_s:.1f} s"
             if self.outage_s
             else "no long outage"
         )

@@ -167,7 +167,7 @@ def text(result: dict[str, Any], checks: Sequence[Check]) -> str:
     """The report for people."""
     lines = [f"verdict: {exit_verdict(result).upper()}", ""]
     if result["valid"] is False:
-        lines.insert(1, f"failure: {result['signature']}")
+        lines.insert(1, f"failure signature: {result['signature']}")
     for check in checks:
         if check.lines:
             shown = (line for one in check.lines for line in _steps(one))

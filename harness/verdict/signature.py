@@ -27,6 +27,7 @@ CRASH = "a node died"
 #: Of a linearizability violation that could not be classified within the bound of the search.
 UNCLASSIFIED = "not linearizable"
 
+_OUTCOMES = {"linearizable": UNCLASSIFIED, "invariants": "violated invariant"}
 _FOLDERS = re.compile(r"(?<![\w/])(?:[A-Za-z]:\\|~?/)(?:[^\s/\\'\"]+[/\\])+")
 _DETAIL = re.compile(r" \(.*\)(?=['\"]\)$)")  # ends an exception's message, and varies with the data
 _NUMBERS = re.compile(r"\b0x[0-9a-f]+\b|\b(?=[0-9a-f-]*\d)[0-9a-f][0-9a-f-]{7,}\b|\d+(?:\.\d+)*")
@@ -47,6 +48,22 @@ def signature(checks: Sequence[Check], system: str) -> str:
     """Return the signature of a run, or "" if it is valid."""
     failing = by_relevance(checks)
     return str(Signature(short(failing[0].name), anomaly_of(failing[0]), short(system))) if failing else ""
+
+
+def describe(text: str) -> str:
+    """Rewrite a signature as a phrase for users.
+
+    >>> describe("linearizable: stale read (raft)"), describe("invariants: Commitment (raft)")
+    ('not linearizable (stale read)', 'violated invariant (Commitment)')
+    >>> describe("harness: crash: KeyError(#) in apply (kv)")
+    'harness check failed (crash: KeyError(N) in apply)'
+    """
+    parts = re.fullmatch(r"([^:]+): (.*) \([^()]*\)", text, re.DOTALL)
+    if parts is None:
+        return text
+    check, anomaly = parts[1], parts[2].replace("#", "N")
+    outcome = _OUTCOMES.get(check, f"{check} check failed")
+    return outcome if anomaly == outcome else f"{outcome} ({anomaly})"
 
 
 def by_relevance(checks: Sequence[Check]) -> list[Check]:

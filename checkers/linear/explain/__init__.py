@@ -311,7 +311,7 @@ def explain_part(
         scope = f"ignoring values other than {named}{more} in each read"
     explanation = explain(part, model, key, outcome, recorded=recorded, scope=scope)
     where = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
-    first = f"{where}of {count} operations, these alone have no valid order (model {model.name})"
+    first = f"{where}the following operations, out of {count}, have no valid order (model {model.name})"
     rest = (line for line in explanation.lines[1:] if not line.startswith("no order is possible"))
     figure = explanation.figure and replace(explanation.figure, title=first)
     return Explanation((first, *rest), figure)
@@ -329,7 +329,7 @@ def explain_told(
 ) -> Explanation:
     """Operations that contradict each other, and how, in lines, which stand below the figure as well."""
     where = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
-    first = f"{where}of {counted(count, 'operation')}, these contradict each other (model {model.name})"
+    first = f"{where}the following operations, out of {count}, contradict each other (model {model.name})"
     shown = sorted(part, key=lambda operation: operation.call)
     figure = Figure(first, "", tuple(map(_box, shown)), arrows, tuple(why), summary)
     return Explanation((first, *_table(shown), *why), figure)
@@ -444,7 +444,7 @@ def _headline(window: _Window, count: int, failing: Operation, model: Model, key
     where = f"index {window.after.complete_index}"
     return [
         *lines,
-        f"at {where} the state must be {starts}; from there, no order is possible for:",
+        f"at history {where} the model's state must be {starts}; from there, no order is possible for:",
     ]
 
 

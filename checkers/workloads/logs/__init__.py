@@ -120,7 +120,9 @@ def _look_at_offsets(book: Book, findings: Findings) -> None:
                 )
                 at = max(place.turn.call.complete.index for place in found.values())
                 findings.add(
-                    "inconsistent-offsets", at, f"offset {offset} of {key} holds different messages: {told}"
+                    "inconsistent-offsets",
+                    at,
+                    f"offset {offset} of key {key} holds different messages: {told}",
                 )
             for message, place in found.items():
                 before = first.setdefault(message, offset)
@@ -173,8 +175,8 @@ def _look_at_commits(book: Book, findings: Findings) -> None:
                 if _is_unread(book, key, message, turn)
             ]
             what = (
-                f"skipped by a consumer that resumes from the committed offset {end}, as returned to {turn}; no "
-                "client had polled it"
+                f"never polled by any client, yet {turn} got the committed offset {end}, which lies beyond it; a "
+                "consumer that resumes there skips it"
             )
             findings.several("commit-ahead", skipped, key, turn.call.complete.index, what)
 
@@ -214,7 +216,7 @@ def _look_at_ends(book: Book, findings: Findings) -> str:
                     for message, since in known.get(key, ())
                     if since < turn.call.call and (key, message) not in seen
                 ]
-                what = f"acknowledged, but not in the poll {turn} of the whole log"
+                what = f"acknowledged, but missing when {turn} polled the whole log"
                 findings.several("unseen", missing, key, turn.call.complete.index, what)
     unread = sorted(known.keys() - read)
     return f"no client polled all of {some(unread)}, so losses there cannot be detected" if unread else ""

@@ -160,4 +160,4 @@ def test_values_that_made_no_difference_are_told_in_words():
     verdict = check_linearizable(History.of(lines), model_by_name("cas-register", 0), algorithm="search")
     assert verdict.valid == "invalid"
     evidence = "\n".join(verdict.evidence)
-    assert "the state must be a value that no operation saw; from there" in evidence
+    assert "state must be a value that no operation saw; from there" in evidence

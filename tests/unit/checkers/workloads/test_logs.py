@@ -350,7 +350,7 @@ def test_logs_of_several_subscribers_may_be_handed_over():
     assert judged(*sent, *alone, *polls).anomalies == {"nonmonotonic-poll": 1, "poll-skip": 1}
     verdict = judged(*sent, *alone, *other, *polls)
     assert verdict.valid == "valid"
-    assert verdict.notes == ("poll-skip 1, nonmonotonic-poll 1",)
+    assert verdict.notes == ("1 poll-skip, 1 nonmonotonic-poll",)
     assert judged(*sent, *alone, *other, *polls, *poll(2, 3, 2)).anomalies == {"int-nonmonotonic-poll": 1}
 
 

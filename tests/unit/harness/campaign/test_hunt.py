@@ -43,7 +43,7 @@ def test_a_cluster_that_answers_reads_and_no_writes_makes_no_progress(bug):
     config = Config(bug=bug, time_limit_s=5.0, faults=(), liveness=True)
     result = run_task(Task(config, 1, keep=False))
     assert result.broken == ("liveness",)
-    assert any("and none to " in line for line in result.evidence)
+    assert any("request failed or timed out" in line for line in result.evidence)
 
 
 def test_what_is_no_bug_survives():
