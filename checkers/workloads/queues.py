@@ -145,8 +145,10 @@ def _never_empty(takes: Sequence[Call], inside: Sequence[_Inside], findings: Fin
         place = bisect_left(starts, call.call) - 1
         if place >= 0 and stretches[place][1] > (call.ret or _NEVER):
             what = some(stretches[place][2])
-            sentence = f"{call.span} of process {call.process} found the queue empty, "
-                f"although it always held one of: {what}"
+            sentence = (
+                f"{call.span} of process {call.process} found the queue empty, although it always held one of: "
+                f"{what}"
+            )
             findings.add("not-empty", call.complete.index, sentence)
 
 
