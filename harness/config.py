@@ -33,6 +33,7 @@ SCENARIO_S_MAX = 1_000_000
 _UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _IMAGE = re.compile(r"[A-Za-z0-9][A-Za-z0-9._/:@-]*")
 VIA = ("nodes", "leader", "lb", "mixed", "own")
+DISK_BACKENDS = ("auto", "fuse", "shim")
 Depth: TypeAlias = Literal["fast", "whole"]
 
 
@@ -117,6 +118,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             for it in a drawn order, not in that of their arrival.
         random_commands: at depth `fast`, further clients send random commands of the system's whole API, and the
             invariant monitor checks the replies against a model.
+        disk_backend: what injects disk faults on real nodes: `fuse`, the `LD_PRELOAD` `shim`, or `auto`, which is FUSE
+            wherever that works.
         node_cpus, node_memory_mb: limits of each node, on `local` and `docker`; None for none.
         hosts: for the cluster `ssh`: one `[user@]host[:port][=address]` for each node; for `compose` the service or the
             container of each.
@@ -171,6 +174,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     binaries: str | None = None
     image: str | None = None
     key_skew: float = 1.0
+    disk_backend: str = "auto"
 
     @property
     def is_scenario(self) -> bool:
@@ -371,6 +375,7 @@ def validate(config: Config) -> Config:
             f"{config.compose_file} is a compose file, but cluster is {config.cluster!r}; add --cluster compose"
         )
     _validate_source(config)
+    _validate_faults(config)
     limits = [name for name in ("node_cpus", "node_memory_mb") if getattr(config, name) is not None]
     if limits and config.cluster not in ("local", "docker"):
         raise ConfigError(
@@ -402,6 +407,19 @@ def _validate_source(config: Config) -> None:
         raise ConfigError(
             f"binaries is set, but cluster {config.cluster!r} starts no programs from a directory; remove it",
             setting="binaries",
+        )
+
+
+def _validate_faults(config: Config) -> None:
+    if config.disk_backend not in DISK_BACKENDS:
+        raise ConfigError(
+            f"disk backend is {config.disk_backend!r}; give one of {', '.join(DISK_BACKENDS)}",
+            setting="disk_backend",
+        )
+    if config.disk_backend != "auto" and config.cluster in ("sim", "compose"):
+        raise ConfigError(
+            f"disk backend is set, but cluster {config.cluster!r} has no choice of one; remove it",
+            setting="disk_backend",
         )
 
 

@@ -24,9 +24,10 @@ PROCESS = ("kill", "pause", "slow", *(f"crash-{point}" for point in CRASH_POINTS
 CLOCK = ("clock", "clock-drift", "clock-strobe", "clock-timers")
 DISK_SIMPLE = ("sync_delay_ms", "sync_error", "write_error")
 DISK = ("disk", "disk-stalled", "disk-misdirect", "disk-lying-sync", "disk-lose-unsynced", "disk-torn-write")
+BEFORE_SYNC = "disk-before-sync"  # only a FUSE disk has it
 DAMAGE = tuple(f"damage-{kind}" for kind in get_args(DamageKind))
 MEMBERSHIP = ("membership", "wipe")
-ALL = (*NETWORK, *PROCESS, *CLOCK, *DISK, *DAMAGE, *MEMBERSHIP)
+ALL = (*NETWORK, *PROCESS, *CLOCK, *DISK, *DAMAGE, *MEMBERSHIP)  # that the simulator has
 
 
 def of_links(rules: Iterable[LinkRule]) -> tuple[str, ...]:
@@ -66,7 +67,7 @@ def of_disks(rules: Iterable[DiskRule]) -> tuple[str, ...]:
     sick = list(rules)
     named = [one.name for one in fields(DiskRule) if any(getattr(rule, one.name) for rule in sick)]
     names = {"disk" if name in DISK_SIMPLE else f"disk-{name.replace('_', '-')}" for name in named}
-    return tuple(name for name in DISK if name in names)
+    return tuple(name for name in (*DISK, BEFORE_SYNC) if name in names)
 
 
 def of_damages(damages: Iterable[Damage]) -> tuple[str, ...]:

@@ -75,7 +75,7 @@ HEALTHY = Ruleset()
 class DiskRule:
     """What is wrong with the disk of a node; the defaults are a healthy one.
 
-    The last three only show when the process is killed while they are in force, or was written to before.
+    The fields from `lying_sync` on only show when the process is killed.
 
     Attributes:
         sync_delay_ms: each fsync takes this much longer.
@@ -86,6 +86,8 @@ class DiskRule:
         lying_sync: probability in [0, 1] that an fsync says that it is done and has made nothing durable.
         lose_unsynced: when the process dies, all that was not synced is lost, as when the power goes.
         torn_write: probability in [0, 1] that of the first write that is lost so, the beginning is kept.
+        before_sync: the process is killed just before the sync with this number, counted from 1; 0 for any time.
+        sync_path: only syncs of files that match this pattern are counted; empty for all.
     """
 
     sync_delay_ms: float = 0.0
@@ -96,11 +98,15 @@ class DiskRule:
     lying_sync: float = 0.0
     lose_unsynced: bool = False
     torn_write: float = 0.0
+    before_sync: int = 0
+    sync_path: str = ""
 
 
 HEALTHY_DISK = DiskRule()
 # Of troubles: how often a machine lost power, and how much that was not synced went with it, where that is counted.
 POWER_LOSSES, BYTES_LOST = "power losses", "bytes lost"
+NAMES_LOST, WRITE_BACKS = "name changes lost", "early write-backs"
+SYNC_MISSED = "sync missed"  # the node did not reach the sync before which its last power loss was due
 BYPASSED = "bypassed: "  # followed by a file whose unsynced writes a power loss could not discard
 
 

@@ -11,7 +11,7 @@ from splitbrain.harness.clusters.compose import ComposeCluster
 from splitbrain.harness.clusters.docker import DockerCluster
 from splitbrain.harness.clusters.local import LocalCluster
 from splitbrain.harness.clusters.maelstrom.cluster import MaelstromCluster
-from splitbrain.harness.clusters.real import watcher
+from splitbrain.harness.clusters.real import fuse_disks, watcher
 from splitbrain.harness.clusters.sim import SimCluster
 from splitbrain.harness.clusters.sim.whole import WholeCluster
 from splitbrain.harness.clusters.ssh import SshCluster
@@ -54,6 +54,7 @@ def check(plan: Plan) -> None:
     if isinstance(system, ExternalDriver):
         suitable.check(plan, system)
     _check_kind(plan, system)
+    fuse_disks.check(plan)
     if plan.config.cluster != "sim":
         watcher.start()
     if plan.config.cluster == "sim":

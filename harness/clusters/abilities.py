@@ -31,9 +31,9 @@ _REAL: dict[str, str] = (
     | dict.fromkeys(abilities.DAMAGE, "files")
     | dict.fromkeys(BY_LIBRARY_AND_FILES, "library and files")
 )
-DOCKER: Mapping[str, str] = _REAL
+DOCKER: Mapping[str, str] = _REAL | {abilities.BEFORE_SYNC: "FUSE"}
 SSH: Mapping[str, str] = _REAL
-LOCAL: Mapping[str, str] = _REAL
+LOCAL: Mapping[str, str] = DOCKER
 COMPOSE: Mapping[str, str] = dict.fromkeys(SIGNALS, "signals")  # containers of others, left as they are
 
 OF_CLUSTER: Mapping[str, Mapping[str, str]] = {

@@ -106,6 +106,15 @@ def _build(kinds: Sequence[str], directory: Path) -> dict[str, PurePosixPath]:
         raise SetupError(f"cluster 'local': {error}") from None
 
 
+def _empty(directory: Path) -> None:
+    """Remove all that is in a directory. It stays itself, since a FUSE disk may be mounted on it."""
+    for entry in directory.glob("*"):
+        if entry.is_dir() and not entry.is_symlink():
+            shutil.rmtree(entry)
+        else:
+            entry.unlink()
+
+
 class LocalCluster(RealCluster):
     """See the module."""
 
@@ -131,12 +140,24 @@ class LocalCluster(RealCluster):
         except NetnsError as error:
             raise SetupError(f"cluster 'local': {error}") from None
         self._network = Network(ShellReach(self._net.command), self._net.addresses, self._backend)
+        if self._fuse.is_used:
+            await asyncio.gather(*map(self._mount, self._nodes))
         await asyncio.gather(*(self._launch(node) for node in self._nodes))
         if self._plan.config.via == "lb":
             self._processes[LOAD_BALANCER] = balancer.spawn(
                 self._net.command(None, []), self._service, self._net.addresses,
                 f"{self._net.client_address}:{balancer.PORT}", self._scratch, self.log_file(LOAD_BALANCER),
             )  # fmt: skip
+
+    async def _mount(self, node: str) -> None:
+        """Put a FUSE disk over the node's directory; this process still sees the real one."""
+        assert self._net is not None, "the cluster is opening"
+        assert self._shims is not None, "the cluster is opening"
+        data, enter = self._data_of(node), self._net.command(None, [])
+        data.mkdir(exist_ok=True)
+        await self._fuse.mount(
+            node, self._net.pid, data, real=data, rule_file=self._shims.disk_rule(node), prefix=enter
+        )
 
     def _client_command(self, argv: Sequence[str]) -> Sequence[str]:
         assert self._net is not None, "the cluster is open"
@@ -149,6 +170,7 @@ class LocalCluster(RealCluster):
     def _end(self) -> None:
         for process in self._processes.values():
             process.kill()
+        self._fuse.close()
         for process in self._processes.values():
             process.wait(KILL_TIMEOUT_S)
         if self._groups is not None:
@@ -197,7 +219,9 @@ class LocalCluster(RealCluster):
         argv = self._service.argv(sys.executable, node, self._net.addresses, data, self._plan.config.bug)
         if node in self._joins:
             argv += self._member_service().join_options
-        command = self._net.command(node, ["setpriv", "--pdeathsig", "KILL", *argv])
+        command = self._net.command(
+            node, ["setpriv", "--pdeathsig", "KILL", *argv], sees_mounts=self._fuse.is_used
+        )
         if self._groups is not None:
             command = self._groups.command(node, command)
         with self.log_file(node).open("ab") as log:
@@ -220,7 +244,7 @@ class LocalCluster(RealCluster):
         variables = shims.environment(
             self._kinds, self._libraries, files, node, data, notes_synced=self._notes_synced
         )
-        return dict(os.environ) | variables
+        return dict(os.environ) | variables | self._fuse.environment(data)
 
     def _programs(self, node: str) -> Sequence[int]:
         return tree.members(self._processes[node].pid)
@@ -254,11 +278,13 @@ class LocalCluster(RealCluster):
     async def damage_disk(self, node: str, damage: Damage) -> str:
         """Damage a file of a node that is down; that it may not start again is no surprise."""
         self._excused.add(node)
-        return await asyncio.to_thread(inflict, self._data_of(node), damage)
+        async with self._fuse.changing_files(node):
+            return await asyncio.to_thread(inflict, self._data_of(node), damage)
 
     async def wipe(self, node: str) -> None:
         """Forget the node's files; it comes back as one that joins."""
-        await asyncio.to_thread(shutil.rmtree, self._data_of(node), ignore_errors=True)
+        async with self._fuse.changing_files(node):
+            await asyncio.to_thread(_empty, self._data_of(node))
         self._joins.add(node)
 
     def _data_of(self, node: str) -> Path:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness.clusters.real import scopes
+from splitbrain.harness.clusters.real import fuse_disks, scopes
 
 PATH = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
 CLOCK_SOURCE = Path("/sys/devices/system/clocksource/clocksource0/current_clocksource")
@@ -82,12 +82,8 @@ def _user_namespaces() -> Fact:
 
 
 def _fuse() -> Fact:
-    device = Path("/dev/fuse")
-    if not device.exists():
-        return Fact("no /dev/fuse", "modprobe fuse")
-    if not os.access(device, os.R_OK | os.W_OK):
-        return Fact("no permission for /dev/fuse", "run as root, or as a member of the group fuse")
-    return Fact("yes")
+    why = fuse_disks.why_unavailable("local")
+    return Fact("no", why) if why else Fact("yes")
 
 
 def _control_groups() -> Fact:

@@ -3,7 +3,8 @@
 Rules of this module
     1. A fault that its programs cannot feel would be a quiet run: it is refused, with what would help.
     2. Clocks and disks are broken in front of the C library. Programs that ask the kernel themselves never notice:
-       those that are linked statically or written in Go are recognized where they can be looked at.
+       those that are linked statically or written in Go are recognized where they can be looked at. A FUSE disk
+       reaches them all.
 """
 
 from __future__ import annotations
@@ -15,18 +16,19 @@ from pathlib import Path
 
 from splitbrain.harness import workloads
 from splitbrain.harness.clusters.abilities import library_of
+from splitbrain.harness.clusters.real import fuse_disks
 from splitbrain.harness.clusters.real.linked import asks_kernel
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.contract import OPERATIONS, operation_of
 from splitbrain.harness.systems.external import ExternalDriver
-from splitbrain.nemesis.abilities import CLOCK, MEMBERSHIP
+from splitbrain.nemesis.abilities import MEMBERSHIP
 from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of
 
 TOLD_BY_PROTOCOL = ("leader", "deposed")  # the system is asked who leads
+BYPASSES = "its program makes system calls without libc, which bypasses the LD_PRELOAD shim"
 CLOCK_HELP = "use a separate machine for each node (--cluster ssh) and set its clock there"
-DISK_HELP = "inject disk faults below it, with device-mapper or FUSE"
 
 
 def check(plan: Plan, system: ExternalDriver) -> None:
@@ -65,7 +67,7 @@ def check(plan: Plan, system: ExternalDriver) -> None:
     _check_source(plan, system)
     is_direct = _bypasses_libc(plan, system)
     for event in plan.faults:
-        if why := _why_not(event, plan.nodes, system, is_direct=is_direct):
+        if why := _why_not(event, plan, system, is_direct=is_direct):
             raise ConfigError(
                 f"the system {system.name} cannot be tested with the fault {kind_of(event)!r}: {why}"
             )
@@ -89,18 +91,20 @@ def _bypasses_libc(plan: Plan, system: ExternalDriver) -> bool:
     return system.system.calls_kernel or any(map(asks_kernel, programs))
 
 
-def _why_not(event: FaultEvent, nodes: Sequence[str], system: ExternalDriver, *, is_direct: bool) -> str:
+def _why_not(event: FaultEvent, plan: Plan, system: ExternalDriver, *, is_direct: bool) -> str:
     """Return why a fault cannot affect the system, or ""; `is_direct` is the result of `_bypasses_libc`."""
-    asked = needs(event.fault, nodes)
+    asked = needs(event.fault, plan.nodes)
     if why := system.system.unfelt.get(kind_of(event)):
         return why
     if event.when is not None and event.when.on not in TOLD_BY_PROTOCOL:
         return "it is triggered by node events, and splitbrain cannot parse this system's logs"
     if any(name in MEMBERSHIP or name == "crash-membership" for name in asked):
         return "its adapter cannot change the membership"
-    if is_direct and any(library_of(name) for name in asked):
-        help_ = CLOCK_HELP if any(name in CLOCK for name in asked) else DISK_HELP
-        return f"its program makes system calls without libc, which bypasses the LD_PRELOAD shim; {help_}"
+    libraries = {library_of(name) for name in asked}
+    if is_direct and "clock" in libraries:
+        return f"{BYPASSES}; {CLOCK_HELP}"
+    if is_direct and "disk" in libraries and not fuse_disks.is_used(plan):
+        return f"{BYPASSES}, so it needs a FUSE disk; but {fuse_disks.why_unused(plan)}"
     return ""
 
 

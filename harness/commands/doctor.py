@@ -22,7 +22,7 @@ import msgspec
 
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters import CLUSTERS, abilities, compose, docker, leftovers, local, machine, ssh
-from splitbrain.harness.clusters.real import scratch, shims
+from splitbrain.harness.clusters.real import fuse_disks, scratch, shims
 from splitbrain.harness.errors import EXIT_INTERNAL, EXIT_VALID, ConfigError, SetupError, unknown_name
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux import shim
@@ -167,9 +167,7 @@ def examine_local() -> ClusterReport:
         found = local.probe()
     except SetupError as error:
         return ClusterReport(False, str(error), {})
-    refusals = by_ability(_shim_refusals())
-    reports = {name: fault_report(name, found, abilities.LOCAL, refusals) for name in FAULTS}
-    return ClusterReport(True, "", reports)
+    return ClusterReport(True, "", _with_disk_backend("local", found, _shim_refusals()))
 
 
 def examine_docker() -> ClusterReport:
@@ -179,9 +177,17 @@ def examine_docker() -> ClusterReport:
     except SetupError as error:
         return ClusterReport(False, str(error), {})
     there = docker.libraries()
-    refusals = by_ability({kind: docker.NO_SHIM for kind in shims.KINDS if kind not in there})
-    reports = {name: fault_report(name, found, abilities.DOCKER, refusals) for name in FAULTS}
-    return ClusterReport(True, "", reports)
+    missing = {kind: docker.NO_SHIM for kind in shims.KINDS if kind not in there}
+    return ClusterReport(True, "", _with_disk_backend("docker", found, missing))
+
+
+def _with_disk_backend(cluster: str, found: Abilities, missing: Mapping[str, str]) -> dict[str, FaultReport]:
+    """Report every kind of fault, given why some shims are missing; a FUSE disk replaces the one for disks."""
+    means = dict(abilities.OF_CLUSTER[cluster])
+    if not fuse_disks.why_unavailable(cluster):
+        means |= {name: "FUSE" for name in means if abilities.library_of(name) == "disk"}
+        missing = {kind: why for kind, why in missing.items() if kind != "disk"}
+    return {name: fault_report(name, found, means, by_ability(missing)) for name in FAULTS}
 
 
 def examine_compose() -> ClusterReport:

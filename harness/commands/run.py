@@ -201,6 +201,10 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
         "kinds that you name; in a sweep, one seed with an effect is enough)",
     )  # fmt: skip
     add(
+        "--disk-backend", metavar="NAME",
+        help="what injects disk faults on real nodes: fuse, or the LD_PRELOAD shim (default auto: fuse if it works)",
+    )  # fmt: skip
+    add(
         "--shuffled-wakeups", action="store_true", default=None,
         help="sim: a node that resumes from a pause handles its pending events in random order",
     )  # fmt: skip

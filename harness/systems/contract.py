@@ -152,7 +152,7 @@ class System:
         keep: patterns of files in the directory of a node that are kept with the run, beside its output.
         unfelt: faults that its programs cannot feel, as `--fault` names them, with the reason.
         calls_kernel: its programs ask the kernel and not the C library for the time and for files, as all do that are
-            written in Go: faults of clocks and disks that are put in front of the C library are refused.
+            written in Go: faults that would need an `LD_PRELOAD` shim are rejected.
     """
 
     name: ClassVar[str] = ""

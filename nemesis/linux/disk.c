@@ -19,7 +19,7 @@
  * how programs finish a snapshot that they have written aside.
  *
  * A shim needs no privileges, can change during a run and counts its effects. strace fixes its errors at startup and stops
- * the process at each call; a small tmpfs has no fsync; FUSE needs /dev/fuse and CAP_SYS_ADMIN.
+ * the process at each call; a small tmpfs has no fsync; the FUSE disk, which has none of the limits below, needs /dev/fuse.
  *
  * Limits: programs that do not call the C library for these (static binaries, Go, io_uring) and memory-mapped
  * files see a healthy disk. Data that were never synced are not lost when the process dies, since the kernel outlives it:

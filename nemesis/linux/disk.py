@@ -21,6 +21,7 @@ DiskRule(sync_delay_ms=20.5, sync_error=0.25, write_error=0.0, stalled=False, ..
 
 from __future__ import annotations
 
+import mmap
 import struct
 from collections.abc import Mapping
 from pathlib import Path
@@ -37,6 +38,7 @@ DELAY_US_MAX = 2**32 - 1  # 71 minutes
 _RULE = struct.Struct("=IIII")
 _CRASH = struct.Struct("=I")
 _LIES = struct.Struct("=I")
+_COUNT = struct.Struct("=Q")
 _STRUCK = struct.Struct("=QQQQQQ")
 _STRUCK_AT = _RULE.size + _CRASH.size + _LIES.size
 STRUCK = ("sync_delay_ms", "sync_error", "write_error", "stalled", "crash", "lying_sync")
@@ -66,10 +68,9 @@ def write_crash_point(file: Path, point: CrashPoint | None) -> None:
 def read_rule(file: Path) -> DiskRule:
     """What the disk is like; healthy where there is no file."""
     try:
-        delay_us, sync_errors, write_errors, stalled = _RULE.unpack(file.read_bytes()[: _RULE.size])
+        return _decode(file.read_bytes())
     except FileNotFoundError:
         return DiskRule()
-    return DiskRule(delay_us / US_PER_MS, sync_errors / MILLION, write_errors / MILLION, bool(stalled))
 
 
 def read_struck(file: Path) -> dict[str, int]:
@@ -79,6 +80,47 @@ def read_struck(file: Path) -> dict[str, int]:
     except (FileNotFoundError, struct.error):
         return {}
     return {name: count for name, count in zip(STRUCK, counts, strict=True) if count}
+
+
+class MappedRule:
+    """The rule file as a FUSE disk follows it: mapped, like the shim does."""
+
+    def __init__(self, file: Path) -> None:
+        with file.open("r+b") as opened:
+            self._memory = mmap.mmap(opened.fileno(), 0)
+        self._cached = b"", DiskRule()
+
+    def read(self) -> DiskRule:
+        """Return the current rule."""
+        raw, rule = self._cached
+        if (current := self._memory[:_STRUCK_AT]) != raw:
+            self._cached = current, (rule := _decode(current))
+        return rule
+
+    def is_armed(self, point: CrashPoint) -> bool:
+        """Whether the process is to die at this point."""
+        return bool(_CRASH.unpack_from(self._memory, _RULE.size)[0] == CRASH_POINTS[point])
+
+    def disarm(self) -> None:
+        """Clear the crash point."""
+        _CRASH.pack_into(self._memory, _RULE.size, 0)
+
+    def count(self, name: str) -> None:
+        """Count one effect of the fault that `STRUCK` names so."""
+        at = _STRUCK_AT + _COUNT.size * STRUCK.index(name)
+        self._memory[at : at + _COUNT.size] = _COUNT.pack(_COUNT.unpack_from(self._memory, at)[0] + 1)
+
+
+def _decode(raw: bytes) -> DiskRule:
+    delay_us, sync_errors, write_errors, stalled = _RULE.unpack_from(raw)
+    (lies,) = _LIES.unpack_from(raw, _RULE.size + _CRASH.size)
+    return DiskRule(
+        delay_us / US_PER_MS,
+        sync_errors / MILLION,
+        write_errors / MILLION,
+        bool(stalled),
+        lying_sync=lies / MILLION,
+    )
 
 
 def _make_whole(file: Path) -> None:

@@ -103,13 +103,22 @@ class Netns:
         self._door: Door | None = None
         self._holder = self._start_holder(nodes)
 
-    def command(self, node: str | None, argv: Sequence[str]) -> list[str]:
-        """The command line that runs another one in the namespace of a node, or for None of the clients."""
+    @property
+    def pid(self) -> int:
+        """The holder, whose private mount namespace ends with this network."""
+        return self._holder.pid
+
+    def command(self, node: str | None, argv: Sequence[str], *, sees_mounts: bool = False) -> list[str]:
+        """The command line that runs another one in the namespace of a node, or for None of the clients.
+
+        With `sees_mounts` it also enters the holder's mount namespace.
+        """
         target = str(self._holder.pid)
         inside = f"/proc/{target}/root{self._directory}/{node}" if node else f"/proc/{target}/ns/net"
         user = ["--user", "--preserve-credentials"] if self._rootless else []
         label = f"{OWNER_VARIABLE}={identity(os.getpid())}"
-        return ["nsenter", f"--target={target}", *user, f"--net={inside}", "--", "env", label, *argv]
+        mounts = ["--mount", "--root", "--wd"] if sees_mounts else []
+        return ["nsenter", f"--target={target}", *user, *mounts, f"--net={inside}", "--", "env", label, *argv]
 
     def run(self, node: str | None, argv: Sequence[str], stdin: str = "") -> str:
         """Runs a command to its end and returns what it printed."""

@@ -74,10 +74,14 @@ class Loss(msgspec.Struct, frozen=True):
     Attributes:
         lost_bytes: how many unsynced bytes were discarded.
         bypassed: the files whose writes could not be followed.
+        lost_names: how many creations, renames and removals were undone.
+        write_backs: how often so far a limit of the FUSE disk made unsynced changes durable.
     """
 
     lost_bytes: int
     bypassed: tuple[str, ...] = ()
+    lost_names: int = 0
+    write_backs: int = 0
 
 
 def environment(file: Path) -> dict[str, str]:

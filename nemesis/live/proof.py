@@ -30,8 +30,12 @@ from splitbrain.nemesis.target import (
     BYPASSED,
     BYTES_LOST,
     HEALTHY_DISK,
+    NAMES_LOST,
     POWER_LOSSES,
+    SYNC_MISSED,
+    WRITE_BACKS,
     ClockRule,
+    DiskRule,
     Link,
     LinkProbe,
     LinkRule,
@@ -156,7 +160,10 @@ class Prover:
         for node, before in begun.troubles.items():
             begun.found.append(await self._safely(functools.partial(_troubled, node, before)))
         for node, rule in begun.impact.disks.items():
-            if rule.lose_unsynced and (doubt := await self._safely(functools.partial(_bypassed, node))).lines:
+            if (
+                rule.lose_unsynced
+                and (doubt := await self._safely(functools.partial(_doubt, node, rule))).lines
+            ):
                 return merge([doubt, *(found for found in begun.found if found.verdict == "refuted")])
         return merge(begun.found)
 
@@ -310,22 +317,23 @@ def _lost(node: str, troubles: Mapping[str, int]) -> Evidence:
     if not troubles.get(POWER_LOSSES):
         return NOTHING
     line = f"{node} lost power {troubles[POWER_LOSSES]} times so far, and {troubles[BYTES_LOST]} unsynced bytes with it"
+    line += "".join(f"; {name}: {troubles[name]}" for name in (NAMES_LOST, WRITE_BACKS) if troubles.get(name))
     return Evidence("unproved", (line,))
 
 
-async def _bypassed(node: str, probes: ProbeTarget) -> Evidence:
-    """Report files that keep their unsynced writes in a power loss. One such file voids all other proof of it."""
-    files = [
-        name.removeprefix(BYPASSED) for name in await probes.probe_troubles(node) if name.startswith(BYPASSED)
-    ]
-    if not files:
-        return NOTHING
-    others = f" and {len(files) - 1} more files" if len(files) > 1 else ""
-    line = (
-        f"{node} wrote {files[0]}{others} through mmap or without libc, so the LD_PRELOAD shim could not discard "
-        "its unsynced writes"
-    )
-    return Evidence("unproved", (line,))
+async def _doubt(node: str, rule: DiskRule, probes: ProbeTarget) -> Evidence:
+    """Report why a power loss did not do what was asked. That voids all other proof of it."""
+    troubles = await probes.probe_troubles(node)
+    if files := [name.removeprefix(BYPASSED) for name in troubles if name.startswith(BYPASSED)]:
+        others = f" and {len(files) - 1} more files" if len(files) > 1 else ""
+        line = (
+            f"the unsynced writes of {node} to {files[0]}{others} could not be discarded; mmap and programs "
+            "without libc need --disk-backend fuse"
+        )
+        return Evidence("unproved", (line,))
+    if rule.before_sync and troubles.get(SYNC_MISSED):
+        return Evidence("unproved", (f"{node} did not reach sync {rule.before_sync} in time",))
+    return NOTHING
 
 
 async def _troubled(node: str, before: Mapping[str, int], probes: ProbeTarget) -> Evidence:

@@ -339,18 +339,28 @@ class Disk(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="disk"):
 class PowerLoss(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="power-loss"):
     """The machines lose power: what was not synced is gone, and with `torn_write` the beginning of it stays.
 
-    They are started again when the fault heals.
+    They are started again when the fault heals. With `before_sync`, the power fails just before that sync from now,
+    counting only the files that match `path`.
     """
 
     torn_write: float = 0.0
+    before_sync: int = 0
+    path: str = ""
 
     def __post_init__(self) -> None:
         super().__post_init__()
         require_probability("power-loss", self.torn_write, "torn_write")
+        if self.before_sync < 0 or (self.path and not self.before_sync):
+            raise FaultError(
+                f"power-loss: before_sync is {self.before_sync}; give the number of a sync, from 1, or remove it "
+                "together with path"
+            )
 
     def rule(self) -> DiskRule:
         """What is wrong with each disk concerned."""
-        return DiskRule(lose_unsynced=True, torn_write=self.torn_write)
+        return DiskRule(
+            lose_unsynced=True, torn_write=self.torn_write, before_sync=self.before_sync, sync_path=self.path
+        )
 
 
 class LyingDisk(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="lying-disk"):

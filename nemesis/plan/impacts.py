@@ -262,7 +262,10 @@ def _resolve_disk(
             return Impact(f"{start} {_disk_troubles(fault)}", disks=disks, details=details)
         case PowerLoss():
             torn = f" torn {fault.torn_write:.0%}" if fault.torn_write else ""
-            return Impact(f"{start}{torn}", killed=hit, disks=disks, details=details)
+            sync = (
+                f" before sync {fault.before_sync} of {fault.path or 'any file'}" if fault.before_sync else ""
+            )
+            return Impact(f"{start}{torn}{sync}", killed=hit, disks=disks, details=details)
         case LyingDisk():
             what = f"{start} syncs lie {fault.probability:.0%}"
             return Impact(what, disks=disks, dies_at_end=hit, details=details)

@@ -49,6 +49,8 @@ def combine_disks(one: DiskRule, other: DiskRule) -> DiskRule:
         lying_sync=either(one.lying_sync, other.lying_sync),
         lose_unsynced=one.lose_unsynced or other.lose_unsynced,
         torn_write=either(one.torn_write, other.torn_write),
+        before_sync=one.before_sync or other.before_sync,
+        sync_path=one.sync_path if one.before_sync else other.sync_path,
     )
 
 

@@ -376,6 +376,7 @@ os.write(end, b"synced"), os.fsync(end), os.pwrite(end, b"ABCD", 4)
 @pytest.mark.parametrize("torn", [0.0, 1.0])
 def test_the_power_takes_what_was_not_synced(engine, tmp_path, way, torn):
     asked = {"cluster": "docker", "nodes": 1, "faults": ["power-loss"], "time_limit_s": 5.0}
+    asked["disk_backend"] = "shim"
     cluster = docker.DockerCluster(plan.draw(config.load(None, asked), 1), RaftService(), tmp_path)
     box = cluster._box
     if way == "docker exec":

@@ -34,7 +34,15 @@ from splitbrain.harness.clusters.base import LOAD_BALANCER
 from splitbrain.harness.clusters.docker import containers, images, promised, system_image
 from splitbrain.harness.clusters.docker import node as docker_node
 from splitbrain.harness.clusters.docker.containers import LOOPBACK, Box, engine, short
-from splitbrain.harness.clusters.real import RealCluster, balancer, kept, remembered, scratch, shims
+from splitbrain.harness.clusters.real import (
+    RealCluster,
+    balancer,
+    fuse_disks,
+    kept,
+    remembered,
+    scratch,
+    shims,
+)
 from splitbrain.harness.clusters.real.cgroups import limits_of
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.process import CLOCK_SCRIPT, ahead_ms, state_of
@@ -135,7 +143,7 @@ def check(plan: Plan) -> None:
                 "faults"
             )
     backend = backends.choose(_known())
-    there = libraries()
+    there = (*libraries(), *(["disk"] if fuse_disks.is_used(plan) else []))
     others = [name for name in abilities.DOCKER if abilities.library_of(name) in (None, *there)]
     reasons = dict.fromkeys(
         (name for name in abilities.DOCKER if name not in others),
@@ -191,13 +199,15 @@ class DockerCluster(RealCluster):
             node,
             system_image.image_of(self._service),
             docker_node.keeper(
-                self._service.argv("python3", node, self._addresses, DATA, self._plan.config.bug)
+                self._service.argv("python3", node, self._addresses, DATA, self._plan.config.bug),
+                waits=self._fuse.is_used,
             ),
             address=self._addresses[node],
             port=self._service.client_port,
             environment=shims.environment(
                 self._kinds, libraries, SHIM_FILES, node, DATA, notes_synced=self._notes_synced
-            ),
+            )
+            | self._fuse.environment(DATA),
             mounts={self._scratch: SHIM_FILES} if self._kinds else {},
             limits=self._limits,
         )
@@ -244,6 +254,7 @@ class DockerCluster(RealCluster):
             if self._box.answers():
                 self._save_logs()
         finally:
+            self._fuse.close()
             if self._scratch is not None:
                 shutil.rmtree(self._scratch, ignore_errors=True)
             try:
@@ -310,10 +321,25 @@ class DockerCluster(RealCluster):
             await self._call(f"{node} was not started", lambda: docker_node.start(self._box, node))
             return
         await self._call(f"{node} was not started", lambda: self._box.start(node))
+        if self._fuse.is_used:
+            await self._mount_in_container(node)
         if node in self._made and self._network is not None:
             async with self._writing:
                 await self._network.refresh(node)
         self._made.add(node)
+
+    async def _mount_in_container(self, node: str) -> None:
+        """Put a FUSE disk over the volume of a container that has just started, and then start the node."""
+        if not await asyncio.to_thread(lambda: self._box.is_here):
+            raise SetupError(
+                "cluster 'docker': a FUSE disk needs containers whose processes are visible from here; give "
+                "--disk-backend shim, or use --cluster local"
+            )
+        pid = self._box.pid(node)
+        assert self._shims is not None, "the cluster is open"
+        real = Path(f"/proc/{pid}/root{DATA}")
+        await self._fuse.mount(node, pid, DATA, real=real, rule_file=self._shims.disk_rule(node))
+        await self._call(f"{node} was not started", lambda: docker_node.start(self._box, node))
 
     def _programs(self, node: str) -> Sequence[int]:
         return (
@@ -340,14 +366,16 @@ class DockerCluster(RealCluster):
         """Damage a file of a node that is down; that it may not start again is no surprise."""
         self._excused.add(node)
         script = shlex.join(damages.argv(DATA, damage))
-        return await self._call(f"cannot damage the disk of {node}", lambda: self._box.run(node, script))
+        async with self._fuse.changing_files(node):
+            return await self._call(f"cannot damage the disk of {node}", lambda: self._box.run(node, script))
 
     async def wipe(self, node: str) -> None:
         """Forget the node's files; it comes back as one that joins."""
         options = self._member_service().join_options
-        await self._call(
-            f"{node} was not wiped", lambda: self._box.run(node, f"find {DATA} -mindepth 1 -delete")
-        )
+        async with self._fuse.changing_files(node):
+            await self._call(
+                f"{node} was not wiped", lambda: self._box.run(node, f"find {DATA} -mindepth 1 -delete")
+            )
         await self._call(
             f"{node} could not be told to join", lambda: docker_node.add_options(self._box, node, options)
         )

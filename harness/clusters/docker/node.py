@@ -33,6 +33,7 @@ POLL_S = 0.002
 
 _KEEPER = f"""
 cd {CONTROL} && rm -f start exit && mkfifo start || exit 1
+{{first}}
 while :; do
   "$@" $(cat options 2>/dev/null) &
   echo $! >pid.new; mv pid.new pid
@@ -42,9 +43,9 @@ done
 """
 
 
-def keeper(argv: Sequence[str]) -> list[str]:
-    """The command line of the container of a node."""
-    return ["sh", "-c", _KEEPER, "node", *argv]
+def keeper(argv: Sequence[str], *, waits: bool = False) -> list[str]:
+    """The command line of the container of a node; with `waits`, the node's first start also needs `start`."""
+    return ["sh", "-c", _KEEPER.format(first="read -r _ <start" if waits else ""), "node", *argv]
 
 
 def kill(box: Box, node: str) -> None:

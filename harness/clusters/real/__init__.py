@@ -40,6 +40,7 @@ from splitbrain.harness.clusters.base import RefusedError
 from splitbrain.harness.clusters.real import events, leaders, linked, shims, watcher
 from splitbrain.harness.clusters.real.cgroups import limits_of
 from splitbrain.harness.clusters.real.clients import Clients, ClientsTransport
+from splitbrain.harness.clusters.real.fuse_disks import FuseDisks
 from splitbrain.harness.clusters.real.http import BadAnswer, Connection, HttpTransport, exchange, fetch
 from splitbrain.harness.clusters.real.log_follower import LogFollower, LoggedService
 from splitbrain.harness.clusters.real.log_watcher import LogWatcher
@@ -65,7 +66,10 @@ from splitbrain.nemesis.target import (
     BYPASSED,
     BYTES_LOST,
     HEALTHY_DISK,
+    NAMES_LOST,
     POWER_LOSSES,
+    SYNC_MISSED,
+    WRITE_BACKS,
     ClockRule,
     CrashPoint,
     DiskRule,
@@ -90,6 +94,8 @@ FELT_TIMEOUT_S, FELT_PAUSE_S = 3.0, 0.05  # until a node has asked for the time
 PROBE_TIMEOUT_MS = 400.0
 LAST_WORDS_BYTES = 4096
 LAST_WORDS_LINES = 3
+# On a FUSE disk most power losses wait for a sync and block it: a node that acknowledges too early does so then.
+DURING_SYNC_PROBABILITY = 0.75
 
 
 def _words(error: Exception) -> str:
@@ -109,7 +115,7 @@ class RealCluster(ABC):
 
     kind: str
 
-    def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:
+    def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:  # noqa: PLR0915 - only fields
         self._nodes = tuple(plan.nodes)
         self._plan = plan
         self._limits = limits_of(plan)
@@ -154,6 +160,7 @@ class RealCluster(ABC):
         self._met_sick_disk: set[str] = set()  # since they were started
         self._kinds = shims.needed(plan)
         self._notes_synced = shims.loses_power(plan)
+        self._fuse = FuseDisks(plan, directory / "nodes")
         self._disks: dict[str, DiskRule] = {}
         self._unlost: set[str] = set()  # ended while their disk was to lose what was not synced
         self._clients: Clients | None = None  # of a system whose nodes are not spoken to from here
@@ -190,6 +197,7 @@ class RealCluster(ABC):
             if self._clients is not None:
                 self._clients.kill()
             self._last(self._end)
+            self._last(self._fuse.close)
             self._write_events()
 
     def _last(self, step: Callable[[], object]) -> None:
@@ -283,6 +291,7 @@ class RealCluster(ABC):
         self._transports.clear()
         for node in self._nodes:
             await self._closing(self._is_up(node))
+        self._left += [why for why in self._fuse.problems() if why not in self._left]
         if self._clients is not None:
             await self._closing(self._clients.close())
         if self._network is not None:
@@ -511,6 +520,7 @@ class RealCluster(ABC):
             "roles": dict(zip(self._nodes, getattr(self._service, "roles", ()), strict=False)),
             "is_leaderless": self._claims.is_leaderless,
             "network_backend": msgspec.to_builtins(self._backend),
+            "disk_backend": "fuse" if self._fuse.is_used else "shim" if "disk" in self._kinds else None,
             "packets_met_by_faults": sum(self._met.values()),
             "packets_met_by_link": {f"{src}->{dst}": n for (src, dst), n in sorted(self._met.items())},
             "processes_started": self._starts,
@@ -544,6 +554,8 @@ class RealCluster(ABC):
         """SIGKILL; what was written and not synced survives in the kernel, unless the disk is one that loses it."""
         if await self._is_up(node):
             self._up.discard(node)
+            if node in self._fuse:
+                await self._kill_on_fuse(node)
             self._paused.discard(node)
             await self._kill(node)
             if self._disks.get(node, HEALTHY_DISK).lose_unsynced:
@@ -551,11 +563,29 @@ class RealCluster(ABC):
         if node in self._unlost:
             await self._lose_unsynced(node)
 
+    async def _kill_on_fuse(self, node: str) -> None:
+        """Send SIGKILL, in a power loss while a sync is blocked; then end the calls that keep the node from dying."""
+        rule = self._disks.get(node, HEALTHY_DISK)
+        is_during_sync = rule.lose_unsynced and self._draw(node) < DURING_SYNC_PROBABILITY
+        try:
+            if (rule.before_sync or is_during_sync) and node not in self._paused:
+                await self._fuse.block_sync(node, rule)
+        finally:
+            await self._signal(node, signal.SIGKILL)
+            await self._fuse.killed(node)
+
+    def _draw(self, node: str) -> float:
+        """Return a number in [0, 1) for this incarnation of a node."""
+        return Random(f"{self._plan.seed}/{node}/{self._starts}").random()
+
     async def _lose_unsynced(self, node: str) -> None:
         rule = self._disks.get(node, HEALTHY_DISK)
-        torn = Random(f"{self._plan.seed}/{node}/{self._starts}").random() < rule.torn_write
         self._unlost.discard(node)
-        self._losses.setdefault(node, []).append(await self._lose(node, torn=torn))
+        if node in self._fuse:
+            loss = await self._fuse.lose_power(node, rule.torn_write)
+        else:
+            loss = await self._lose(node, torn=self._draw(node) < rule.torn_write)
+        self._losses.setdefault(node, []).append(loss)
 
     async def start(self, node: str) -> None:
         """Start the node again on its data, unless it runs."""
@@ -569,6 +599,7 @@ class RealCluster(ABC):
         if node in self._sick_disks:
             self._met_sick_disk.add(node)
         self._watcher.ended(node)
+        await self._fuse.starting(node)
         await self._start(node)
         self._up.add(node)
         self._starts += 1
@@ -578,6 +609,7 @@ class RealCluster(ABC):
         if await self._is_up(node):
             self._paused.add(node)
             await self._signal(node, signal.SIGSTOP)
+            await self._fuse.paused(node)
 
     async def resume(self, node: str) -> None:
         """SIGCONT."""
@@ -596,6 +628,8 @@ class RealCluster(ABC):
             return
         was_losing = self._disks.get(node, HEALTHY_DISK).lose_unsynced
         self._disks[node] = rule
+        if rule.before_sync and not was_losing:
+            self._fuse.missed_sync.add(node)  # until it is reached
         if rule.lying_sync:
             self._excused.add(node)
         if rule.sync_error or rule.write_error:
@@ -727,6 +761,11 @@ class RealCluster(ABC):
         struck = dict(self._shims.struck(node)) if self._shims is not None else {}
         if losses := self._losses.get(node):
             struck |= {POWER_LOSSES: len(losses), BYTES_LOST: sum(loss.lost_bytes for loss in losses)}
+            struck |= {
+                NAMES_LOST: sum(loss.lost_names for loss in losses),
+                WRITE_BACKS: losses[-1].write_backs,
+            }
+            struck |= {SYNC_MISSED: int(node in self._fuse.missed_sync)}
             struck |= Counter(f"{BYPASSED}{file}" for loss in losses for file in loss.bypassed)
         return struck | ({"slow": self._slow.held[node]} if node in self._slow.held else {})
 

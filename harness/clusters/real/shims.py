@@ -1,7 +1,8 @@
 """The files that steer what is in front of a node's C library: its clock and its disk.
 
 Rules of this module
-    1. The library of a kind is put in front of nodes only where the plan has such a fault.
+    1. The library of a kind is put in front of nodes only where the plan has such a fault. A FUSE disk
+       replaces the library for the disk, and follows the same file.
     2. A file is changed in place: the node maps it, and follows from its next call on.
 """
 
@@ -10,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 
+from splitbrain.harness.clusters.real import fuse_disks
 from splitbrain.harness.plan import Plan
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux import clock, disk, power
@@ -17,7 +19,7 @@ from splitbrain.nemesis.target import HEALTHY_DISK, ClockRule, CrashPoint, DiskR
 
 KINDS = ("clock", "disk")
 # Of the names of what faults need (`nemesis.abilities`).
-PREFIXES: Mapping[str, tuple[str, ...]] = {"clock": ("clock",), "disk": ("disk", "crash-")}
+PREFIXES: Mapping[str, tuple[str, ...]] = {"clock": ("clock",), "disk": fuse_disks.PREFIXES}
 LOSING = "disk-lose-unsynced"
 SYNCED = "synced"  # a file in which the library notes what was synced
 
@@ -29,12 +31,13 @@ def _wanted(plan: Plan) -> set[str]:
 def needed(plan: Plan) -> tuple[str, ...]:
     """The kinds that the plan's faults need."""
     wanted = _wanted(plan)
-    return tuple(kind for kind in KINDS if any(name.startswith(PREFIXES[kind]) for name in wanted))
+    kinds = [kind for kind in KINDS if kind != "disk" or not fuse_disks.is_used(plan)]
+    return tuple(kind for kind in kinds if any(name.startswith(PREFIXES[kind]) for name in wanted))
 
 
 def loses_power(plan: Plan) -> bool:
     """Whether machines lose power in the plan, so that it must be known what was synced."""
-    return LOSING in _wanted(plan)
+    return LOSING in _wanted(plan) and not fuse_disks.is_used(plan)
 
 
 def file_of(node: str, kind: str) -> str:
@@ -70,6 +73,10 @@ class ShimFiles:
         """Where is noted what the node synced, if it is noted here."""
         return self.directory / file_of(node, SYNCED)
 
+    def disk_rule(self, node: str) -> Path:
+        """Return the file that the node's disk follows."""
+        return self.directory / file_of(node, "disk")
+
     async def set_clock(self, node: str, rule: ClockRule) -> None:
         """Make the node's clocks exactly this."""
         file = self.directory / file_of(node, "clock")
@@ -78,19 +85,19 @@ class ShimFiles:
 
     async def set_disk(self, node: str, rule: DiskRule) -> None:
         """Make the node's disk exactly this."""
-        file = self.directory / file_of(node, "disk")
+        file = self.disk_rule(node)
         disk.write_rule(file, rule)
         await self._tell(file)
 
     async def set_crash_point(self, node: str, point: CrashPoint | None) -> None:
         """Let the node die when it next gets there."""
-        file = self.directory / file_of(node, "disk")
+        file = self.disk_rule(node)
         disk.write_crash_point(file, point)
         await self._tell(file)
 
     def struck(self, node: str) -> Mapping[str, int]:
         """How often what is wrong with the disk struck, as far as the file here knows."""
-        return disk.read_struck(self.directory / file_of(node, "disk"))
+        return disk.read_struck(self.disk_rule(node))
 
     async def _tell(self, file: Path) -> None:
         if self._publish is not None:

@@ -6,8 +6,7 @@ Theory of operation
     creation, rename or removal is pending until `sync_names`. At a crash:
 
         - an operation that has not completed never happened;
-        - each pending write is kept or lost on its own, and a kept one may be torn at sector boundaries;
-        - a prefix of the pending name changes is kept, as by a journaling file system;
+        - `nemesis.crash_model` decides which pending writes and name changes are kept;
         - the view becomes the durable state.
 
     Syncing a new file does not make its name durable. Here the synced bytes always survive, but the name may not:
@@ -37,31 +36,15 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter, deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 from splitbrain.harness.seeds import HasRandom, HasTime, below, skewed
 from splitbrain.harness.sim.kernel.failures import NothingToDamage, eio, enospc, matches
+from splitbrain.nemesis.crash_model import SECTOR_BYTES, Truncate, Write, surviving_changes, surviving_names
 from splitbrain.nemesis.target import HEALTHY_DISK, CrashPoint, Damage, DiskRule
 
-SECTOR_BYTES = 512
 SYNC_MIN_US, SYNC_MEAN_US = 100, 400
-TORN_PROBABILITY = 0.3  # the probability that a pending write which survives a crash is torn
-
-
-class _Write(NamedTuple):
-    """Bytes at an offset of an inode."""
-
-    inode: int
-    at: int
-    data: bytes
-
-
-class _Truncate(NamedTuple):
-    """The truncation of an inode."""
-
-    inode: int
-    size: int
 
 
 class _Sync(NamedTuple):
@@ -87,7 +70,7 @@ class _SyncNames(NamedTuple):
     pass
 
 
-_Step = _Write | _Truncate | _Sync | _Name | _Moved | _SyncNames
+_Step = Write | Truncate | _Sync | _Name | _Moved | _SyncNames
 
 
 class SimFiles:
@@ -124,7 +107,7 @@ class SimFiles:
         self._durable: dict[int, bytearray] = {}
         self._journal: deque[tuple[int, _Step]] = deque()
         self._stalled: list[tuple[int, _Step]] = []
-        self._pending: dict[int, list[_Write | _Truncate]] = {}
+        self._pending: dict[int, list[Write | Truncate]] = {}
         self._pending_names: list[_Name | _Moved] = []
         self._open_counts: dict[int, int] = {}  # how often each file is open
 
@@ -192,7 +175,7 @@ class SimFiles:
         view = self._view[inode]
         _put(view, at, stored)
         if stored:
-            self._record(self._maybe_misdirect(_Write(inode, at, stored)))
+            self._record(self._maybe_misdirect(Write(inode, at, stored)))
             self.bytes_written += len(stored)
         if room < len(data):
             raise enospc()
@@ -243,7 +226,7 @@ class SimFiles:
     def cut_inode(self, inode: int, size: int) -> None:
         """Like `truncate`, for an open file."""
         del self._view[inode][size:]
-        self._record(_Truncate(inode, size))
+        self._record(Truncate(inode, size))
 
     def remove(self, name: str) -> None:
         """Remove a file."""
@@ -362,7 +345,7 @@ class SimFiles:
             return below(self._rng, size)
         return size
 
-    def _maybe_misdirect(self, write: _Write) -> _Write:
+    def _maybe_misdirect(self, write: Write) -> Write:
         """Apply a misdirected write."""
         probability = self._rule.misdirect
         if not probability or self._rng.random() >= probability:
@@ -415,7 +398,7 @@ class SimFiles:
 
     def _complete(self, step: _Step) -> None:
         match step:
-            case _Write() | _Truncate():
+            case Write() | Truncate():
                 self._pending.setdefault(step.inode, []).append(step)
             case _Sync():
                 for change in self._pending.pop(step.inode, ()):
@@ -425,9 +408,9 @@ class SimFiles:
             case _SyncNames():
                 self._store_names(len(self._pending_names))
 
-    def _store(self, change: _Write | _Truncate) -> None:
+    def _store(self, change: Write | Truncate) -> None:
         data = self._durable.setdefault(change.inode, bytearray())
-        if isinstance(change, _Truncate):
+        if isinstance(change, Truncate):
             del data[change.size :]
         else:
             _put(data, change.at, change.data)
@@ -455,9 +438,10 @@ class SimFiles:
         self._journal.clear()
         self._stalled.clear()
         for changes in self._pending.values():
-            self._crash_writes(changes)
+            for change in surviving_changes(changes, self._rule, self._rng):
+                self._store(change)
         self._pending.clear()
-        self._store_names(below(self._rng, len(self._pending_names) + 1))
+        self._store_names(surviving_names(len(self._pending_names), self._rng))
         self._pending_names.clear()
         self._names = dict(self._durable_names)
         self._view = {
@@ -481,32 +465,6 @@ class SimFiles:
                 yield f"{name} is the older file"
             elif view.get(before) != self._view[after]:
                 yield f"{name} lacks writes"
-
-    def _crash_writes(self, changes: Sequence[_Write | _Truncate]) -> None:
-        """Decide which pending writes of one file survive a crash."""
-        rng, rule = self._rng, self._rule
-        if rule.lose_unsynced:
-            first = changes[0]
-            if isinstance(first, _Write) and rule.torn_write and rng.random() < rule.torn_write:
-                self._store(first._replace(data=first.data[: below(rng, len(first.data))]))
-            return
-        torn = max(TORN_PROBABILITY, rule.torn_write)
-        for change in changes:
-            if rng.random() < 0.5:
-                continue
-            if isinstance(change, _Write) and rng.random() < torn:
-                self._store_sectors(change)
-            else:
-                self._store(change)
-
-    def _store_sectors(self, write: _Write) -> None:
-        """Store a torn write: each of its sectors is new or old."""
-        begin, end = write.at, write.at + len(write.data)
-        while begin < end:
-            border = min(end, (begin // SECTOR_BYTES + 1) * SECTOR_BYTES)
-            if self._rng.random() < 0.5:
-                self._store(_Write(write.inode, begin, write.data[begin - write.at : border - write.at]))
-            begin = border
 
 
 def _moved(names: Mapping[str, int], old: str, new: str) -> dict[str, int]:

@@ -461,4 +461,4 @@ def test_a_power_loss_that_one_file_bypassed_is_not_proved(monkeypatch, fault):
     monkeypatch.setattr("splitbrain.harness.clusters.sim.SimCluster.probe_troubles", troubles)
     (record,) = records_of(planned(event(fault)))
     assert record.evidence.verdict == "unproved"
-    assert record.evidence.lines[0].startswith("n2 wrote data through mmap")
+    assert record.evidence.lines[0].startswith("the unsynced writes of n2 to data could not")

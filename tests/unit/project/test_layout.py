@@ -47,7 +47,7 @@ def test_no_real_clock_and_no_unnamed_dice_where_a_seed_rules(package):
     }
     found = []
     for path in sorted((ROOT / package).rglob("*.py")):
-        if path.name in on_the_real_machine or path.parent.name == "patches":  # which replace them
+        if path.name in on_the_real_machine or path.parent.name in ("patches", "fuse"):  # not simulated
             continue
         source = path.read_text()
         rules = [clocks, module_dice] if re.search(r"^import random", source, re.MULTILINE) else [clocks]

@@ -72,6 +72,9 @@ def test_what_is_missing_is_named_with_a_remedy(monkeypatch, capsys):
     poor = Abilities(dict.fromkeys(PROBES) | {"iptables": "sh: iptables: not found", "netem": "unknown"})
     monkeypatch.setattr(local, "probe", lambda: poor)
     monkeypatch.setattr(doctor, "_shim_refusals", lambda: {"disk": "the fault 'disk' needs a C compiler"})
+    monkeypatch.setattr(doctor.fuse_disks, "why_unavailable", lambda _cluster: "")
+    assert doctor.examine_local().faults["disk"].by == "FUSE"
+    monkeypatch.setattr(doctor.fuse_disks, "why_unavailable", lambda _cluster: "no FUSE")
     faults = doctor.examine_local().faults
     assert faults["partition"].can
     assert not faults["loss"].can

@@ -38,7 +38,10 @@ def test_a_fault_that_no_means_can_do_is_refused_with_the_reason(monkeypatch):
     clusters.check(planned("partition", "kill", "pause", "rate"))
 
 
-def test_shims_are_used_only_where_the_plan_needs_them():
+def test_shims_are_used_only_where_the_plan_needs_them(monkeypatch):
+    monkeypatch.setattr(shims.fuse_disks, "why_unavailable", lambda _cluster: "")
+    assert shims.needed(planned("disk", "clock")) == ("clock",)
+    monkeypatch.setattr(shims.fuse_disks, "why_unavailable", lambda _cluster: "no FUSE")
     assert shims.needed(planned("partition", "kill")) == ()
     assert shims.needed(planned("clock")) == ("clock",)
     assert shims.needed(planned("disk", "clock")) == ("clock", "disk")

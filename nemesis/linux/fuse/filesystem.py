@@ -1,0 +1,243 @@
+"""The operations that mfusepy calls, passed through to a real directory.
+
+File handles are descriptors of the real files. The kernel keeps locks itself, and sends the dirty pages of a mapping
+as ordinary writes: on `msync`, on `fsync`, and when the mapping ends.
+
+libfuse does not remove a file that is open: it renames it to `.fuse_hiddenN`, and unlinks that later. Such a name would
+keep its directory from being removed, and could survive a power loss. So here the file is removed at once, and the
+hidden name leads to a descriptor.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+import threading
+from collections.abc import Callable
+from typing import Any
+
+from splitbrain.nemesis.linux.fuse.gate import Gate
+from splitbrain.nemesis.linux.fuse.journal import Journal, NameChange
+
+HIDDEN = ".fuse_hidden"
+_STATUS = (
+    "st_mode",
+    "st_ino",
+    "st_nlink",
+    "st_uid",
+    "st_gid",
+    "st_rdev",
+    "st_size",
+    "st_blocks",
+    "st_blksize",
+)
+_SPACE = ("f_bsize", "f_frsize", "f_blocks", "f_bfree", "f_bavail", "f_files", "f_ffree", "f_namemax")
+_UTIME_NOW, _UTIME_OMIT = (1 << 30) - 1, (1 << 30) - 2
+_KEEP_SIZE = 1  # a mode of fallocate
+
+
+class FileSystem:
+    """One mounted directory; `caller` returns the user, group and process of the current call.
+
+    Attributes:
+        mutex: guards the journal and the real files.
+        writers: the handles that are open for writing.
+        cached: the inodes whose pages the kernel may keep when they are opened again.
+    """
+
+    use_ns = flag_nopath = flag_nullpath_ok = True  # settings that mfusepy reads
+
+    def __init__(
+        self, directory: str, journal: Journal, gate: Gate, caller: Callable[[], tuple[int, int, int]]
+    ) -> None:
+        self._root = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+        self.mutex = threading.Lock()
+        self.writers: set[int] = set()
+        self.cached: set[int] = set()
+        self._journal = journal
+        self._gate = gate
+        self._caller = caller
+        self._hidden: dict[str, int] = {}
+        self._last_hidden: dict[int, NameChange] = {}  # by thread
+
+    def init(self, _path: str) -> None:
+        """Enter the real directory, before any other call. It cannot be done earlier: libfuse changes to `/`."""
+        os.fchdir(self._root)
+
+    # -- attributes -----------------------------------------------------------------------------------------------
+
+    def getattr(self, path: str | None, info: Any = None) -> dict[str, int]:
+        target = self._target(path, info)
+        status = os.fstat(target) if isinstance(target, int) else os.lstat(target)
+        times = {
+            "st_atime": status.st_atime_ns,
+            "st_mtime": status.st_mtime_ns,
+            "st_ctime": status.st_ctime_ns,
+        }
+        return {name: getattr(status, name) for name in _STATUS} | times
+
+    def chmod(self, path: str | None, mode: int) -> None:
+        os.chmod(self._target(path), stat.S_IMODE(mode))
+
+    def chown(self, path: str | None, uid: int, gid: int) -> None:
+        target = self._target(path)
+        os.chown(target, uid, gid, follow_symlinks=isinstance(target, int))
+
+    def utimens(self, path: str | None, times_ns: tuple[int, int] | None = None) -> None:
+        target = self._target(path)
+        follows = isinstance(target, int)
+        if times_ns is None or _UTIME_NOW in times_ns:
+            os.utime(target, follow_symlinks=follows)
+            return
+        old = os.stat(target, follow_symlinks=follows)
+        accessed_ns = old.st_atime_ns if times_ns[0] == _UTIME_OMIT else times_ns[0]
+        modified_ns = old.st_mtime_ns if times_ns[1] == _UTIME_OMIT else times_ns[1]
+        os.utime(target, ns=(accessed_ns, modified_ns), follow_symlinks=follows)
+
+    def statfs(self, _path: str) -> dict[str, int]:
+        space = os.statvfs(".")
+        full = {"f_bfree": 0, "f_bavail": 0} if self._gate.is_full else {}
+        return {name: getattr(space, name) for name in _SPACE} | full
+
+    def readlink(self, path: str) -> str:
+        return os.readlink(f".{path}")
+
+    def _target(self, path: str | None, info: Any = None) -> int | str:
+        """Return the descriptor or the real path to which a call refers."""
+        if info is not None:
+            return int(info.fh)
+        if path is None:
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
+        return self._hidden.get(os.path.basename(path), f".{path}")
+
+    # -- directories ----------------------------------------------------------------------------------------------
+
+    def opendir(self, path: str) -> int:
+        return os.open(f".{path}", os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+
+    def readdir(self, _path: None, descriptor: int) -> list[tuple[str, dict[str, int], int]]:
+        # The type stays unknown, so programs ask for it. They skip an entry whose inode is 0.
+        with os.scandir(descriptor) as entries:
+            inodes = {entry.name: entry.inode() for entry in entries}
+        inodes = dict.fromkeys((".", ".."), os.fstat(descriptor).st_ino) | inodes
+        return [(name, {"st_ino": inode}, 0) for name, inode in inodes.items()]
+
+    def releasedir(self, _path: None, descriptor: int) -> None:
+        os.close(descriptor)
+
+    def fsyncdir(self, _path: None, _is_data_only: int, descriptor: int) -> None:
+        self._gate.sync(descriptor, lambda: self._locked(self._journal.sync_names))
+
+    # -- names ----------------------------------------------------------------------------------------------------
+
+    def mkdir(self, path: str, mode: int) -> None:
+        self._make(path, lambda real: os.mkdir(real, mode))
+
+    def mknod(self, path: str, mode: int, device: int) -> None:
+        self._make(path, lambda real: os.mknod(real, mode, device))
+
+    def symlink(self, path: str, target: str) -> None:
+        self._make(path, lambda real: os.symlink(target, real))
+
+    def link(self, path: str, existing: str) -> None:
+        with self.mutex:
+            os.link(f".{existing}", f".{path}", follow_symlinks=False)
+            self._journal.created(f".{path}")
+
+    def _make(self, path: str, make: Callable[[str], None]) -> None:
+        self._gate.before_write()
+        uid, gid, _ = self._caller()
+        with self.mutex:
+            make(f".{path}")
+            if uid != os.geteuid():
+                os.lchown(f".{path}", uid, gid)
+            self._journal.created(f".{path}")
+
+    def unlink(self, path: str) -> None:
+        with self.mutex:
+            if (descriptor := self._hidden.pop(os.path.basename(path), None)) is not None:
+                os.close(descriptor)
+            else:
+                self._journal.remove(f".{path}")
+
+    def rmdir(self, path: str) -> None:
+        with self.mutex:
+            self._journal.remove(f".{path}", is_directory=True)
+
+    def rename(self, old: str, new: str) -> None:
+        thread = threading.get_ident()
+        if os.path.basename(new).startswith(HIDDEN):
+            with self.mutex:
+                self._hidden[os.path.basename(new)] = os.open(f".{old}", os.O_RDONLY | os.O_NOFOLLOW)
+                self._last_hidden[thread] = self._journal.remove(f".{old}")
+            return
+        # To replace an open file, libfuse hides it and then renames, both in one thread.
+        hiding = self._last_hidden.pop(thread, None)
+        if hiding is not None and (hiding.path != f".{new}" or os.path.lexists(hiding.path)):
+            hiding = None
+        if hiding is None:
+            self._gate.reach("snapshot")
+        with self.mutex:
+            self._journal.rename(f".{old}", f".{new}", after=hiding)
+        if hiding is not None:  # half a rename must not be left behind
+            self._gate.reach("snapshot")
+
+    # -- files ----------------------------------------------------------------------------------------------------
+
+    def create(self, path: str, mode: int, info: Any) -> None:
+        self._make(path, lambda real: os.mknod(real, stat.S_IFREG | stat.S_IMODE(mode)))
+        self.open(path, info)
+
+    def open(self, path: str, info: Any) -> None:
+        """Open without the caller's flags: the kernel turns O_APPEND into offsets, and O_SYNC into syncs."""
+        writes = info.flags & (os.O_ACCMODE | os.O_TRUNC) != os.O_RDONLY
+        info.fh = self._open(path, os.O_RDWR if writes else os.O_RDONLY)
+        status = os.fstat(info.fh)
+        info.keep_cache = status.st_ino in self.cached and status.st_nlink == 1  # each name has its own pages
+        self.cached.add(status.st_ino)
+        if writes:
+            self._locked(self.writers.add, info.fh)
+        if info.flags & os.O_TRUNC:
+            self._locked(self._journal.truncate, info.fh, 0)
+
+    def _open(self, path: str | None, access: int) -> int:
+        target = self._target(path)
+        if isinstance(target, int):
+            return os.open(f"/proc/self/fd/{target}", access)
+        return os.open(target, access | os.O_NOFOLLOW)
+
+    def release(self, _path: None, info: Any) -> None:
+        with self.mutex:
+            self.writers.discard(info.fh)
+            os.close(info.fh)
+
+    def read(self, _path: None, size: int, at: int, info: Any) -> bytes:
+        return os.pread(info.fh, size, at)
+
+    def write(self, _path: None, data: bytes, at: int, info: Any) -> int:
+        self._gate.before_write(needs_space=not info.writepage)  # a mapped page has its space already
+        with self.mutex:
+            return self._journal.write(info.fh, at, data)
+
+    def truncate(self, path: str | None, size: int, info: Any = None) -> None:
+        descriptor = self._open(path, os.O_RDWR) if info is None else os.dup(info.fh)
+        try:
+            self._locked(self._journal.truncate, descriptor, size)
+        finally:
+            os.close(descriptor)
+
+    def fallocate(self, _path: None, mode: int, at: int, length: int, info: Any) -> None:
+        if mode not in (0, _KEEP_SIZE):
+            raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
+        self._gate.before_write()
+        with self.mutex:
+            if mode == 0 and os.fstat(info.fh).st_size < at + length:
+                self._journal.truncate(info.fh, at + length)
+
+    def fsync(self, _path: None, _is_data_only: int, info: Any) -> None:
+        self._gate.sync(info.fh, lambda: self._locked(self._journal.sync_file, info.fh))
+
+    def _locked(self, call: Callable[..., None], *arguments: Any) -> None:
+        with self.mutex:
+            call(*arguments)

@@ -1,0 +1,137 @@
+"""Delays, fails or holds the writes and syncs of a FUSE disk, by the same rule file as the `LD_PRELOAD` shim.
+
+The kernel lets a process neither die nor stop while a FUSE server works on one of its calls. So after a signal the
+harness ends the waiting calls, with `Gate.abort` or `Gate.let_pass`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import fnmatch
+import os
+import signal
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+
+from splitbrain.nemesis.linux.disk import MappedRule
+from splitbrain.nemesis.target import CrashPoint
+
+POLL_S = 0.002
+
+
+class Gate:
+    """The faults of one disk; `caller` returns the process that made the current call."""
+
+    def __init__(self, rule: MappedRule, rng: Random, caller: Callable[[], int]) -> None:
+        self._rule = rule
+        self._rng = rng
+        self._caller = caller
+        self._lock = threading.Lock()
+        self._is_aborted = False
+        self._passes = 0
+        self._syncs_until_hold: int | None = None
+        self._pattern = "*"
+        self._is_holding = threading.Event()
+
+    # -- the node's calls -----------------------------------------------------------------------------------------
+
+    @property
+    def is_full(self) -> bool:
+        """Whether every write fails."""
+        return self._rule.read().write_error >= 1
+
+    def before_write(self, *, needs_space: bool = True) -> None:
+        """Wait while the disk is stalled; raise ENOSPC if it is full."""
+        rule = self._rule.read()
+        if rule.stalled:
+            self._stall()
+        if needs_space and self._happens("write_error", rule.write_error):
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    def sync(self, descriptor: int, commit: Callable[[], None]) -> None:
+        """Call `commit`, unless the sync fails or lies."""
+        self.reach("before-sync")
+        if self._rule.read().stalled:
+            self._stall()
+        rule = self._rule.read()
+        if rule.sync_delay_ms:
+            self._count("sync_delay_ms")
+            until_s = time.monotonic() + rule.sync_delay_ms / 1000
+            self._wait(lambda: time.monotonic() < until_s)
+        if self._is_held(descriptor):
+            while self._is_holding.is_set() and not self._is_aborted:
+                time.sleep(POLL_S)
+        if self._is_aborted or self._happens("sync_error", rule.sync_error):
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        if not self._happens("lying_sync", rule.lying_sync):
+            commit()
+        self.reach("after-sync")
+
+    def reach(self, point: CrashPoint) -> None:
+        """Kill the calling process and fail its call, if this crash point is armed."""
+        with self._lock:
+            # 0 is the kernel's own writeback; `kill` would take it for this process group.
+            if not self._rule.is_armed(point) or (pid := self._caller()) <= 0:
+                return
+            self._rule.disarm()
+            self._rule.count("crash")
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    def _happens(self, name: str, probability: float) -> bool:
+        happens = probability > 0 and self._rng.random() < probability
+        if happens:
+            self._count(name)
+        return happens
+
+    def _count(self, name: str) -> None:
+        with self._lock:
+            self._rule.count(name)
+
+    def _stall(self) -> None:
+        self._count("stalled")
+        self._wait(lambda: self._rule.read().stalled)
+
+    def _wait(self, condition: Callable[[], bool]) -> None:
+        passes = self._passes
+        while condition() and passes == self._passes and not self._is_aborted:
+            time.sleep(POLL_S)
+
+    def _is_held(self, descriptor: int) -> bool:
+        with self._lock:
+            if self._syncs_until_hold is not None and fnmatch.fnmatchcase(
+                str(Path(f"/proc/self/fd/{descriptor}").readlink()), f"*/{self._pattern}"
+            ):
+                self._syncs_until_hold -= 1
+                if self._syncs_until_hold <= 0:
+                    self._is_holding.set()
+            return self._is_holding.is_set()
+
+    # -- the harness's commands -----------------------------------------------------------------------------------
+
+    def hold(self, number: int, pattern: str, timeout_s: float) -> bool:
+        """Block the `number`th sync from now of a matching file, and every sync after it; return whether it came."""
+        with self._lock:
+            self._syncs_until_hold, self._pattern = number, pattern or "*"
+        self._is_holding.wait(timeout_s)
+        with self._lock:
+            self._syncs_until_hold = None
+            return self._is_holding.is_set()
+
+    def let_pass(self) -> None:
+        """Complete the calls that are stalled or delayed now."""
+        self._passes += 1
+
+    def abort(self) -> None:
+        """Fail all syncs until `reset`, and delay nothing: the node has been killed."""
+        self._is_aborted = True
+
+    def reset(self) -> None:
+        """Serve the next incarnation of the node."""
+        self._is_holding.clear()
+        self._is_aborted = False
