@@ -331,7 +331,7 @@ def located(config: Config, beside: Path | None = None) -> Config:
             message = f"{field} has a file name of more than {FILE_NAME_BYTES_MAX} bytes; give a shorter one"
             raise ConfigError(message, setting=field)
     for field, name, _, _, what in _LIMITS:
-        if field in _ABOVE_0 and not getattr(config, field) > 0:
+        if field in _ABOVE_0 and not getattr(config, field) > 0 and not _is_without_load(config, field):
             raise ConfigError(f"{name} is {getattr(config, field)}; give {what}", setting=field)
     return msgspec.structs.replace(
         config,
@@ -342,6 +342,11 @@ def located(config: Config, beside: Path | None = None) -> Config:
         compose_file=file_beside(config.compose_file, beside) if config.compose_file else None,
         binaries=_directory(config, beside),
     )
+
+
+def _is_without_load(config: Config, field: str) -> bool:
+    """Whether the field is a rate of 0 for Maelstrom nodes, whose tutorial watches an election that way."""
+    return field == "rate_hz" and config.rate_hz == 0 and config.system.startswith(MAELSTROM)
 
 
 def _directory(config: Config, beside: Path | None) -> str | None:
@@ -359,7 +364,7 @@ def validate(config: Config) -> Config:
     """
     for field, name, low, high, what in _LIMITS:
         value = getattr(config, field)
-        if value is not None and not low <= value <= high:
+        if value is not None and not low <= value <= high and not _is_without_load(config, field):
             # "Above 0" is not the rule that a positive value has broken.
             bounds = f"from {f'{low:f}'.rstrip('0')} to {high:.0f}"
             rule = what.replace("above 0", bounds) if value > 0 else what

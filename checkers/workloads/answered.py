@@ -5,6 +5,7 @@ from __future__ import annotations
 from splitbrain.checkers.calls import calls_of
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.words import counted
 from splitbrain.checkers.workloads.findings import Findings
 
 ANSWERED = "answered"
@@ -13,21 +14,28 @@ ANSWERED = "answered"
 def check_answered(history: History, *, share: float = 1.0) -> Verdict:
     """Whether at least that share of all operations succeeded.
 
+    An operation without a completion was cut off by the end of the run. If the share depends on those, it is unknown.
+
     Raises:
         HistoryError: the history is malformed.
     """
     findings = Findings()
     calls = calls_of(history)
-    failed = [call for call in calls if call.status != "ok"]
+    pending = sum(call.complete is call.invoke for call in calls)
+    failed = [call for call in calls if call.status != "ok" and call.complete is not call.invoke]
     found = 1 - len(failed) / len(calls) if calls else 0.0
     if calls and found < share:
         first = failed[0]
         findings.add(
             "unanswered",
             first.complete.index,
-            f"{found:.2%} of the operations succeeded, and {share:.2%} must; the first that did not is the {first.f} "
-            f"{first.span} of process {first.process} ({first.complete.error or 'no answer'})",
+            f"{found - pending / len(calls):.2%} of the operations succeeded, and {share:.2%} must; the "
+            f"first that did not is the {first.f} {first.span} of process {first.process} "
+            f"({first.complete.error or 'no answer'})",
         )
-    return findings.verdict(
-        ANSWERED, len(calls), 1, "" if calls else "there were no requests: there is nothing to check"
-    )
+    cause = "" if calls else "there were no requests: there is nothing to check"
+    if pending and found - pending / len(calls) < share:
+        cause = (
+            f"the history ends with {counted(pending, 'request')} in flight, whose outcome decides the share"
+        )
+    return findings.verdict(ANSWERED, len(calls), 1, cause)

@@ -10,7 +10,7 @@ from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.clusters.compose import ComposeCluster
 from splitbrain.harness.clusters.docker import DockerCluster
 from splitbrain.harness.clusters.local import LocalCluster
-from splitbrain.harness.clusters.maelstrom.cluster import MaelstromCluster
+from splitbrain.harness.clusters.maelstrom.cluster import MaelstromCluster, tracer_of
 from splitbrain.harness.clusters.real import fuse_disks, watcher
 from splitbrain.harness.clusters.sim import SimCluster
 from splitbrain.harness.clusters.sim.whole import WholeCluster
@@ -22,7 +22,7 @@ from splitbrain.harness.systems.base import Driver, RandomCommandDriver, Service
 from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.systems.maelstrom import MaelstromDriver
 from splitbrain.harness.systems.tuning import system_of
-from splitbrain.nemesis.abilities import NETWORK
+from splitbrain.nemesis.abilities import CLOCK, NETWORK
 from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.plan.schedule import kind_of
 
@@ -91,7 +91,8 @@ def _check_kind(plan: Plan, system: Driver) -> None:
     kind, is_whole = plan.config.cluster, plan.config.depth == "whole"
     can: Container[str] = abilities.WHOLE if is_whole else abilities.OF_CLUSTER[kind]
     if isinstance(system, MaelstromDriver):
-        can = abilities.MAELSTROM
+        can = (*abilities.MAELSTROM, *CLOCK)
+        _check_clock_faults(plan)
     for event in plan.faults:
         for need in needs(event.fault, plan.nodes):
             if need not in can and (need not in NETWORK or kind == "sim"):
@@ -128,3 +129,14 @@ def make_cluster(plan: Plan, system: Driver, run_dir: Path | None = None) -> Clu
         "local": LocalCluster, "docker": DockerCluster, "ssh": SshCluster, "compose": ComposeCluster,
     }  # fmt: skip
     return real[plan.config.cluster](plan, system.service, run_dir)
+
+
+def _check_clock_faults(plan: Plan) -> None:
+    """Reject clock faults for Maelstrom nodes that run on real time."""
+    if not isinstance(reason := tracer_of(plan), str):
+        return
+    for event in plan.faults:
+        if any(need in CLOCK for need in needs(event.fault, plan.nodes)):
+            raise ConfigError(
+                f"fault {kind_of(event)!r} needs nodes on virtual time, but {reason}; remove the fault"
+            )

@@ -4,7 +4,7 @@ Rules of this module
     1. A fault that its programs cannot feel would be a quiet run: it is refused, with what would help.
     2. Clocks and disks are broken in front of the C library. Programs that ask the kernel themselves never notice:
        those that are linked statically or written in Go are recognized where they can be looked at. A FUSE disk
-       reaches them all.
+       reaches them all, and so does the clock's tracer on x86-64.
 """
 
 from __future__ import annotations
@@ -24,11 +24,12 @@ from splitbrain.harness.systems.contract import OPERATIONS, operation_of
 from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.nemesis.abilities import MEMBERSHIP
 from splitbrain.nemesis.linux.backend import needs
+from splitbrain.nemesis.linux.shim import CAN_TRACE
 from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of
 
 TOLD_BY_PROTOCOL = ("leader", "deposed")  # the system is asked who leads
 BYPASSES = "its program makes system calls without libc, which bypasses the LD_PRELOAD shim"
-CLOCK_HELP = "use a separate machine for each node (--cluster ssh) and set its clock there"
+CLOCK_HELP = "its clock can be shifted only on x86-64"
 
 
 def check(plan: Plan, system: ExternalDriver) -> None:
@@ -101,7 +102,7 @@ def _why_not(event: FaultEvent, plan: Plan, system: ExternalDriver, *, is_direct
     if any(name in MEMBERSHIP or name == "crash-membership" for name in asked):
         return "its adapter cannot change the membership"
     libraries = {library_of(name) for name in asked}
-    if is_direct and "clock" in libraries:
+    if is_direct and "clock" in libraries and not CAN_TRACE:
         return f"{BYPASSES}; {CLOCK_HELP}"
     if is_direct and "disk" in libraries and not fuse_disks.is_used(plan):
         return f"{BYPASSES}, so it needs a FUSE disk; but {fuse_disks.why_unused(plan)}"

@@ -44,7 +44,7 @@ RECOVERY_S = 10.0
 #: Flags that set an option of the workload, where it has one of that name.
 _OPTIONS = (
     "latency", "latency_dist", "loss", "duplicate", "topology", "key_count", "min_txn_length", "max_txn_length",
-    "max_writes_per_key", "consistency_models",
+    "max_writes_per_key", "consistency_models", "clock",
 )  # fmt: skip
 
 
@@ -73,7 +73,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=float,
         default=5.0,
         metavar="HZ",
-        help="operations per second, in total (default 5)",
+        help="operations per second, in total; 0 runs the nodes without load (default 5)",
     )
     add(
         "--time-limit",
@@ -134,6 +134,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="maximum number of operations in a transaction (default 4)",
     )
     add("--max-writes-per-key", type=int, metavar="N", help="writes before a key is replaced (default 16)")
+    add(
+        "--clock",
+        metavar="KIND",
+        help="virtual: the nodes' clocks and random numbers come from the seed; real: from this machine "
+        "(default auto: virtual where the machine allows it)",
+    )
     add("--log-stderr", action="store_true", help="show what nodes printed to standard error, after the run")
     add("--log-net-send", action="store_true", help="show messages as they are sent")
     add("--log-net-recv", action="store_true", help="show messages as they arrive")
@@ -216,6 +222,8 @@ def _efficiency(result: Mapping[str, Any]) -> str:
     """The figures that the tasks of Maelstrom's learners ask for."""
     facts, latency_ms = result["facts"], result["latency_ms"]
     per_op = facts["messages_per_op"]
+    if per_op is None:
+        return "no message rate or latency is reported, because the nodes' timers ran too fast"
     said = f"{facts['messages_sent']} messages between nodes, {per_op:g} per operation"
     if latency_ms:
         said += f"; operation latency: median {latency_ms['p50']:g} ms, maximum {latency_ms['max']:g} ms"

@@ -23,7 +23,7 @@ from splitbrain.harness.run.execute import Execution, execute, present
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.shrink.driver import Step
 from splitbrain.harness.subjects import subject_of
-from splitbrain.harness.subjects.base import SHRINK_REAL_S, SHRINK_S, Reduction, StoredRun
+from splitbrain.harness.subjects.base import SHRINK_MAELSTROM_S, SHRINK_REAL_S, SHRINK_S, Reduction, StoredRun
 from splitbrain.harness.verdict import report
 
 
@@ -33,7 +33,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("run_dir", type=Path, metavar="RUN_DIR", help="directory of a failing run or of a saved failure")
     add(
         "--budget-s", type=durations.in_seconds, metavar="TIME",
-        help=f"seconds to search (default {SHRINK_S:g}; {SHRINK_REAL_S:g} on real nodes)",
+        help=f"seconds to search (default {SHRINK_S:g}; {SHRINK_MAELSTROM_S:g} for Maelstrom nodes, "
+        f"{SHRINK_REAL_S:g} on real nodes)",
     )  # fmt: skip
     add(
         "--tries", type=int, default=3, metavar="N",

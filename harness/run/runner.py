@@ -172,6 +172,8 @@ class _Runner:
         try:
             if self.live is not None:
                 await self._drive(workers)
+            elif not self.plan.config.rate_hz:
+                await self.sleep_until(self.limit_ns // 1000)
             elif self.plan.shares_operations:
                 await self._perform_shared(workers)
             else:

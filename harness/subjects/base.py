@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.run.runner import Progress
     from splitbrain.harness.shrink.driver import Shrunk, Step
 
-SHRINK_S, SHRINK_REAL_S = 60.0, 900.0  # the default budgets of `Subject.shrink`
+SHRINK_S, SHRINK_MAELSTROM_S, SHRINK_REAL_S = 60.0, 300.0, 900.0  # the default budgets of `Subject.shrink`
 EVIDENCE_LINES = {"invalid": 23, "unknown": 3}  # of each check
 #: The signature of a seed on which the graph checker contradicted a fast checker.
 DISAGREEMENT = "internal error: the checkers disagree"

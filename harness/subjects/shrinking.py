@@ -10,6 +10,7 @@ from typing import Any
 from splitbrain.checkers import Op, read_history
 from splitbrain.checkers.formats import unpack
 from splitbrain.harness import clusters
+from splitbrain.harness.clusters.maelstrom.cluster import tracer_of
 from splitbrain.harness.components import resolve
 from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.plan import Plan
@@ -19,13 +20,21 @@ from splitbrain.harness.shrink import simulated
 from splitbrain.harness.shrink.attempt import attempt
 from splitbrain.harness.shrink.driver import Budget
 from splitbrain.harness.shrink.real_nodes import FailingRun, RealNodeShrinker
-from splitbrain.harness.subjects.base import SHRINK_REAL_S, SHRINK_S, Reduction, Result, StoredRun, result_of
+from splitbrain.harness.subjects.base import (
+    SHRINK_MAELSTROM_S,
+    SHRINK_REAL_S,
+    SHRINK_S,
+    Reduction,
+    Result,
+    StoredRun,
+    result_of,
+)
 from splitbrain.harness.timeline.cluster import ClusterTimeline
 from splitbrain.harness.timeline.observer import ClusterObserver, recorded_events
 from splitbrain.harness.verdict import judge, report
 from splitbrain.harness.verdict.violations import INVARIANT
 
-#: Maelstrom nodes whose run took more than this fraction of its simulated time have timers, and count as real nodes.
+#: Maelstrom nodes on real time have timers, and count as real nodes, if their run took this fraction of simulated time.
 REAL_TIME_SHARE = 0.5
 
 
@@ -34,10 +43,12 @@ def shrink(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduc
     if stored is None:
         return _in_simulator(plan, seconds, None) if plan.config.cluster == "sim" else None
     results = _results(stored.run_dir)
-    has_timers = plan.config.system.startswith(MAELSTROM) and (
-        results.get("wall_seconds", 0) > REAL_TIME_SHARE * results.get("sim_seconds", 0)
+    has_real_timers = (
+        plan.config.system.startswith(MAELSTROM)
+        and isinstance(tracer_of(plan), str)
+        and results.get("wall_seconds", 0) > REAL_TIME_SHARE * results.get("sim_seconds", 0)
     )
-    if plan.config.cluster == "sim" and not has_timers:
+    if plan.config.cluster == "sim" and not has_real_timers:
         return _in_simulator(plan, seconds, stored)
     original = FailingRun.find(plan, read_history(stored.run_dir / files.HISTORY).lines, results)
     return None if original is None else _on_real_nodes(plan, seconds, stored, original)
@@ -62,8 +73,9 @@ def _in_simulator(plan: Plan, seconds: float | None, stored: StoredRun | None) -
     history: Sequence[Op] = ()
     if stored is not None and unpack.stored(stored.run_dir / files.HISTORY).exists():
         history = read_history(stored.run_dir / files.HISTORY).lines
+    default_s = SHRINK_MAELSTROM_S if plan.config.system.startswith(MAELSTROM) else SHRINK_S
     shrunk = simulated.shrink(
-        plan, Budget(seconds or SHRINK_S), stored.report if stored else None, history=history
+        plan, Budget(seconds or default_s), stored.report if stored else None, history=history
     )
     if shrunk is None or shrunk.run is None:
         return None

@@ -98,7 +98,7 @@ class ExternalService:
             files, environment = dict(system.files(node)), dict(system.environment)
             return Order(
                 node.data, commands, prepare, files, environment, system.user, list(dict.fromkeys(path)),
-                list(system.search_path),
+                list(system.search_path), system.calls_kernel,
             )  # fmt: skip
         except Exception as error:
             where = traceback.extract_tb(error.__traceback__)[-1]

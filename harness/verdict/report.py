@@ -154,8 +154,43 @@ def coverage(result: dict[str, Any], checks: Sequence[Check]) -> list[str]:
         version and f"server version: {version}",
         roles and f"roles: {roles}",
         figures and figures.summary(),
+        *node_time(result["facts"]),
     ]
     return [one_message(line) for line in lines if line]
+
+
+def node_time(facts: dict[str, Any]) -> list[str]:
+    """For Maelstrom nodes: return lines on their clock, and on what the seed controlled."""
+    if facts.get("clock") == "real":
+        lines = [
+            (
+                f"real time, because {facts['clock_reason']}: the seed controls operations, faults and the network, "
+                "but not the nodes' timers, random numbers or threads"
+            )
+        ]
+        if facts["messages_per_op"] is None:
+            lines.append(
+                f"warning: the nodes' timers ran {facts['timers_lost_s']:.1f} s ahead of simulated time, which stops "
+                "while a node computes; message counts and latencies do not hold. Use virtual time, or a lower --rate"
+            )
+        return lines
+    if facts.get("clock") != "virtual":
+        return []
+    lines = [
+        (
+            "virtual time: the seed controls operations, faults, the network, and the nodes' clocks, timers and random "
+            "numbers; it orders their threads only at system calls"
+        )
+    ]
+    if nodes := facts["connected_nodes"]:
+        lines.append(
+            f"  {', '.join(nodes)} connected to a socket, and the seed does not control what is behind it"
+        )
+    if facts["preemptions"]:
+        lines.append(
+            f"  busy threads were preempted {facts['preemptions']} times, at points outside the seed"
+        )
+    return lines
 
 
 def _steps(line: str) -> list[str]:

@@ -13,8 +13,10 @@
  * Programs of the system under test have SPLITBRAIN_CLOCK_FELT in their environment. When one of them asks for the
  * time, the version of the rule that it was told by is noted in the same file: then the system felt it.
  *
- * Limits: programs that do not call the C library for the time (static binaries, Go) see the true time; so does
- * the kernel, and with it absolute deadlines on CLOCK_REALTIME and the times of files.
+ * Programs that do not call the C library for the time (static binaries, Go) are started after
+ * splitbrain_trace_clock; see tracer/clock_skew.c.
+ *
+ * Limits: the kernel sees the true time, and with it absolute deadlines on CLOCK_REALTIME and the times of files.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -113,3 +115,10 @@ time_t time(time_t *out) {
 int timespec_get(struct timespec *now, int base) {
   return base == TIME_UTC && clock_gettime(CLOCK_REALTIME, now) == 0 ? base : 0;
 }
+
+#ifdef __x86_64__
+#include "tracer/tracee.h"
+
+/* Shifts the wall clock of all programs that this process executes from now on, however they read it. */
+void splitbrain_trace_clock(void) { trace_wall_clock(begin); }
+#endif

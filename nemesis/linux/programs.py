@@ -16,7 +16,9 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import json
+import mmap
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -28,6 +30,9 @@ from pathlib import Path
 FELT_VARIABLE = (
     "SPLITBRAIN_CLOCK_FELT"  # as `clock` has it; this file is started without the others of its package
 )
+CLOCK_VARIABLE = "SPLITBRAIN_CLOCK_FILE"  # likewise; set if the run has clock faults
+GO_MARK = b"\xff Go buildinf:"
+ELF_HEAD_BYTES = 4096  # they name the dynamic loader
 DISK_VARIABLE = "SPLITBRAIN_DISK_DIR"  # as `disk` has it; set if the run has disk faults
 PREPARED = ".splitbrain-prepared"
 PREPARE_TIMEOUT_S = 120.0
@@ -50,6 +55,7 @@ class Order:
         user: whom programs see themselves as where they would be root; "" for nobody else.
         path: directories in which programs are looked for first.
         last_path: those in which they are looked for after the PATH.
+        calls_kernel: some program bypasses the C library, even if the commands do not show it.
     """
 
     directory: str
@@ -60,6 +66,7 @@ class Order:
     user: str = ""
     path: list[str] = field(default_factory=list)
     last_path: list[str] = field(default_factory=list)
+    calls_kernel: bool = False
 
     def search_path(self) -> str:
         """Return the PATH of the programs on this machine."""
@@ -88,9 +95,31 @@ def run(order: Order) -> int:
     if not Path(PREPARED).exists():
         _prepare(order)
     os.environ[FELT_VARIABLE] = "1"
+    if CLOCK_VARIABLE in os.environ:
+        _trace_clock(order)
     if len(order.commands) == 1:
         os.execvp(order.commands[0][0], order.commands[0])  # noqa: S606 - the system's own command line
     return _together(order.commands)
+
+
+def bypasses_libc(program: Path) -> bool:
+    """Whether an executable makes system calls without the C library: it is written in Go, or linked statically."""
+    try:
+        with program.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
+            head = content[:ELF_HEAD_BYTES]
+            is_dynamic = b"ld-linux" in head or b"ld-musl" in head
+            return head.startswith(b"\x7fELF") and (not is_dynamic or content.find(GO_MARK) >= 0)
+    except (OSError, ValueError):  # the latter for an empty file
+        return False
+
+
+def _trace_clock(order: Order) -> None:
+    """Let a tracer shift the clock in place of the shim, if a program needs that and this machine has one."""
+    trace = getattr(ctypes.CDLL(None), "splitbrain_trace_clock", None)
+    programs = (Path(shutil.which(command[0]) or command[0]) for command in order.commands)
+    if trace is not None and (order.calls_kernel or any(map(bypasses_libc, programs))):
+        trace()
+        del os.environ[CLOCK_VARIABLE]  # or programs that use the shim would be shifted twice
 
 
 def _prepare(order: Order) -> None:

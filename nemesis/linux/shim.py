@@ -10,12 +10,15 @@ Rules of this module
 from __future__ import annotations
 
 import os
+import platform
 import shutil
 import subprocess
-from collections.abc import Iterable
+import sys
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 SOURCES = Path(__file__).parent
+CAN_TRACE = (sys.platform, platform.machine()) == ("linux", "x86_64")  # with the sources in tracer/
 BUILD_S_MAX = 600.0  # it takes less than one, but for a machine that has no time
 
 
@@ -25,23 +28,31 @@ class ShimError(RuntimeError):
 
 def build(name: str, directory: Path) -> Path:
     """Compiles `NAME.c` of this package into a directory, unless it is there and newer than its source."""
-    source, library = SOURCES / f"{name}.c", directory / f"libsb{name}.so"
-    if library.exists() and library.stat().st_mtime >= source.stat().st_mtime:
+    sources, library = [SOURCES / f"{name}.c"], directory / f"libsb{name}.so"
+    if name == "clock" and CAN_TRACE:
+        sources += [SOURCES / "tracer" / "clock_skew.c", SOURCES / "tracer" / "tracee.c"]
+    if library.exists() and all(library.stat().st_mtime >= source.stat().st_mtime for source in sources):
         return library
+    compile_c(f"the fault {name!r}", sources, library, "-shared", "-fPIC", "-ldl")
+    return library
+
+
+def compile_c(purpose: str, sources: Sequence[Path], output: Path, *flags: str) -> None:
+    """Compile and link C files, or raise `ShimError`; `purpose` names what needs them, for the message."""
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:
-        raise ShimError(f"the fault {name!r} needs a C compiler; on Debian: apt-get install gcc libc6-dev")
+        raise ShimError(f"{purpose} needs a C compiler; on Debian: apt-get install gcc libc6-dev")
+    output.parent.mkdir(parents=True, exist_ok=True)
     # Written aside and renamed: a process that has the old one mapped keeps it whole.
-    partial = directory / f".{library.name}.{os.getpid()}"
-    argv = [compiler, "-shared", "-fPIC", "-O2", "-Wall", "-Wextra", "-o", str(partial), str(source), "-ldl"]
+    partial = output.with_name(f".{output.name}.{os.getpid()}")
+    argv = [compiler, "-O2", "-Wall", "-Wextra", "-o", str(partial), *map(str, sources), *flags]
     try:
         done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=BUILD_S_MAX)  # noqa: S603
     except subprocess.TimeoutExpired:
-        raise ShimError(f"{compiler} took more than {BUILD_S_MAX:g} s for {source.name}") from None
+        raise ShimError(f"{compiler} took more than {BUILD_S_MAX:g} s for {sources[0].name}") from None
     if done.returncode:
-        raise ShimError(f"{compiler} could not build {source.name}: {done.stderr.strip()}")
-    partial.replace(library)
-    return library
+        raise ShimError(f"{compiler} could not build {sources[0].name}: {done.stderr.strip()}")
+    partial.replace(output)
 
 
 def preload(libraries: Iterable[Path]) -> dict[str, str]:

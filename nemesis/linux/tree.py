@@ -4,6 +4,7 @@ Rules of this module
     1. Who is stopped cannot start anybody: to stop or end all, parents are stopped first, until nobody new is found.
     2. Whoever left the tree (a process whose parent has ended) is found only where the first process takes such in; the
        one of `nemesis.linux.programs` does.
+    3. The tracer of `tracer/clock_skew.c` is no member: it must run to pause the others, and it ends with them.
 """
 
 from __future__ import annotations
@@ -14,9 +15,11 @@ import signal
 from pathlib import Path
 
 ROUNDS_MAX = 50
+TRACER = "splitbrain-skew"
 #: For a shell, where the processes are elsewhere: `tree PID` prints the numbers of all.
 SHELL = (
-    "tree() { echo $1; for child in $(cat /proc/$1/task/*/children 2>/dev/null); do tree $child; done; }; "
+    f"tree() {{ grep -qsx {TRACER} /proc/$1/comm && return; echo $1; "
+    "for child in $(cat /proc/$1/task/*/children 2>/dev/null); do tree $child; done; }; "
     "signal() { [ $1 = 18 ] || kill -19 $(tree $2) 2>/dev/null; kill -$1 $(tree $2) 2>/dev/null || true; }"
 )
 
@@ -28,7 +31,14 @@ def members(pid: int) -> list[int]:
         for thread in _threads(one):
             with contextlib.suppress(OSError):
                 found += map(int, (thread / "children").read_text(encoding="ascii").split())
-    return found
+    return [one for one in found if not _is_tracer(one)]
+
+
+def _is_tracer(pid: int) -> bool:
+    try:
+        return Path(f"/proc/{pid}/comm").read_bytes().strip() == TRACER.encode()
+    except OSError:
+        return False
 
 
 def _threads(pid: int) -> list[Path]:

@@ -1,14 +1,16 @@
 """A real process with a shifted clock: it jumps while the process runs, and timers do not."""
 
 import os
+import select
 import shutil
+import signal
 import subprocess
 import sys
 import time
 
 import pytest
 
-from splitbrain.nemesis.linux import clock, shim
+from splitbrain.nemesis.linux import clock, programs, shim, tree
 from splitbrain.nemesis.target import ClockRule
 
 pytestmark = pytest.mark.system
@@ -202,3 +204,43 @@ def test_only_what_the_system_was_told_is_felt(library, tmp_path, is_system):
             assert before_s <= wall_s - offset_ms / 1000 <= after_s
             assert clock.is_felt(file) is is_system
         process.stdin.close()
+
+
+PRINTS_TIME_C = r"""
+#include <stdio.h>
+#include <time.h>
+int main(void) {
+  for (struct timespec now; getchar() == '\n'; fflush(stdout))
+    clock_gettime(CLOCK_REALTIME, &now), printf("%ld %ld 0\n", now.tv_sec, time(NULL));
+  return 7;
+}
+"""
+
+
+@pytest.mark.skipif(not shim.CAN_TRACE, reason="the clock of a static program is shifted only on x86-64")
+@pytest.mark.parametrize("linking", ["-static", "-pie"], ids=["bypasses the shim", "is not shifted twice"])
+def test_the_tracer_shifts_any_program_and_leaves_its_signals_alone(tmp_path, library, linking):
+    program, file = tmp_path / "now", tmp_path / "clock"
+    subprocess.run(["cc", linking, "-xc", "-o", program, "-"], input=PRINTS_TIME_C, text=True, check=True)
+    clock.write_offset(file, 1_000_000)
+    order = programs.Order(str(tmp_path), [[str(program)]], calls_kernel=linking == "-pie")
+    with subprocess.Popen(
+        [sys.executable, programs.__file__, order.encode()],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+        env=os.environ | shim.preload([library]) | clock.environment(file),
+    ) as process:
+        wall_s, seconds, _, before_s, after_s = ask(process)
+        assert before_s + 998 < min(wall_s, seconds) <= max(wall_s, seconds) <= after_s + 1000
+        assert clock.is_felt(file)
+        assert tree.members(process.pid) == [process.pid]
+        tree.send(process.pid, signal.SIGSTOP)
+        process.stdin.write("\n")
+        process.stdin.flush()
+        assert select.select([process.stdout], [], [], 0.3)[0] == []
+        tree.send(process.pid, signal.SIGCONT)
+        assert process.stdout.readline()
+        process.stdin.close()
+        assert process.stdout.read() == ""  # the tracer has ended too: it held the pipe
+    assert process.returncode == 7

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.nemesis.linux.netns import Netns, NetnsError
+from splitbrain.nemesis.linux.shim import CAN_TRACE
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 
@@ -74,6 +75,19 @@ def test_twenty_seconds_of_faults_are_valid_and_proved(tmp_path, until_all_was_s
     ]  # fmt: skip
 
 
+@pytest.mark.long
+@pytest.mark.skipif(not CAN_TRACE, reason="the clock of a Go program is shifted only on x86-64")
+def test_etcd_itself_reports_a_skewed_clock(tmp_path, until_all_was_seen):
+    def seen(summary):
+        logs = "".join(log.read_text() for log in Path(summary["run_dir"]).glob("nodes/n?.log"))
+        return {"valid": summary["valid"] is True, "reported": "the clock difference against peer" in logs}
+
+    options = ("--cluster", "local", "--fault", "clock", "--fault", "kill", "--time-limit", "45")
+    until_all_was_seen(
+        lambda: run(tmp_path, *options)[1], seen, random="the seed, and when etcd compares clocks"
+    )
+
+
 DIVERGED = """
 from splitbrain.harness.systems.adapters.etcd import Etcd
 
@@ -108,10 +122,6 @@ def test_members_are_compared_by_what_they_hold(tmp_path, is_well):
         (
             ("--cluster", "local", "--workload", "log"),
             "does not support the workload log: it has no send",
-        ),
-        (
-            ("--cluster", "local", "--fault", "clock"),
-            "cannot be tested with the fault 'clock': its program makes system calls",
         ),
         (("--cluster", "local", "--fault", "membership"), "its adapter cannot change the membership"),
         (("--cluster", "local", "--via", "lb"), "without a load balancer"),

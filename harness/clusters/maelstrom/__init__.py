@@ -5,22 +5,17 @@ Theory of operation
     services, the clients, the faults. So runs, plans, histories, shrinking and reports are those of every other system.
 
     The clock of the run stands while a node computes. When a message is due, it is written to the node's standard
-    input, and the run waits until the node is *idle*: every thread of it is blocked (`idle`). What it wrote until then
+    input, and the run waits until the node is *idle*: every thread of it is blocked (`pace`). What it wrote until then
     was sent at that very moment of virtual time, however long it took in truth. Then time jumps to the next event.
 
-    A node may have timers of its own, which follow the real clock. While one of its threads waits with a time-out,
-    virtual time goes on no faster than real time (`pace`): gossip every 100 ms ticks every 100 ms of the run. While all
-    nodes wait for input alone, nothing is waited for, and a test of 20 s takes as long as the nodes compute.
+    A node's own clocks, timers and random numbers come from the simulator too (`virtual_time`). Where the machine does
+    not allow that, they are the machine's, and a run keeps step with real time while a node has a timer (`real_time`).
 
-What a seed fixes
-    The operations, the faults, and the fate of each message: its delay, whether it is lost or comes twice. That
-    depends on where it comes from and goes to, on what it says, and on how often that was said before on this link, not
-    on the moment at which a process wrote it (`network`). A node that answers by its input alone goes the same way
-    each time.
-
-What a seed does not fix
-    What nodes draw by themselves (random numbers, clocks), the order in which threads of one node run, and at what
-    moment a timer fires, to about a millisecond.
+What the seed controls
+    The operations, the faults, and the fate of each message: its delay, and whether it is lost or duplicated. That
+    depends on the message's link, its content, and how often the same content was sent on that link before, not on the
+    moment at which a process wrote it (`network`). On virtual time the seed also controls the nodes' clocks, random
+    numbers, and the order of their threads at system calls.
 
 Rules of this package
     1. A message is a line of JSON. Any other line ends the run with an error that quotes it, says what the protocol

@@ -1,7 +1,7 @@
 """The cluster of Maelstrom's nodes: real processes on a simulated network.
 
 Rules of this module
-    1. A node takes part once it has answered ``init``. That happens in real time, while the run stands.
+    1. A node takes part once it has answered ``init``. Until then, messages for it wait.
     2. A request to a node that is down was certainly not done, and says so. What was written to one that is killed then
        is lost. One that is paused gets what came meanwhile when it goes on.
     3. A node that ends by itself, or breaks the protocol, ends the run; what was recorded until then is judged.
@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 import re
 import tempfile
-import time
 from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
@@ -22,14 +21,16 @@ from splitbrain.harness.clusters.base import Hearing
 from splitbrain.harness.clusters.maelstrom.guard import Guard
 from splitbrain.harness.clusters.maelstrom.journal import Journal
 from splitbrain.harness.clusters.maelstrom.network import MessageNetwork
-from splitbrain.harness.clusters.maelstrom.node import NodeProcess
-from splitbrain.harness.clusters.maelstrom.pace import Machine, Pace, death
+from splitbrain.harness.clusters.maelstrom.pace import INIT_S, Machine, Pace
+from splitbrain.harness.clusters.maelstrom.real_time import RealTimePace
 from splitbrain.harness.clusters.maelstrom.services import served, services
+from splitbrain.harness.clusters.maelstrom.virtual_time import VirtualTimePace, find_tracer
 from splitbrain.harness.clusters.sim.base import SimulatedCluster
-from splitbrain.harness.errors import CutShort, Interrupted, SetupError
+from splitbrain.harness.errors import ConfigError, CutShort, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.sim.kernel import loop as sim_loop
+from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.transport import NotSent
 from splitbrain.harness.workloads.maelstrom.base import Workload
 from splitbrain.harness.workloads.maelstrom.messages import (
@@ -41,15 +42,31 @@ from splitbrain.harness.workloads.maelstrom.messages import (
     shown,
     told,
 )
-from splitbrain.nemesis.target import ProcessState, Ruleset
+from splitbrain.nemesis.target import ClockRule, ProcessState, Ruleset
 
 T = TypeVar("T")
 
-INIT_S = 10.0
-INIT_PAUSE_S = 0.001
 BEGIN_S = 5.0
+DRIFT_SHARE_MAX = 0.05  # of the run; timers that gained more have sent too many messages to report a rate
 LOGS = "nodes"
+CLOCKS = ("auto", "virtual", "real")
 _CLIENT = re.compile(r"c\d+")
+
+
+def tracer_of(plan: Plan) -> Path | str:
+    """Return the tracer that puts the plan's nodes on virtual time, or the reason why they run on real time.
+
+    Raises:
+        ConfigError: the option ``clock`` is unknown.
+        SetupError: it demands virtual time, which this machine does not allow.
+    """
+    clock = workloads.settings_of(plan.config).get("clock", "auto")
+    if clock not in CLOCKS:
+        raise ConfigError(f"clock is {clock!r}; give {', '.join(CLOCKS)}")
+    tracer = "the clock option is real" if clock == "real" else find_tracer()
+    if clock == "virtual" and isinstance(tracer, str):
+        raise SetupError(f"clock is 'virtual', but {tracer}; give auto or real to run on real time")
+    return tracer
 
 
 class _NoInvariants:
@@ -94,8 +111,13 @@ class MaelstromCluster(SimulatedCluster[Any]):
         self._guard = Guard()
         self.journal = Journal(loop, run_dir)
         network.wire, network.observer = self.journal, self.journal.lost
-        self.pace = Pace(loop, self._heard)
-        self.machines = {name: Machine(name) for name in self._nodes}
+        tracer = tracer_of(plan)
+        self.pace: Pace = (
+            RealTimePace(loop, self._heard, tracer)
+            if isinstance(tracer, str)
+            else VirtualTimePace(loop, self._heard, tracer, streams)
+        )
+        self.machines = {name: Machine(name, SimClock(loop)) for name in self._nodes}
         for name, machine in self.machines.items():
             network.attach(name, self._arrival(machine))
         self._services = services(streams)
@@ -123,7 +145,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
 
     async def open(self) -> None:
         """Start all nodes, introduce them to each other, and send what the workload begins with."""
-        self._lives(self.machines.values())
+        await self._start_nodes([*self.machines.values()])
         for node, body in self._workload.begin(self._nodes, self.settings):
             try:
                 answer = await self.ask("c0", node, body, BEGIN_S)
@@ -170,12 +192,12 @@ class MaelstromCluster(SimulatedCluster[Any]):
             self._scratch = tempfile.TemporaryDirectory(prefix="splitbrain-", ignore_cleanup_errors=True)
         return Path(self._scratch.name)
 
-    def _lives(self, machines: Any) -> None:
+    async def _start_nodes(self, machines: Sequence[Machine]) -> None:
         """Start processes, send each ``init``, and wait until all have answered."""
         waiting = []
         logs = self._logs()
         for machine in machines:
-            life = machine.life = NodeProcess(machine.name, self._command, logs / f"{machine.name}.log")
+            life = machine.life = self.pace.start(machine, self._command, logs / f"{machine.name}.log")
             self._guard.add(life.pid)
             number = self._introduced[machine.name] = self._number("c0")
             body = {
@@ -186,19 +208,20 @@ class MaelstromCluster(SimulatedCluster[Any]):
             }
             life.write(encode(Message("c0", machine.name, body)))
             waiting.append(machine)
-        until_s = time.monotonic() + INIT_S
+        started = {machine: machine.life for machine in machines}
         early: list[tuple[Machine, bytes]] = []
         while waiting:
-            waiting = [machine for machine in waiting if not self._is_ready(machine, early)]
-            if not waiting:
-                break
-            if self.pace.is_interrupted:
-                raise Interrupted("interrupted")
-            if time.monotonic() > until_s:
-                self._never_ready(waiting[0])
-            time.sleep(INIT_PAUSE_S)
-        for machine in machines:
-            self.pace.add(machine)
+            late = await self.pace.await_output(waiting)
+            waiting = [
+                machine
+                for machine in waiting
+                if machine.life is started[machine] and not self._is_ready(machine, early)
+            ]
+            if late in waiting:
+                self._never_ready(late)
+        for machine, process in started.items():
+            if machine.life is process:  # or a fault killed it meanwhile
+                self.pace.add(machine)
         for machine, line in early:
             self._heard(machine, line)
 
@@ -224,7 +247,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
             else:
                 early.append((machine, line))
         if has_ended and not is_ready:
-            raise SetupError(death(machine.name, life))
+            raise SetupError(life.exit_message())
         return is_ready
 
     def _never_ready(self, machine: Machine) -> None:
@@ -253,8 +276,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
         try:
             return decode(line, machine.name)
         except MistakeError as error:
-            assert machine.life is not None, "it wrote this"
-            raise CutShort(f"{machine.name} {error}; {machine.life.last_words()}") from None
+            raise CutShort(f"{machine.name} {error}; {machine.process.last_words()}") from None
 
     def _heard(self, machine: Machine, line: bytes) -> None:
         """A node wrote a line."""
@@ -349,13 +371,16 @@ class MaelstromCluster(SimulatedCluster[Any]):
 
     def facts(self) -> dict[str, Any]:
         """Counts of messages, and how well timers kept time."""
-        return {
+        facts = {
             "messages_sent": self.network.sent,
             "messages_lost": self.network.lost,
             "messages_duplicated": self.network.duplicated,
             "messages_per_op": round(self.network.sent / max(1, self.journal.requests), 2),
-            "timers_lost_s": round(self.pace.lost_ns / 1e9, 3),
+            **self.pace.facts(),
         }
+        if facts["timers_lost_s"] > DRIFT_SHARE_MAX * self.now_ns() / 1e9:
+            facts["messages_per_op"] = None
+        return facts
 
     async def leader(self) -> str | None:
         """Nobody knows."""
@@ -378,23 +403,19 @@ class MaelstromCluster(SimulatedCluster[Any]):
         """A new process, which is introduced as the first one was."""
         machine = self.machines[node]
         if machine.life is None:
-            self._lives([machine])
+            await self._start_nodes([machine])
 
     async def pause(self, node: str) -> None:
-        """SIGSTOP."""
+        """Stop the node, once it is idle."""
         machine = self.machines[node]
         if machine.life is not None and not machine.paused:
-            self.pace.settle()
-            machine.life.stop()
-            machine.paused, machine.timed = True, False
+            self.pace.pause(machine)
 
     async def resume(self, node: str) -> None:
-        """SIGCONT; what came meanwhile is read now."""
+        """Let it continue; it now reads what arrived meanwhile."""
         machine = self.machines[node]
         if machine.life is not None and machine.paused:
-            machine.paused = False
-            machine.life.go_on()
-            self.pace.go_on(machine)
+            self.pace.resume(machine)
 
     async def probe_process(self, node: str) -> ProcessState:
         """What we did to it."""
@@ -404,9 +425,12 @@ class MaelstromCluster(SimulatedCluster[Any]):
         return "paused" if machine.paused else "running"
 
     async def probe_clock(self, node: str) -> float:
-        """Clocks are those of this machine."""
-        del node
-        return 0.0
+        """Return how far the node's wall clock is ahead, in milliseconds."""
+        return (self.machines[node].clock.wall_us() - self.loop.now_us) / 1000
+
+    async def set_clock(self, node: str, rule: ClockRule) -> None:
+        """Replace the rule of the node's clocks; only nodes on virtual time follow it."""
+        self.machines[node].clock.set_rule(rule)
 
     async def probe_troubles(self, node: str) -> dict[str, int]:
         """None that we made."""

@@ -18,12 +18,14 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from splitbrain.harness.clusters.maelstrom.idle import State, Watch
-from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.errors import ConfigError, CutShort
 
 PART_BYTES = 1 << 16
 LINE_BYTES_MAX = 1 << 26
 UNWRITTEN_BYTES_MAX = 1 << 28
-LOG_BYTES_MAX = 1 << 26  # of standard error; what is older is dropped
+LOG_BYTES_MAX = 1 << 26  # of standard error; a longer log is cut down to its last `LOG_BYTES_KEPT`
+LOG_BYTES_KEPT = 1 << 20
+LOG_CUT = b"splitbrain: this log exceeded 64 MiB, and its earlier lines were dropped\n"
 QUIET_S = 0.005  # where one cannot look into a process, it is idle after so long without a word
 ENDED_LOOKS = 32  # a process that has ended looks busy: it is asked for every so many looks
 WORDS_LINES = 12
@@ -32,25 +34,34 @@ KILL_S = 5.0
 
 
 class NodeProcess:
-    """See the module.
+    """A node's process. It runs under `wrapper`, if that is given, which inherits the descriptor `wrapper_fd`.
 
     Attributes:
+        input_bytes: how much has been written to its standard input.
         pid: of the process, and of its group.
         stdout: the descriptor to wait at.
         log: the file with its standard error.
         last: the last line that it wrote to standard output.
     """
 
-    def __init__(self, name: str, command: Sequence[str], log: Path) -> None:
+    def __init__(
+        self,
+        name: str,
+        command: Sequence[str],
+        log: Path,
+        wrapper: Sequence[str] = (),
+        wrapper_fd: int | None = None,
+    ) -> None:
         self.name = name
+        self.input_bytes = 0
         self.log = log
         self.last = b""
-        self._unread = b""
-        self._unwritten = b""
+        self._unread = bytearray()
+        self._unwritten = bytearray()
         self._watch: Watch | None = None
         self._looks = 0
         self._heard_s = time.monotonic()
-        self._process = _started(name, command, log)
+        self._process = _started(name, command, log, wrapper, wrapper_fd)
         self.pid = self._process.pid
         assert self._process.stdin is not None, "asked for"
         assert self._process.stdout is not None, "asked for"
@@ -62,56 +73,47 @@ class NodeProcess:
     def write(self, line: bytes) -> None:
         """Put a line on its standard input; one that no longer reads is found out by `ended`."""
         self._heard_s = time.monotonic()
-        if self._unwritten:
-            self._unwritten += line
-            self.flush()
-            return
-        try:
-            sent = os.write(self.stdin, line)
-        except BlockingIOError:
-            sent = 0
-        except BrokenPipeError:
-            return
-        self._unwritten = line[sent:]
+        self._unwritten += line
+        if not self.flush() and len(self._unwritten) > UNWRITTEN_BYTES_MAX:
+            raise CutShort(f"{self.name} does not read its standard input; read it line by line")
 
     def flush(self) -> bool:
         """Write what did not fit before; whether nothing is left."""
         while self._unwritten:
             try:
-                self._unwritten = self._unwritten[os.write(self.stdin, self._unwritten[:PART_BYTES]) :]
+                sent = os.write(self.stdin, self._unwritten[:PART_BYTES])
             except BlockingIOError:
                 return False
             except BrokenPipeError:
-                self._unwritten = b""
+                sent = len(self._unwritten)
+            self.input_bytes += sent
+            del self._unwritten[:sent]
         return True
 
-    @property
-    def is_swamped(self) -> bool:
-        """Whether it is sent far more than it reads."""
-        return len(self._unwritten) > UNWRITTEN_BYTES_MAX
+    def read_output(self) -> int:
+        """Empty the pipe of its standard output into a buffer for `lines`; return how many bytes that were."""
+        before = len(self._unread)
+        with contextlib.suppress(BlockingIOError):
+            while len(self._unread) <= LINE_BYTES_MAX:
+                part = os.read(self.stdout, PART_BYTES)
+                self._unread += part
+                if len(part) < PART_BYTES:
+                    break
+        if len(self._unread) > before:
+            self._heard_s = time.monotonic()
+        return len(self._unread) - before
 
     def lines(self) -> list[bytes]:
-        """What it has written since the last call, in whole lines."""
-        parts = [self._unread]
-        while True:
-            try:
-                part = os.read(self.stdout, PART_BYTES)
-            except BlockingIOError:
-                break
-            if not part:
-                break
-            parts.append(part)
-            if len(part) < PART_BYTES:
-                break
-        if len(parts) == 1:
-            return []
-        self._heard_s = time.monotonic()
-        *lines, self._unread = b"".join(parts).split(b"\n")
-        if len(self._unread) > LINE_BYTES_MAX:
-            lines, self._unread = [*lines, self._unread], b""
+        """Return the whole lines that it has written since the last call; an overlong one is returned cut off."""
+        self.read_output()
+        end = self._unread.rfind(b"\n") + 1
+        if not end and len(self._unread) > LINE_BYTES_MAX:
+            end = len(self._unread)
+        lines = [line for line in bytes(self._unread[:end]).split(b"\n") if line.strip()]
+        del self._unread[:end]
         if lines:
             self.last = lines[-1]
-        return [line for line in lines if line.strip()]
+        return lines
 
     def state(self) -> State:
         """What it does now; see `harness.clusters.maelstrom.idle`."""
@@ -135,6 +137,11 @@ class NodeProcess:
         """Its exit code, negative for a signal; None while it runs."""
         return self._process.poll()
 
+    def await_exit(self) -> None:
+        """Wait for a process that is ending, for at most `KILL_S`."""
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self._process.wait(KILL_S)
+
     def stop(self) -> None:
         """SIGSTOP to the whole family."""
         self._signal(signal.SIGSTOP)
@@ -153,8 +160,8 @@ class NodeProcess:
             self._watch.close()
             self._watch = None
         self._signal(signal.SIGKILL)
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            self._process.wait(KILL_S)
+        self.await_exit()
+        self.bound_log()
         for pipe in (self._process.stdin, self._process.stdout):
             if pipe is not None:
                 with contextlib.suppress(OSError):
@@ -163,8 +170,23 @@ class NodeProcess:
     def bound_log(self) -> None:
         """Keep its standard error from filling the disk."""
         with contextlib.suppress(OSError):
-            if self.log.stat().st_size > LOG_BYTES_MAX:
-                os.truncate(self.log, 0)
+            if self.log.stat().st_size <= LOG_BYTES_MAX:
+                return
+            with self.log.open("r+b", buffering=0) as file:
+                file.seek(-LOG_BYTES_KEPT, os.SEEK_END)
+                kept = file.read(LOG_BYTES_KEPT)
+                file.truncate(len(LOG_CUT) + len(kept))  # the node appends behind this
+                file.seek(0)
+                file.write(LOG_CUT + kept)
+
+    def exit_message(self) -> str:
+        """Describe the end of a process that was not killed by a fault."""
+        self.await_exit()
+        code = self.ended()
+        how = f"with exit code {code}" if code is not None and code >= 0 else f"by signal {-(code or 0)}"
+        return (
+            f"{self.name} exited {how}; a node runs until its standard input is closed; {self.last_words()}"
+        )
 
     def last_words(self) -> str:
         """What it said last on standard error, as the end of a sentence."""
@@ -179,13 +201,16 @@ class NodeProcess:
         return "its last output on standard error:\n" + "\n".join(f"    {line}" for line in lines)
 
 
-def _started(name: str, command: Sequence[str], log: Path) -> subprocess.Popen[bytes]:
+def _started(
+    name: str, command: Sequence[str], log: Path, wrapper: Sequence[str], wrapper_fd: int | None
+) -> subprocess.Popen[bytes]:
     if _first_line(Path(command[0])).endswith(b"\r"):  # which some interpreters take for part of an option
         raise ConfigError(why_not_started(name, command, OSError(errno.ENOENT, "")))
     try:
         with log.open("ab") as errors:
             return subprocess.Popen(  # noqa: S603 - the user's own program
-                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, bufsize=0,
+                [*wrapper, *command], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, bufsize=0,
+                pass_fds=() if wrapper_fd is None else (wrapper_fd,),
                 start_new_session=True, env={**os.environ, "PYTHONUNBUFFERED": "1"},
             )  # fmt: skip
     except OSError as error:

@@ -734,7 +734,9 @@ class RealCluster(ABC):
             RefusedError: a program of the node reads another clock than a probe would.
         """
         if isinstance(self._service, ExternalService):
-            program = await asyncio.to_thread(lambda: linked.deaf(self._programs(node), "libsbclock"))
+            program = await asyncio.to_thread(
+                lambda: linked.deaf(linked.untraced(self._programs(node)), "libsbclock")
+            )
             if program:
                 raise RefusedError(
                     f"{program} of {node} reads the time directly from the kernel, which bypasses the "
@@ -748,7 +750,7 @@ class RealCluster(ABC):
         deadline_s = time.monotonic() + FELT_TIMEOUT_S
         while not clock.is_felt(await self._clock_file(node)):
             if time.monotonic() > deadline_s:
-                raise RefusedError(f"no program of {node} has read the time through libc since then")
+                raise RefusedError(f"no program of {node} has read the shifted clock since then")
             await asyncio.sleep(FELT_PAUSE_S)
 
     async def _clock_file(self, node: str) -> Path:

@@ -50,7 +50,7 @@ def digest() -> str:
     for package in PACKAGES:
         root = _where(package)
         for path in sorted(root.rglob("*")):
-            if path.suffix in (".py", ".c"):
+            if path.suffix in (".py", ".c", ".h"):
                 sum_.update(f"{package}/{path.relative_to(root)}\0".encode() + path.read_bytes())
     return sum_.hexdigest()
 
@@ -78,7 +78,7 @@ def fill(directory: Path, python: str, machine: str, kinds: Iterable[str]) -> li
     ours.mkdir(parents=True)
     shutil.copy(Path(splitbrain.__file__), ours)
     for package in PACKAGES:
-        ignored = shutil.ignore_patterns("__pycache__", "*.so", "*.c")
+        ignored = shutil.ignore_patterns("__pycache__", "*.so", "*.[ch]")
         shutil.copytree(_where(package), ours / package, ignore=ignored)
     is_alike = sys.platform == "linux" and architecture(platform.machine()) == architecture(machine)
     if not (

@@ -6,13 +6,14 @@ statically, be written in Go, or have been started by a script that says nothing
 
 from __future__ import annotations
 
+import contextlib
 import functools
 from collections.abc import Sequence
 from pathlib import Path
 
-GO_MARK = b"\xff Go buildinf:"
+from splitbrain.nemesis.linux.programs import bypasses_libc
+
 RUNNER = b"splitbrain.nemesis.linux.programs"  # starts the others, where there are several
-LOOK_BYTES = 1 << 20
 
 
 def deaf(pids: Sequence[int], library: str) -> str:
@@ -35,6 +36,16 @@ def deaf(pids: Sequence[int], library: str) -> str:
     return ""
 
 
+def untraced(pids: Sequence[int]) -> list[int]:
+    """Leave out the processes whose clock a tracer shifts, and those that have ended."""
+    found = []
+    for pid in pids:
+        with contextlib.suppress(OSError):
+            if b"\nTracerPid:\t0\n" in Path(f"/proc/{pid}/status").read_bytes():
+                found.append(pid)
+    return found
+
+
 def asks_kernel(program: Path) -> bool:
     """Whether a program goes past the C library: one of Go, or one that is linked statically.
 
@@ -51,16 +62,4 @@ def asks_kernel(program: Path) -> bool:
 @functools.lru_cache(64)
 def _scan(program: Path, _identity: tuple[int, int, int]) -> bool:
     """Read a program once for each version of the file: a server can have hundreds of megabytes."""
-    try:
-        with program.open("rb") as file:
-            head = file.read(LOOK_BYTES)
-            if not head.startswith(b"\x7fELF"):
-                return False
-            rest = file.read()
-    except OSError:
-        return False
-    return (
-        (b"ld-linux" not in head[:4096] and b"ld-musl" not in head[:4096])
-        or GO_MARK in head
-        or GO_MARK in rest
-    )
+    return bypasses_libc(program)

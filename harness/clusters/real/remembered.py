@@ -31,7 +31,7 @@ KEPT_MAX = 50
 
 def recall(what: str, attempt: Callable[[], T], kind: type[T]) -> T:
     """The answer that is remembered for this, or else that of an attempt."""
-    file = _directory() / f"abilities-{_name(what)}.json"
+    file = cache_directory() / f"abilities-{_name(what)}.json"
     with contextlib.suppress(OSError, msgspec.DecodeError):
         if time.time() - file.stat().st_mtime < AGE_S_MAX:
             return msgspec.json.decode(file.read_bytes(), type=kind)
@@ -46,7 +46,8 @@ def recall(what: str, attempt: Callable[[], T], kind: type[T]) -> T:
     return found
 
 
-def _directory() -> Path:
+def cache_directory() -> Path:
+    """Return splitbrain's directory in the user's cache."""
     return Path(os.environ.get("XDG_CACHE_HOME") or Path("~/.cache").expanduser()) / "splitbrain"
 
 

@@ -1,6 +1,5 @@
 """Maelstrom's nodes on the simulated network: the core, with small nodes that are written for each test."""
 
-import argparse
 import os
 import re
 import signal
@@ -13,12 +12,10 @@ import msgspec
 import pytest
 
 import splitbrain
-from splitbrain.checkers import read_history
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.maelstrom.idle import State, Watch
 from splitbrain.harness.clusters.maelstrom.network import MessageNetwork
 from splitbrain.harness.clusters.maelstrom.services import LinKv, LinTso, LwwKv, SeqKv, served
-from splitbrain.harness.commands import maelstrom
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.shrink.attempt import Violation
@@ -27,67 +24,9 @@ from splitbrain.harness.sim.kernel.network import NetworkParams
 from splitbrain.harness.timeline.cluster import ClusterTimeline
 from splitbrain.harness.timeline.observer import recorded_events
 from splitbrain.harness.workloads.maelstrom.messages import Message, MistakeError, RpcError, decode
+from tests.unit.harness.maelstrom.programs import ECHO, GOSSIP, HEAD, READY, config_of, lines_of, results, run
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="looks into processes")
-
-HEAD = (
-    f"#!{sys.executable} -S\n"
-    """
-import json, os, sys, time
-me, nodes, state, neighbours = None, [], {}, []
-def send(dest, **body):  # in one call: print writes the line feed by itself, and another thread comes between
-    sys.stdout.write(json.dumps({"src": me, "dest": dest, "body": body}) + "\\n"); sys.stdout.flush()
-for line in sys.stdin:
-    m = json.loads(line); b = m["body"]; t = b["type"]
-    def reply(**body):
-        send(m["src"], in_reply_to=b["msg_id"], **body)
-    if t == "init":
-        me, nodes = b["node_id"], b["node_ids"]
-"""
-)
-READY = '        reply(type="init_ok")\n'
-ECHO = '    elif t == "echo": reply(type="echo_ok", echo=b["echo"])\n'
-GOSSIP = """
-    elif t == "topology": neighbours = b["topology"][me]; reply(type="topology_ok")
-    elif t == "read": reply(type="read_ok", messages=list(state))
-    else:
-        if b["message"] not in state:
-            state[b["message"]] = True
-            for one in neighbours: send(one, type="gossip", message=b["message"])
-        if t == "broadcast": reply(type="broadcast_ok")
-"""
-
-
-@pytest.fixture
-def node(tmp_path):
-    def make(*parts, mode=0o755, name="node.py"):
-        path = tmp_path / name
-        path.write_text("".join(parts))
-        path.chmod(mode)
-        return path
-
-    return make
-
-
-def config_of(*words):
-    parser = argparse.ArgumentParser()
-    maelstrom.add_arguments(parser)
-    args, _ = parser.parse_known_args([*map(str, words)])
-    return maelstrom.config_of(args)
-
-
-def run(program, tmp_path, *flags, workload="echo", nodes=2, seconds=2, rate=20):
-    words = ("-w", workload, "--bin", program, "--node-count", nodes, "--time-limit", seconds, "--rate", rate)
-    config = config_of(*words, "--seed", 1, *flags)
-    return splitbrain.run(msgspec.structs.replace(config, recovery_s=1.0), store_in=tmp_path / "store")
-
-
-def results(found):
-    return msgspec.json.decode((found.directory / "results.json").read_bytes())
-
-
-def lines_of(found):
-    return read_history(found.directory / "history.jsonl").lines
 
 
 # -- the command line -------------------------------------------------------------------------------------------
@@ -121,7 +60,7 @@ def test_a_wrong_flag_is_told(flags, said):
 
 def test_a_seed_repeats_itself_and_nothing_is_left(node, tmp_path):
     """Every node writes its process to a file, and none of them is there afterwards."""
-    note = f'        open("{tmp_path}/pids", "a").write(f"{{os.getpid()}} ")\n'
+    note = f'        open("{tmp_path}/pids", "a").write(f"{{os.readlink(\'/proc/self\')}} ")\n'
     program = node(HEAD, note, READY, GOSSIP)
     flags = ("--loss", 0.1, "--duplicate", 0.1, "--latency", 10, "--latency-dist", "uniform")
     first, again = (run(program, tmp_path, *flags, workload="broadcast", nodes=5) for _ in range(2))
@@ -134,9 +73,10 @@ def test_a_seed_repeats_itself_and_nothing_is_left(node, tmp_path):
     assert not [pid for pid in pids if Path(f"/proc/{pid}").exists()]
 
 
-def test_who_was_just_asked_is_not_idle(node, tmp_path):
+@pytest.mark.parametrize("clock", ["auto", "real"])
+def test_who_was_just_asked_is_not_idle(node, tmp_path, clock):
     """Another processor takes a moment until it runs a node that was woken: time must not go on meanwhile."""
-    found = run(node(HEAD, READY, ECHO), tmp_path, rate=500)
+    found = run(node(HEAD, READY, ECHO), tmp_path, "--clock", clock, rate=500)
     result = results(found)
     assert result["ok"] == result["ops"] > 500
 
@@ -158,9 +98,21 @@ def test_a_nemesis_that_never_came_is_no_pass(node, tmp_path):
     assert "fault partition had no effect" in (found.directory / "results.json").read_text()
 
 
-def test_killed_and_paused_nodes_come_back(node, tmp_path):
+@pytest.mark.parametrize("clock", ["auto", "real"])
+def test_killed_and_paused_nodes_come_back(node, tmp_path, clock):
     program = node(HEAD, READY, ECHO)
-    found = run(program, tmp_path, "--nemesis", "kill,pause", "--nemesis-interval", 0.3, nodes=3, rate=60)
+    found = run(
+        program,
+        tmp_path,
+        "--nemesis",
+        "kill,pause",
+        "--nemesis-interval",
+        0.3,
+        "--clock",
+        clock,
+        nodes=3,
+        rate=60,
+    )
     assert found.valid == "valid", found
     errors = {op.error for op in lines_of(found) if op.type == "fail"}
     assert errors <= {"node-is-down", "timeout"}
@@ -169,7 +121,7 @@ def test_killed_and_paused_nodes_come_back(node, tmp_path):
 
 
 def test_a_timer_ticks_at_the_pace_of_the_run(node, tmp_path):
-    """A gossip each 50 ms of its own clock, for 3 s of the run: about 60 from each of two nodes."""
+    """A gossip each 50 ms of its own clock, for 2 s of the run: about 40 from each of two nodes."""
     beat = """
         import threading
         def beat():
@@ -179,7 +131,7 @@ def test_a_timer_ticks_at_the_pace_of_the_run(node, tmp_path):
                     if one != me: send(one, type="beat")
         threading.Thread(target=beat, daemon=True).start()
 """
-    found = run(node(HEAD, READY, beat, ECHO), tmp_path, seconds=3)
+    found = run(node(HEAD, READY, beat, ECHO), tmp_path, "--clock", "real", seconds=2)
     assert found.valid == "valid", found
     facts = results(found)["facts"]
     # On a busy machine the clocks of nodes go on while they wait for a processor; that time is counted.
@@ -401,9 +353,10 @@ def test_who_waits_is_idle_and_who_has_a_timer_is_not_skipped():
     assert state(say + "\nwhile True: pass") is State.BUSY
 
 
-def test_nodes_die_with_a_harness_that_is_killed(node, tmp_path):
-    note = f'        open("{tmp_path}/pids", "a").write(f"{{os.getpid()}} ")\n        time.sleep(60)\n'
-    program = node(HEAD, note)
+@pytest.mark.parametrize("clock", ["auto", "real"])
+def test_nodes_die_with_a_harness_that_is_killed(node, tmp_path, clock):
+    note = f'        open("{tmp_path}/pids", "a").write(f"{{os.readlink(\'/proc/self\')}} ")\n'
+    program = node(HEAD, note, "        while True: pass\n")
     command = [
         sys.executable,
         "-m",
@@ -415,7 +368,7 @@ def test_nodes_die_with_a_harness_that_is_killed(node, tmp_path):
         str(program),
     ]
     with subprocess.Popen(
-        [*command, "--node-count", "1"], cwd=tmp_path, stdout=subprocess.DEVNULL
+        [*command, "--node-count", "1", "--clock", clock], cwd=tmp_path, stdout=subprocess.DEVNULL
     ) as harness:
         pids = tmp_path / "pids"
         while not (pids.exists() and pids.read_text().endswith(" ")):

@@ -1,0 +1,177 @@
+"""Runs nodes whose clocks and timers are those of this machine.
+
+Nodes that are sent messages at the same moment compute at the same time, and `idle` finds out when they are done. Two
+messages for one node go one after the other, so that their replies have one order even if the node handles each in a
+thread of its own.
+
+While some node waits with a timeout, simulated time keeps step with real time. Simulated time stands still while a
+node computes, so it falls behind. It catches up with as much as `CREDIT_NS`; the rest is drift, by which the nodes'
+timers have run too fast.
+"""
+
+from __future__ import annotations
+
+import select
+import time
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+from typing import Any
+
+from splitbrain.harness.clusters.maelstrom.idle import State
+from splitbrain.harness.clusters.maelstrom.node import NodeProcess
+from splitbrain.harness.clusters.maelstrom.pace import INIT_S, Machine, Pace
+from splitbrain.harness.errors import Interrupted, NodeCrash
+from splitbrain.harness.sim.kernel.loop import SimLoop
+
+CREDIT_NS = 1_000_000_000
+SPINS = 8  # polls without a pause: most nodes reply within that, if they get a CPU
+NAPS, NAP_S = 20, 40e-6  # and then these: a node that writes nothing does not wake us
+POLL_MS = 1
+
+
+class RealTimePace(Pace):
+    """The `Pace` for unmodified processes; `reason` says why they are not on virtual time."""
+
+    def __init__(self, loop: SimLoop, heard: Callable[[Machine, bytes], None], reason: str) -> None:
+        super().__init__(loop, heard)
+        self._reason = reason
+        self._poll = select.poll()
+        self._by_stdout: dict[int, Machine] = {}
+        self._timed: dict[str, Machine] = {}  # wait with a timeout
+        self._started_s: dict[str, float] = {}
+        self._anchor_ns: int | None = None  # the real time that corresponds to the simulated time 0
+        self._drift_ns = 0
+
+    def start(self, machine: Machine, command: Sequence[str], log: Path) -> NodeProcess:
+        """Start the program as it is."""
+        self._started_s[machine.name] = time.monotonic()
+        return NodeProcess(machine.name, command, log)
+
+    async def await_output(self, starting: Sequence[Machine]) -> Machine | None:
+        """Wait in real time, while simulated time stands still."""
+        if self.is_interrupted:
+            raise Interrupted("interrupted")
+        _doze(starting)
+        return next((one for one in starting if time.monotonic() - self._started_s[one.name] > INIT_S), None)
+
+    def facts(self) -> dict[str, Any]:
+        """Return the reason for real time, and by how much the nodes' timers ran ahead of the simulator."""
+        return {
+            "clock": "real",
+            "clock_reason": self._reason,
+            "timers_lost_s": round(self._drift_ns / 1e9, 3),
+        }
+
+    def add(self, machine: Machine) -> None:
+        """Also watch its output, which a timer may cause at any time."""
+        super().add(machine)
+        self._watch(machine)
+
+    def remove(self, machine: Machine) -> None:
+        """Also stop watching its output."""
+        super().remove(machine)
+        self._unwatch(machine)
+
+    def pause(self, machine: Machine) -> None:
+        """Send SIGSTOP."""
+        super().pause(machine)
+        self._unwatch(machine)
+        machine.process.stop()
+
+    def resume(self, machine: Machine) -> None:
+        """Send SIGCONT."""
+        machine.process.go_on()
+        self._watch(machine)
+        super().resume(machine)
+
+    def _watch(self, machine: Machine) -> None:
+        self._poll.register(machine.process.stdout, select.POLLIN)
+        self._by_stdout[machine.process.stdout] = machine
+
+    def _unwatch(self, machine: Machine) -> None:
+        if self._by_stdout.pop(machine.process.stdout, None) is not None:
+            self._poll.unregister(machine.process.stdout)
+        self._set_timed(machine, is_timed=False)
+
+    def _set_timed(self, machine: Machine, *, is_timed: bool) -> None:
+        if is_timed:
+            self._timed[machine.name] = machine
+        elif self._timed.pop(machine.name, None) is not None and not self._timed:
+            self._count_drift(credit_ns=0)  # no timer is left for which time would catch up
+            self._anchor_ns = None
+
+    def _count_drift(self, credit_ns: int) -> None:
+        if self._anchor_ns is not None:
+            drift_ns = max(0, time.monotonic_ns() - self._anchor_ns - self._loop.now_us * 1000 - credit_ns)
+            self._drift_ns += drift_ns
+            self._anchor_ns += drift_ns
+
+    def _run_until_idle(self, machines: Sequence[Machine]) -> dict[str, list[bytes]]:
+        for machine in machines:
+            count = len(machine.inbox) if machine.process.has_one_thread else min(1, len(machine.inbox))
+            if count:
+                machine.process.write(b"".join(machine.inbox.popleft() for _ in range(count)))
+        output: dict[str, list[bytes]] = {machine.name: [] for machine in machines}
+        waiting, polls, since_s = list(machines), 0, time.monotonic()
+        while waiting := [machine for machine in waiting if not self._is_idle(machine, output[machine.name])]:
+            polls += 1
+            if polls < SPINS:
+                continue
+            self._check_wait(waiting, since_s)
+            if polls < SPINS + NAPS:
+                time.sleep(NAP_S)
+                continue
+            _doze(waiting)
+            for machine in waiting:  # so that the same output does not wake us again
+                output[machine.name] += machine.process.lines()
+        return output
+
+    def _is_idle(self, machine: Machine, output: list[bytes]) -> bool:
+        process = machine.process
+        is_sent = process.flush()
+        state = process.state()
+        if state is State.BUSY:
+            return False
+        before = len(output)
+        output += process.lines()
+        if state is State.GONE:
+            raise NodeCrash(process.exit_message())
+        if not is_sent and not process.flush():
+            if len(output) > before or state is not State.TIMED:
+                return False
+        elif sum(map(len, output[before:])) > select.PIPE_BUF:
+            return False  # it may have waited for room in its pipe
+        self._set_timed(machine, is_timed=state is State.TIMED)
+        return True
+
+    def _advance(self, at_us: int) -> bool:
+        if not self._timed:
+            return True
+        now_us = self._loop.now_us
+        self._count_drift(CREDIT_NS)
+        if self._anchor_ns is None:
+            self._anchor_ns = time.monotonic_ns() - now_us * 1000
+        anchor_ns = self._anchor_ns
+        while True:
+            left_ns = anchor_ns + at_us * 1000 - time.monotonic_ns()
+            ready = self._poll.poll(min(POLL_MS, left_ns / 1e6) if left_ns > 0 else 0)
+            self._loop.now_us = max(now_us, min(at_us, (time.monotonic_ns() - anchor_ns) // 1000))
+            for stdout, _ in ready:
+                self._wake(self._by_stdout[stdout])
+            if ready or left_ns <= 0:
+                return not ready
+            if self.is_interrupted:
+                raise Interrupted("interrupted")
+            machine = next(iter(self._timed.values()))
+            machine.process.bound_log()
+            if machine.process.state() is State.WAITS:  # its timer has ended, and it may just have written
+                self._wake(machine)
+                return False
+
+
+def _doze(machines: Iterable[Machine]) -> None:
+    """Wait until one of these nodes writes, for a millisecond at most."""
+    ready = select.poll()
+    for machine in machines:
+        ready.register(machine.process.stdout, select.POLLIN)
+    ready.poll(POLL_MS)

@@ -1,0 +1,36 @@
+"""Control of the clocks of any program, through seccomp and ptrace, without privileges, on Linux on x86-64.
+
+tracee.c       what both uses share: attaching, hiding the vDSO, and answering a reading of the clock
+virtual_time.h a program that runs another one in steps, on the simulator's clock
+clock_skew.c   the part of the clock shim that reaches Go and static programs on a real cluster
+"""
+
+from __future__ import annotations
+
+import hashlib
+import platform
+import sys
+from pathlib import Path
+
+from splitbrain.nemesis.linux.shim import CAN_TRACE, ShimError, compile_c
+
+DIRECTORY = Path(__file__).parent
+SOURCES = ("scheduler.c", "syscalls.c", "timers.c", "tracee.c")
+HEADERS = ("tracee.h", "virtual_time.h")
+
+
+def build_virtual_time(directory: Path) -> Path:
+    """Compile the program of `virtual_time.h` into a directory, unless this version is there; return its path.
+
+    Raises:
+        ShimError: this machine is not supported, or has no working C compiler.
+    """
+    if not CAN_TRACE:
+        raise ShimError(
+            f"virtual time needs Linux on x86-64, and this is {sys.platform} on {platform.machine()}"
+        )
+    content = b"".join((DIRECTORY / name).read_bytes() for name in (*SOURCES, *HEADERS))
+    program = directory / f"virtual-time-{hashlib.sha256(content).hexdigest()[:12]}"
+    if not program.exists():
+        compile_c("virtual time", [DIRECTORY / name for name in SOURCES], program)
+    return program
