@@ -133,7 +133,9 @@ def choose(history: History) -> Choice:
         HistoryError: nothing fits the operations.
     """
     if history.model is not None:
-        return Choice(history.model, f"model {history.model}: the history's header names it")
+        return Choice(
+            history.model, f"model {history.model}, which is named in the header of the history file"
+        )
     test = stored_test(history.source)
     shape = _Shape(history)
     choice = shape.choice()

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from splitbrain.checkers.drawing import Figure
 from splitbrain.checkers.text import one_line
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.words import counted, legend
 
 if TYPE_CHECKING:
     import networkx as nx
@@ -212,7 +212,7 @@ class Verdict:
         return f"{doubt}{subject} with {means}: {counted(self.operations, 'operation')}{keys}{by}"
 
     def _lines(self) -> list[str]:
-        out = [f"{self.valid}: {self._headline()}"]
+        out = [f"{self.valid}: {self._headline()}{legend(' '.join(self.anomalies))}"]
         if self.parts:
             return [*out, *(f"  {line}" for part in self.parts for line in part.lines())]
         if self.cause:

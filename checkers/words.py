@@ -4,6 +4,13 @@ from __future__ import annotations
 
 #: Between a broken invariant and what the nodes did before, which differs from run to run.
 BEFORE = "; before it: "
+_ABBREVIATIONS = {
+    "OTV": "OTV: observed transaction vanishes",
+    "write-co-": "co: causal order",
+    "cyclic-co": "co: causal order",
+    "cyclic-cf": "cf: the order of conflicting writes",
+    "#": "# stands for any number",
+}
 
 
 def counted(count: int, noun: str, plural: str | None = None) -> str:
@@ -13,3 +20,13 @@ def counted(count: int, noun: str, plural: str | None = None) -> str:
     ('1 operation', '0 operations', '2 histories')
     """
     return f"{count} {noun if count == 1 else plural or f'{noun}s'}"
+
+
+def legend(text: str) -> str:
+    """Explain the abbreviations in a text that Jepsen's users do not know, as a suffix for it.
+
+    >>> legend("OTV-realtime"), legend("G1c")
+    (' [OTV: observed transaction vanishes]', '')
+    """
+    meanings = [meaning for abbreviation, meaning in _ABBREVIATIONS.items() if abbreviation in text]
+    return f" [{'; '.join(meanings)}]" if meanings else ""

@@ -235,7 +235,7 @@ class Lists:
         place, order = self.longest(edge.why)
         span = self.everyone[place].call.span
         if later not in order:
-            return f": the read {span} saw the first element, but not yet {show_value(later)}"
+            return f": the read {span} already had the earlier element, but not yet {show_value(later)}"
         return "" if place in (edge.first, edge.second) else f": the read {span} shows this order"
 
     def _neighbours(self, edge: Edge, wrote: Mapping[Any, Any], writes: Mapping[Any, Any]) -> tuple[Any, Any]:

@@ -63,7 +63,7 @@ def check_counter(history: History) -> Verdict:
                     "out-of-bounds",
                     call.complete.index,
                     f"the read {call.span} of process {call.process}{of} returned {some([value])}, but "
-                    f"the value must have been between {low} and {high}",
+                    f"the value must have been {low if low == high else f'between {low} and {high}'}",
                 )
     cause = "" if groups else "nothing was counted: there is nothing to check"
     notes = () if reads or not groups else ("no read succeeded",)

@@ -21,6 +21,7 @@ HARMLESS = {
     "stable": "stable (added and never lost)",
     "never-read": "never-read (no read shows whether it was added)",
     "failed": "failed (the add was rejected)",
+    "unseen": "unseen (sent, but not yet polled when the history ends)",
 }
 
 
@@ -74,7 +75,7 @@ class Findings:
     ) -> Verdict:
         """Invalid for what is wrong; unknown where there is a cause for that; valid otherwise."""
         lines = [
-            f"{name} ({self.counts[name]}): {sentence}"
+            f"{name} ({self.counts[name]}{' in total' * (len(found) > 1)}): {sentence}"
             for name, found in self.wrong.items()
             for _, sentence in sorted(found)[:EXAMPLES_MAX]
         ]

@@ -137,17 +137,22 @@ class _Sessions:
         for value, n in place.items():
             own, before = self._before.get((key, value), (None, _List()))
             if own is not None and place.get(own, n) >= n:
-                self._note("monotonic-writes", call, f"has {some([value])} without {some([own])} before it")
+                self._note_missing("monotonic-writes", call, value, [own], "appended")
             if seen.fits and before.fits and len(before.values) <= n:
                 continue  # both begin as the longest list does, so what it had read is what this one begins with
             missing = [one for one in before.values if place.get(one, n) >= n]
             if missing:
-                self._note(
-                    "writes-follow-reads", call, f"has {some([value])} without {some(missing)} before it"
-                )
+                self._note_missing("writes-follow-reads", call, value, missing, "read")
+
+    def _note_missing(self, name: str, call: Call, value: Any, missing: Sequence[Any], verb: str) -> None:
+        later, earlier = some([value]), some(missing)
+        cause = f"the process that appended {later} had {verb} {earlier} first"
+        self._note(name, call, f"has {later} without {earlier} before it, although {cause}")
 
     def _note(self, name: str, call: Call, what: str) -> None:
-        sentence = f"the read {call.span} of process {call.process} of {some([hashable(call.key)])} {what}"
+        sentence = (
+            f"the read {call.span} of key {some([hashable(call.key)])} by process {call.process} {what}"
+        )
         self.found.append((name, call.complete.index, sentence))
 
 

@@ -14,7 +14,7 @@ from rich.markup import escape
 
 from splitbrain.checkers.check import setting
 from splitbrain.checkers.text import one_line, shell_command
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.words import counted, legend
 from splitbrain.harness import clusters
 from splitbrain.harness import config as configs
 from splitbrain.harness.command_line import command_of
@@ -351,7 +351,7 @@ def print_summary(execution: Execution, console: Console, again: str = "") -> No
     )
     if verdict == "invalid":
         console.print(
-            f"failure signature: {one_line(result['signature'])}",
+            f"failure signature: {one_line(result['signature'])}{legend(result['signature'])}",
             highlight=False,
             markup=False,
             soft_wrap=True,

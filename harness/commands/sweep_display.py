@@ -13,7 +13,7 @@ from rich.table import Table
 from rich.text import Text
 
 from splitbrain.checkers.text import one_line
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.words import counted, legend
 from splitbrain.harness.campaign.tally import Group, Tally
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import JSON_VALID
@@ -77,7 +77,9 @@ class SweepDisplay:
             first = group.first
             seeds = " ".join(map(str, group.seeds[:SEEDS_SHOWN])) + " ..." * (group.count > SEEDS_SHOWN)
             finding = describe(first.signature) if first.valid == "invalid" else first.signature
-            lines.append(f"{first.valid} in {counted(group.count, 'seed')} ({seeds}): {one_line(finding)}")
+            label = "seed" if group.count == 1 else "seeds"
+            finding = one_line(finding) + legend(finding)
+            lines.append(f"{first.valid} in {counted(group.count, 'run')}: {finding}; {label} {seeds}")
             if first.valid == "unknown":
                 lines.append(f"    {one_line(first.reason)}")
             if first.command:

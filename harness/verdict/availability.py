@@ -14,6 +14,7 @@ Rules of this module
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from itertools import pairwise
@@ -23,6 +24,7 @@ import msgspec
 from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.verdict.effect import NEVER_NS, Span
 
+_JITTER = re.compile(r"([\d.]+)\+([\d.]+) ms")  # in the description of a latency fault
 # Chosen so that runs of the simulator pass with all workloads and mixes of faults.
 SHARE_OUT_MAX = 0.7  # of the time under load, for one outage
 SHARE_OUT_IN_ALL_MAX = 0.8  # for all that last `LONG_NS` or more
@@ -90,7 +92,10 @@ def too_little(
     else:
         return []
     shares = {fault.event.id: _share_ns(fault, those) / sum(map(_length, those)) for fault in faults}
-    names = {fault.event.id: fault.description or fault.kind for fault in faults}
+    names = {
+        fault.event.id: _JITTER.sub(r"\1 ms with \2 ms of jitter", fault.description or fault.kind)
+        for fault in faults
+    }
     worst = sorted((one for one in shares if shares[one] > 0), key=lambda one: -shares[one])[:FAULTS_NAMED]
     return [
         what,

@@ -100,8 +100,8 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
                 f"responses by node: {', '.join(shown[:NODES_SHOWN] + ['...'] * (len(shown) > NODES_SHOWN))}"
             )
         parts.append(
-            f"{self.contending_pairs / self.concurrent_pairs:.0%} of {self.concurrent_pairs} pairs of "
-            "concurrent operations shared a key"
+            f"{counted(self.concurrent_pairs, 'pair')} of concurrent operations, "
+            f"{self.contending_pairs / self.concurrent_pairs:.0%} on the same key"
             if self.concurrent_pairs
             else "no concurrent operations"
         )

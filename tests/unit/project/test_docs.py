@@ -80,7 +80,7 @@ def test_the_systems_are_those_of_the_code():
 def test_every_setting_is_named_as_the_page_says():
     """Like its option of `run`, unless the page lists it with its unit or with another option."""
     options = subcommands(parser())["run"]._option_string_actions
-    with_unit = named([(DOCS / "commands.md").read_text().partition("their unit:")[2].partition("These")[0]])
+    with_unit = named([(DOCS / "commands.md").read_text().partition("unit suffix:")[2].partition("\n\n")[0]])
     spelled = {name: "--" + name.replace("_", "-") for name in Config.__struct_fields__}
     listed = {name: spelled[name].rpartition("-")[0] for name in with_unit}
     for cells in rows("commands.md", "| setting | option"):

@@ -171,7 +171,10 @@ def test_jsonl_comes_back():
     history = parse_history(data)
     assert (list(history.lines), history.model, history.initial) == (ops, "etcd-register", 3)
     assert (history.timed, history.format, history.notes) == (True, "jsonl", ())
-    assert default_model(history) == ("etcd-register", "model etcd-register: the history's header names it")
+    assert default_model(history) == (
+        "etcd-register",
+        "model etcd-register, which is named in the header of the history file",
+    )
 
 
 def test_jsonl_without_times_takes_the_order_of_lines():
