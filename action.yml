@@ -21,7 +21,7 @@ inputs:
     default: ""
   extras:
     description: The extras of splitbrain, which is installed from the source of this action.
-    default: fast
+    default: ""
   python-version:
     description: The version of Python.
     default: "3.12"

@@ -61,3 +61,4 @@ nav:
       - adr/0002-argparse-for-the-command-line.md
       - adr/0003-http-on-a-protocol-of-our-own.md
       - adr/0004-no-guided-search.md
+      - adr/0005-kernels-compiled-at-installation.md

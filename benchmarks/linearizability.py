@@ -1,16 +1,12 @@
-"""How long the linearizability check takes, on histories made from a seed.
+"""How long the linearizability check takes on histories in memory, most of them hard.
 
     python benchmarks/linearizability.py            a table
     python benchmarks/linearizability.py --json     the same as JSON
-    python benchmarks/linearizability.py --large    also a million operations, and from a file
-    python benchmarks/linearizability.py --jit      also how long each part compiles, in a cache of its own
-    python benchmarks/linearizability.py --porcupine DIR [--stored DIR]    beside Porcupine, whose source is in DIR
+    python benchmarks/linearizability.py --large    also a million operations
 
-Every row checks one history and says what the verdict should be and what it was; a time without the
-right verdict is worth nothing, and the exit code is 1 if any is wrong. What is compared with Porcupine, and how, stands
-in `linearizability_beside.py`. Times are wall clock, from lines in
-memory to the verified verdict, the smallest of the repetitions; ``cold`` is the first of them, which imports (or,
-once per machine, compiles) what the others find ready. ``told`` is with the counterexample.
+Each row checks one history that is made from a seed; the exit code is 1 if a verdict is wrong. Times are wall clock,
+from events in memory to the verified verdict: ``cold`` is the first repetition, ``warm`` the fastest, and ``told``
+includes the counterexample. `file_to_verdict.py` measures whole processes, beside other checkers.
 """
 
 from __future__ import annotations
@@ -21,25 +17,16 @@ import os
 import platform
 import random
 import resource
-import subprocess
 import sys
-import tempfile
 import time
-from pathlib import Path
 
 from splitbrain.checkers import (
     Budget,
     History,
     Op,
     check_linearizable,
-    encode_header,
-    encode_op,
     model_by_name,
 )
-from splitbrain.checkers.compiled import jit as fast
-from splitbrain.checkers.linear.columns import register_columns
-from splitbrain.checkers.linear.registers import solve
-from splitbrain.checkers.own_code import module_from_file
 
 REPEAT = 3
 
@@ -239,23 +226,6 @@ def with_swapped_parts(lines, part=0.9):
     raise ValueError("no read to change")
 
 
-def measure_jit():
-    """How long each part compiles, in a process and a cache of its own; then how long it loads."""
-    program = (
-        "import json, time\nfrom checkers import fast\nfound = {}\n"
-        "for part in fast.PARTS:\n    began = time.perf_counter()\n    fast.prepare(part)\n"
-        "    found[part] = round(time.perf_counter() - began, 2)\nprint(json.dumps(found))"
-    )
-    with tempfile.TemporaryDirectory() as folder:
-        for kind in ("compiled", "loaded"):
-            ran = subprocess.run(
-                [sys.executable, "-c", program],
-                env=os.environ | {"NUMBA_CACHE_DIR": folder},
-                capture_output=True, text=True, check=True,
-            )  # fmt: skip
-            yield kind, json.loads(ran.stdout)
-
-
 def unique_rows(large):
     """Registers whose values are written once."""
     for size in (10_000, 100_000, 1_000_000) if large else (10_000, 100_000):
@@ -336,122 +306,14 @@ def checked(lines, model, seconds, *, explain):
     return verdict, time.perf_counter() - began
 
 
-def measure_solve(size):
-    """The zones alone, compiled, after pairing: what is left when the columns are there."""
-    lines = register_lines(size, 10)
-    fast.prepare("zones")
-    for name, changed, expected in (
-        ("", lines, "valid"),
-        (", stale read", with_stale_read(lines), "invalid"),
-    ):
-        history = History.of(changed)
-        began = time.perf_counter()
-        columns = register_columns(history, model_by_name("etcd-register", 0))
-        paired = time.perf_counter() - began
-        backend, times = fast.Compiled(), []
-        for _ in range(REPEAT + 2):
-            began = time.perf_counter()
-            status = solve(columns, backend).status
-            times.append(time.perf_counter() - began)
-        yield {
-            "history": f"zones alone, c=10, {size}{name}",
-            "operations": size,
-            "model": "etcd-register",
-            "expected": expected,
-            "verdict": "invalid" if any(status) else "valid",
-            "algorithm": f"zones; paired in {paired:.2f} s",
-            "pair_s": round(paired, 4),
-            "cold_s": round(times[0], 4),
-            "warm_s": round(min(times), 4),
-        }
-
-
-FROM_FILE = """
-import json, resource, sys, time
-from splitbrain.checkers import check_linearizable, fast, read_history
-for part in ("lines", "zones"):
-    fast.prepare(part)
-began = time.perf_counter(), time.process_time()
-history = read_history(sys.argv[1])
-read = time.perf_counter() - began[0], time.process_time() - began[1]
-verdict = check_linearizable(history, "etcd-register")
-both = time.perf_counter() - began[0], time.process_time() - began[1]
-peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss // 1024
-print(json.dumps([verdict.operations, verdict.valid, verdict.algorithm, peak, *read, *both]))
-"""
-
-
-def measure_file(size):
-    """From a file on disk to the verdict in a process of its own; then again, with the columns kept beside it."""
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder) / "history.jsonl"
-        with path.open("wb") as file:
-            file.write(encode_header("etcd-register", 0))
-            file.writelines(map(encode_op, register_lines(size, 10)))
-        for name in ("", ", columns kept"):
-            ran = subprocess.run(
-                [sys.executable, "-c", FROM_FILE, str(path)], capture_output=True, text=True, check=True
-            )
-            operations, valid, algorithm, peak, read, read_cpu, both, both_cpu = json.loads(ran.stdout)
-            yield {
-                "history": f"from a file, c=10, {size}{name}",
-                "operations": operations,
-                "model": "etcd-register",
-                "expected": "valid",
-                "verdict": valid,
-                "algorithm": f"{algorithm}; read in {read:.2f} s ({read_cpu:.2f} s CPU), {peak} MiB",
-                "read_s": round(read, 4),
-                "cold_s": round(both, 4),
-                "cpu_s": round(both_cpu, 4),
-                "warm_s": None,
-                "peak_mib": peak,
-            }
-
-
-def measure_first_use():
-    """A small file on the command line: with nothing compiled, and with everything in the cache."""
-    lines = register_lines(200, 5, values=5, cas=0.3)
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder) / "history.jsonl"
-        path.write_bytes(encode_header("cas-register", 0) + b"".join(map(encode_op, lines)))
-        command = [sys.executable, "-m", "splitbrain", "check", str(path)]
-        for name, kept in (("nothing compiled", {"NUMBA_CACHE_DIR": folder}), ("all compiled", {})):
-            times = []
-            for _ in range(REPEAT):
-                began = time.perf_counter()
-                ran = subprocess.run(
-                    command, env=os.environ | kept, capture_output=True, text=True, check=False
-                )
-                times.append(time.perf_counter() - began)
-            yield {
-                "history": f"command line, small file, {name}",
-                "operations": len(lines) // 2,
-                "model": "cas-register",
-                "expected": "valid",
-                "verdict": {0: "valid", 1: "invalid"}.get(ran.returncode, "unknown"),
-                "algorithm": "start-up and all",
-                "cold_s": round(times[0], 4),
-                "warm_s": round(min(times), 4),
-            }
-
-
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--json", action="store_true", help="print JSON")
-    parser.add_argument("--large", action="store_true", help="also a million operations, and from a file")
+    parser.add_argument("--large", action="store_true", help="also a million operations")
     parser.add_argument("--seconds", type=float, default=9.5, help="budget of one check")
-    parser.add_argument("--jit", action="store_true", help="also how long each part of the kernels compiles")
     parser.add_argument("--only", choices=GROUPS, nargs="*", help="these groups of rows")
-    parser.add_argument("--porcupine", type=Path, help="its source: both check the same histories")
-    parser.add_argument("--go", default="go", help="the command of Go, to build it")
-    parser.add_argument(
-        "--stored", type=Path, nargs="*", default=[], help="then also folders with a VERDICTS.tsv"
-    )
     options = parser.parse_args()
-    if options.porcupine:
-        return beside_porcupine(options)
     results = []
-    jit = dict(measure_jit()) if options.jit else {}
     if not options.json:
         print(f"Python {platform.python_version()}, {os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}")
         print(
@@ -470,24 +332,13 @@ def main():
     if options.json:
         print(
             json.dumps(
-                {"python": platform.python_version(), "peak_mib": peak_mib, "jit_s": jit, "rows": results},
+                {"python": platform.python_version(), "peak_mib": peak_mib, "rows": results},
                 indent=1,
             )
         )
     else:
-        for kind, parts in jit.items():
-            print(f"{kind}: " + ", ".join(f"{part} {seconds} s" for part, seconds in parts.items()))
         print(f"peak memory {peak_mib} MiB")
     return int(any(row["verdict"] not in {row["expected"], "unknown"} for row in results))
-
-
-def beside_porcupine(options):
-    """Builds it, and compares."""
-    beside = module_from_file(Path(__file__).with_name("linearizability_beside.py"))
-    with tempfile.TemporaryDirectory() as folder:
-        program = beside.built(Path(folder), options.porcupine, options.go)
-        limits = {"large": options.large, "seconds": options.seconds, "as_json": options.json}
-        return int(beside.run(program, options.stored, **limits))
 
 
 def all_rows(options):
@@ -505,15 +356,7 @@ def checks(rows):
     return made
 
 
-def solved(options):
-    for size in (10_000, 100_000, 1_000_000) if options.large else (10_000, 100_000):
-        yield from measure_solve(size)
-
-
 GROUPS = {
-    "file": lambda options: measure_file(1_000_000) if options.large else (),
-    "zones": solved,
-    "first": lambda _options: measure_first_use(),
     "unique": checks(unique_rows),
     "cas": checks(cas_rows),
     "other": checks(other_rows),

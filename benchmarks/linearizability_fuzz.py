@@ -5,9 +5,9 @@
     python benchmarks/linearizability_fuzz.py --seed 7 --histories 1  one again
 
 Histories have lost and refused operations, several keys, equal times, and in half of them an answer is changed. One in
-sixteen is written in one of the formats and read again, and the operations must be the same. The graph checker sees
-all of them. Where they are installed, the compiled check of all keys at once sees all that
-it knows, beside the searches in Python, and the compiled searches see one in five thousand.
+sixteen is written in one of the formats and read again, and the operations must be the same. The graph checker and
+the search that asks the model see all of them, the quick search those of its models, and the compiled search a quarter
+of those of one key with few states.
 
 With ``--tally`` a run goes on where the last one stopped, and counts what was tried on the same code. The exit code is
 1 at the first disagreement, which is printed with its seed.
@@ -31,13 +31,14 @@ import msgspec
 
 from splitbrain import checkers
 from splitbrain.checkers import Budget, History, Inconsistent, Op, encode_op, model_by_name, parse_history
-from splitbrain.checkers.compiled import jit
+from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.history import Operation
-from splitbrain.checkers.linear import oracle
+from splitbrain.checkers.linear import easy_keys, oracle
 from splitbrain.checkers.linear.check import Check
-from splitbrain.checkers.linear.problem import Meter, compile_problem, now_s
-from splitbrain.checkers.models import Register, StringKv, revisions
-from splitbrain.checkers.models.objects import Counter
+from splitbrain.checkers.linear.columns import from_events
+from splitbrain.checkers.linear.compiled_search import CompiledSearcher, TooLarge, explore
+from splitbrain.checkers.linear.problem import Meter, compile_problem
+from splitbrain.checkers.models import revisions
 from splitbrain.checkers.values import freeze
 
 VALUES = (0, 1, 2)
@@ -352,8 +353,6 @@ def misread(rng, history):
 
 def compiled(history, model):
     """What the compiled searches say of a history of one key; None where they do not apply."""
-    from splitbrain.checkers.linear.compiled_search import CompiledSearcher, TooLarge, explore
-
     operations = [
         o for o in history.operations if o.status != "mismatch" or getattr(model, "uses_mismatch", False)
     ]
@@ -371,22 +370,20 @@ def compiled(history, model):
     return deep if deep is levelwise else "two answers"
 
 
-def at_once(history, model):
-    """What the compiled check of all keys says; None for models that it does not know, and for hard keys."""
-    from splitbrain.checkers.linear import table as tables
-
-    if type(model) not in {Register, StringKv, Counter}:
+def quick(history, model):
+    """What the quick search says; None for models that it does not know."""
+    columns = from_events(history, model)
+    if columns is None or not columns.keys:
         return None
-    found = tables.check(history, model)
-    return None if found is None or tables.UNDECIDED in found.status else tables.NO not in found.status
+    decided = easy_keys.decide(columns, columns.keys, Meter(10**6, 1 << 28, now_s() + 1000))
+    return all(decided.values()) if len(decided) == len(columns.keys) else "undecided"
 
 
-def disagreement(seed, with_compiled):
+def disagreement(seed):
     """(model, what was found) where all agree; with the disagreement as a third where they do not."""
     rng = random.Random(f"fuzz {seed}")
     name = rng.choice(sorted(OPERATIONS))
     history, model = random_history(rng, name)
-    # Not `check_linearizable`, which asks the compiled check first where that is loaded.
     verdict = Check(history, model, Budget(), explain=seed % 100 == 0).run()
     wrong = misread(rng, history) if seed % 16 == 0 else None
     if wrong is not None:
@@ -394,12 +391,13 @@ def disagreement(seed, with_compiled):
     wanted = oracle.is_linearizable(history.operations, model)
     said = {"checker": {"valid": True, "invalid": False}.get(verdict.valid), "brute force": wanted}
     said["graph"] = oracle.is_linearizable_by_graph(history.operations, model)
-    if with_compiled:
-        found = at_once(history, model)
-        said |= {} if found is None else {"at once": found}
-    if seed % 5000 == 0 and with_compiled:
-        found = compiled(history, model)
-        said |= {} if found is None else {"compiled": found}
+    searched = Check(history, model, Budget(), "search", explain=False).run()
+    said["search"] = {"valid": True, "invalid": False}.get(searched.valid)
+    optional = {
+        "quick": quick(history, model),
+        "compiled": compiled(history, model) if seed % 4 == 0 else None,
+    }
+    said |= {name: found for name, found in optional.items() if found is not None}
     if len(set(said.values())) == 1:
         return name, verdict, None
     return name, verdict, f"{said}\n" + b"".join(map(encode_op, history.lines)).decode()
@@ -441,16 +439,13 @@ def main():
     parser.add_argument("--tally", type=Path, help="file to go on from, and to keep the counts in")
     parser.add_argument("--seconds", type=float, default=float("inf"), help="stop after so many")
     options = parser.parse_args()
-    with_compiled = jit.installed()
-    if with_compiled:
-        jit.prepare("keys")
     tally = Tally(options.tally, options.seed)
     gc.freeze()
     gc.set_threshold(100_000)
     began = last = time.perf_counter()
     for _ in range(options.histories):
         seed = tally.next_seed
-        name, verdict, wrong = disagreement(seed, with_compiled)
+        name, verdict, wrong = disagreement(seed)
         if wrong is not None:
             print(f"seed {seed}, model {name}: {wrong}")
             return 1

@@ -1,9 +1,7 @@
-// Porcupine's check of one history, for linearizability_beside.py, which builds and calls it.
+// Porcupine's check of one history, as a program for file_to_verdict.py.
 //
-// Usage: porcupine MODEL INITIAL SECONDS [once] < history.jsonl
+// Usage: porcupine MODEL INITIAL < history.jsonl, which prints valid or invalid; or porcupine --version.
 //
-// Prints one JSON object: the verdict, and the processor time of the check alone, in seconds. Short checks are repeated,
-// unless it says “once“.
 // The models are written as Porcupine's own examples are: a struct for what was asked, one for the answer.
 package main
 
@@ -13,11 +11,9 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"runtime/debug"
 	"sort"
 	"strconv"
-	"syscall"
-	"time"
-	"unsafe"
 
 	"github.com/anishathalye/porcupine"
 )
@@ -199,16 +195,13 @@ func events() []porcupine.Event {
 	return kept
 }
 
-func processorSeconds() float64 {
-	var now syscall.Timespec
-	const processClock = 2
-	syscall.Syscall(syscall.SYS_CLOCK_GETTIME, processClock, uintptr(unsafe.Pointer(&now)), 0)
-	return float64(now.Sec) + float64(now.Nsec)/1e9
-}
-
 func main() {
+	if os.Args[1] == "--version" {
+		info, _ := debug.ReadBuildInfo()
+		fmt.Println(info.Deps[0].Path, info.Deps[0].Version, info.GoVersion)
+		return
+	}
 	name, initial := os.Args[1], os.Args[2]
-	seconds, _ := strconv.ParseFloat(os.Args[3], 64)
 	silent = name == "register" || name == "cas-register"
 	history := events()
 	start := number(json.RawMessage(initial))
@@ -222,22 +215,9 @@ func main() {
 	} else if name == "counter" {
 		model.Init, model.Step = func() interface{} { return 0 }, stepCounter
 	}
-	timeout := time.Duration(seconds * float64(time.Second))
-	verdict := map[porcupine.CheckResult]string{porcupine.Ok: "valid", porcupine.Illegal: "invalid"}
-	found, best, spent := "unknown", math.Inf(1), 0.0
-	// Short checks are run many times, and what collecting their garbage takes is shared out among them.
-	for times := 1; spent < 0.1 && (times == 1 || (found != "unknown" && len(os.Args) < 5)); times *= 2 {
-		began := processorSeconds()
-		found = "valid"
-		for n := 0; n < times && found != "unknown"; n++ {
-			result, there := verdict[porcupine.CheckEventsTimeout(model, history, timeout)]
-			if found = result; !there {
-				found = "unknown" // what ran out of time once is not tried again
-			}
-		}
-		took := processorSeconds() - began
-		best = math.Min(best, took/float64(times))
-		spent += took
+	if porcupine.CheckEvents(model, history) {
+		fmt.Println("valid")
+	} else {
+		fmt.Println("invalid")
 	}
-	fmt.Printf("{\"verdict\": %q, \"seconds\": %.9f}\n", found, best)
 }

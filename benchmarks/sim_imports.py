@@ -16,7 +16,7 @@ import time
 
 import splitbrain
 
-PACKAGES = ["numba", "networkx", "aiohttp", "paramiko", "docker"]
+PACKAGES = ["numpy", "networkx", "aiohttp", "paramiko", "docker"]
 
 
 async def idle(_host):

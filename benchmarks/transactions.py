@@ -7,8 +7,8 @@ Histories are made here: 20 clients, 4 micro-operations a transaction (half of t
 each is left for a new one after 32 writes, as Elle's generator does it. The store performs each transaction at one
 moment between its call and its return, or (``--store snapshot``) reads at one moment and writes at a later one.
 
-Times are of the whole check, in seconds of the clock and of the processor; the first check of all, which compiles, is
-not counted. Memory is the most that the process has held, with the history.
+Times are of the whole check, in seconds of the clock and of the processor. Memory is
+the most that the process has held, with the history.
 """
 
 from __future__ import annotations
@@ -114,7 +114,6 @@ def main() -> int:
             if options.only not in (None, kind):
                 continue
             history = make(size, lists=kind == "lists", store=options.store)
-            check(make(2_000, lists=kind == "lists"), model=options.model)
             best, busy, verdict = float("inf"), float("inf"), None
             for _ in range(options.repeat):
                 gc.collect()

@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Any
 from splitbrain._lazily import found_at
 
 if TYPE_CHECKING:
-    from splitbrain.checkers import drawing
-    from splitbrain.checkers.compiled import jit as fast
-    from splitbrain.checkers.compiled.jit import warm_up
+    from splitbrain.checkers import drawing, fast
+    from splitbrain.checkers.budget import Budget
+    from splitbrain.checkers.fast import warm_up
     from splitbrain.checkers.formats import (
         encode_header,
         encode_op,
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
         write_history,
     )
     from splitbrain.checkers.history import History, HistoryError, Op, Operation
-    from splitbrain.checkers.linear import ALGORITHMS, Budget, check_linearizable
+    from splitbrain.checkers.linear import ALGORITHMS, check_linearizable
     from splitbrain.checkers.linear.linearization import linearizations
     from splitbrain.checkers.models import MODELS, Model, default_model, model_by_name
     from splitbrain.checkers.models.effects import Effect, Inconsistent
@@ -65,7 +65,7 @@ __all__ = [
 #: Where each name is; the imports above say the same to type checkers.
 _PLACES = {
     "ALGORITHMS": "checkers.linear",
-    "Budget": "checkers.linear",
+    "Budget": "checkers.budget",
     "Effect": "checkers.models.effects",
     "History": "checkers.history",
     "HistoryError": "checkers.history",
@@ -81,13 +81,13 @@ _PLACES = {
     "drawing": "checkers.drawing:",
     "encode_header": "checkers.formats",
     "encode_op": "checkers.formats",
-    "fast": "checkers.compiled.jit:",
+    "fast": "checkers.fast:",
     "linearizations": "checkers.linear.linearization",
     "merge": "checkers.verdict",
     "model_by_name": "checkers.models",
     "parse_history": "checkers.formats",
     "read_history": "checkers.formats",
-    "warm_up": "checkers.compiled.jit",
+    "warm_up": "checkers.fast",
     "write_history": "checkers.formats",
 }
 

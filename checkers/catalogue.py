@@ -20,6 +20,7 @@ from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Any
 
+from splitbrain.checkers.budget import Budget, OverBudget, guarded
 from splitbrain.checkers.calls import calls_of
 from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.etcd.check import check_etcd
@@ -248,16 +249,33 @@ _KINDS = {bool: "true or false", int: "an integer", float: "a number", str: "a w
 
 
 def run_checker(
-    call: CheckerCall, history: History, *, confirm: ConfirmationScope = "none", seconds: float = math.inf
+    call: CheckerCall,
+    history: History,
+    *,
+    confirm: ConfirmationScope = "none",
+    seconds: float = math.inf,
+    budget: Budget | None = None,
 ) -> Verdict:
-    """What the checker says of the history; `confirm` is as for `check_linearizable`.
+    """Return the checker's verdict; `confirm` is as for `check_linearizable`.
 
-    `seconds` of CPU time bound the search of the checkers of transactions and etcd; the others do not search.
+    The verdict is ``unknown`` if the checker exceeds the budget, or without one the `seconds` of CPU time.
 
     Raises:
         CheckerCallError: there is no such checker, or it has no such option, or not of that kind.
         HistoryError: the history is malformed.
     """
+    entry = CHECKERS.get(call.name)
+    if entry is not None and entry.is_linearizability:  # it guards itself, and not its counterexample
+        return _run(call, history, confirm, budget or Budget())
+    budget = (budget or Budget(seconds=seconds)).started()
+    try:
+        with guarded(budget, len(history)):
+            return _run(call, history, confirm, budget)
+    except OverBudget as error:
+        return Verdict(valid="unknown", checker=call.name, cause=str(error))
+
+
+def _run(call: CheckerCall, history: History, confirm: ConfirmationScope, budget: Budget) -> Verdict:
     if isinstance(call, GivenChecker) or is_own(call.name):
         return run_own(call, history)
     entry = CHECKERS.get(call.name)
@@ -275,9 +293,9 @@ def run_checker(
     if cause:
         return Verdict(valid="unknown", checker=call.name, cause=cause)
     if entry.is_linearizability:
-        options["confirm"] = confirm
+        options |= {"confirm": confirm, "budget": budget}
     if "allow" in entry.options or call.name == etcd.CHECKER:
-        options["seconds"] = seconds
+        options["seconds"] = budget.seconds_left()
     defaults = {name: value for name, value in entry.options.items() if name not in entry.inferred}
     verdict = entry.check(history, **{**defaults, **options})
     idle = sorted(names - fs) if fs else []

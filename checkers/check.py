@@ -19,16 +19,14 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from splitbrain.checkers.address_space import OUT_OF_MEMORY
+from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, now_s
 from splitbrain.checkers.choice import Choice, Rival, choose, choose_by_shape, option_of, transaction_checker
 from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.formats import read_history
 from splitbrain.checkers.formats.records import ALONE
 from splitbrain.checkers.given import Lines, history_of
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History, HistoryError, Unused
-from splitbrain.checkers.linear import Budget, check_linearizable
-from splitbrain.checkers.linear.check import tells_revisions
-from splitbrain.checkers.linear.problem import now_s
+from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.models import MODELS, Model, Register, StringKv, model_by_name, uses_of
 from splitbrain.checkers.models.vetted import vetted
 from splitbrain.checkers.own_checker import given_checker, is_own
@@ -132,7 +130,7 @@ def judge(
         HistoryError: the history cannot be checked so.
         ValueError: an unknown model or checker.
     """
-    request = _Request(model, tuple(checkers), budget or Budget(), algorithm)
+    request = _Request(model, tuple(checkers), (budget or Budget()).started(), algorithm)
     if isinstance(model, str) and model not in MODELS and not is_place(model):
         request = _as_checker(request, model, history)
     elif isinstance(model, str) and etcd.stands_for_checker(model, history):
@@ -201,7 +199,7 @@ def _judge(history: History, request: _Request, *, is_brief: bool = False) -> Ju
     history = apart(history)
     model, checkers = request.model, request.checkers
     calls = checkers or (() if model is not None else history.checkers)
-    if not checkers and any(call.name in BESIDE for call in calls) and not tells_revisions(history):
+    if not checkers and any(call.name in BESIDE for call in calls) and not history.has_revisions():
         calls = (
             tuple(call for call in calls if call.name not in BESIDE) or calls
         )  # as where every read found nothing
@@ -372,14 +370,16 @@ def _reading(rival: Rival, validity: str | None) -> str:
 
 def _note_on_rivals(history: History, rivals: Sequence[Rival], request: _Request) -> list[str]:
     """Name the first rival that disagrees, and the first that could not be decided in the time for a note."""
-    deadline_s = now_s() + min(request.budget.seconds, _RIVAL_SECONDS)
+    deadline_s = now_s() + min(request.budget.seconds_left(), _RIVAL_SECONDS)
     notes: list[str] = []
     for rival in rivals:
         seconds = (deadline_s - now_s()) / 2
         validity: str | None = "unknown"
         if seconds > 0 and len(history) <= RIVAL_LINES_MAX:
             validity = _validity_with(
-                history, rival, replace(request, budget=replace(request.budget, seconds=seconds))
+                history,
+                rival,
+                replace(request, budget=replace(request.budget, seconds=seconds, started_s=now_s())),
             )
         if validity == "unknown":
             notes = notes or [f"not decided with {option_of(rival.target)}, {rival.meaning}"]
@@ -421,7 +421,7 @@ def _by_checker(call: CheckerCall, history: History, budget: Budget) -> Verdict:
     from splitbrain.checkers.catalogue import CHECKERS, run_checker  # noqa: PLC0415 - most histories need none of these
 
     try:
-        verdict = run_checker(call, history, confirm="counterexample", seconds=budget.seconds)
+        verdict = run_checker(call, history, confirm="counterexample", budget=budget)
     except (HistoryError, CheckerCallError):
         raise
     except MemoryError:

@@ -16,6 +16,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from splitbrain.checkers.calls import hashable
+from splitbrain.checkers.events import Events
 from splitbrain.checkers.formats.records import READS
 from splitbrain.checkers.formats.stored_test import StoredTest, stored_test
 from splitbrain.checkers.history import (
@@ -175,7 +176,7 @@ def transaction_checker(history: History) -> str:
     appends = (
         op.f == "append"
         or (is_transaction(op.value) and any(str(step[0]).endswith("append") for step in op.value))
-        for op in _invocations(history)
+        for op in _sample_invocations(history)
     )
     return "list-append" if any(appends) else "rw-register"
 
@@ -186,6 +187,10 @@ def _file(history: History) -> str:
 
 def _invocations(history: History) -> Iterator[Op]:
     return (op for op in history.lines if op.type == "invoke" and type(op.process) is int)
+
+
+def _sample_invocations(history: History) -> Iterator[Op]:
+    return (op for op in history.samples if op.type == "invoke" and type(op.process) is int)
 
 
 def _fits(target: Target, fs: Sequence[str], more: str = "") -> str:
@@ -251,9 +256,7 @@ class _Shape:
         )
 
     def _is_of_transactions(self) -> bool:
-        if hasattr(self.history.lines, "client_fs"):  # lines that were scanned never are
-            return False
-        values = (op.value for op in _invocations(self.history) if op.value != [] or op.f != "txn")
+        values = (op.value for op in _sample_invocations(self.history) if op.value != [] or op.f != "txn")
         return is_transaction(next(values, None)) and all(map(is_transaction, values))
 
     def _transactions(self) -> Choice:
@@ -272,7 +275,7 @@ class _Shape:
             return replace(choice, rivals=(*choice.rivals, causal))
         if name == "list-append":
             return choice
-        first = next(op.value for op in _invocations(self.history) if op.value)
+        first = next(op.value for op in _sample_invocations(self.history) if op.value)
         if str(first[0][0]).removeprefix(":") in {"read", "write"} and self._repeats_values():
             # Knossos spells steps so; its tests start with values that they do not record.
             meaning = "if a read of null means that the key is absent"
@@ -308,12 +311,16 @@ class _Shape:
         if self._has_late_null_read():
             meaning = "if a read of null means that the key is absent"
             rivals.append(Rival("etcd-register", meaning, "valid", is_decisive=True))
-        elif any(op.type == "fail" and is_mismatch(op, bare=True) for op in self.history.lines):
+        elif any(op.type == "fail" and is_mismatch(op, bare=True) for op in self.history.samples):
             rivals.append(Rival("etcd-register", "if a failed cas means that the value differed", "valid"))
         return self._plain(model, "; an ok read of null matches any value", *rivals)
 
     def _has_late_null_read(self) -> bool:
         """Whether a read of null began after its key was known to hold a value. Earlier ones fit both readings."""
+        if isinstance(self.history.lines, Events):
+            late_read = self.history.lines.table.late_null_read(self.history.initial is not None)
+            if late_read >= 0:
+                return late_read == 1
         filled = set()
         late: dict[int | str, bool] = {}
         for op in self.history.lines:
@@ -333,9 +340,8 @@ class _Shape:
         return self._plain("append-list" if "append" in self.names else "kv")
 
     def _sample(self) -> Iterator[Op]:
-        """The lines of clients, decoded one by one if they were scanned."""
-        lines = self.history.lines
-        return (op for op in map(lines.__getitem__, range(len(lines))) if type(op.process) is int)
+        """The sample events of clients."""
+        return (op for op in self.history.samples if type(op.process) is int)
 
     def _unused_by(self, model: str) -> set[str]:
         uses = uses_of(model_by_name(model)) or {}
@@ -391,8 +397,7 @@ class _Shape:
         )
 
     def _has_final_reads(self) -> bool:
-        is_scanned = hasattr(self.history.lines, "client_fs")
-        return FINAL_READ in self.names or (not is_scanned and any(op.final for op in self.history.lines))
+        return FINAL_READ in self.names or any(op.final for op in self.history.samples)
 
     def _looks_like_elements(self) -> bool:
         """Without a read: whether the additions are not those of a counter."""
@@ -403,7 +408,7 @@ class _Shape:
         return not ("results" in self._unused_by("counter") and self._returns(int))
 
     def _returns(self, kind: type) -> bool:
-        changes = (op for op in self.history.lines if op.type == "ok" and op.f not in {*READS, "contains"})
+        changes = (op for op in self.history.samples if op.type == "ok" and op.f not in {*READS, "contains"})
         return any(type(op.value) is kind for op in changes)
 
 

@@ -252,23 +252,32 @@ class History:
         vars(other).pop("operations", None)
         return other
 
+    @property
+    def samples(self) -> Sequence[Op]:
+        """Events that include the first of each kind, for questions of the form "is there any event that ...".
+
+        Events of one kind agree in type and f, in whether they are a client's or final, and in whether they have a key,
+        a revision, an error, or the error ``mismatch``. Their values are the same constant, both the empty string, both
+        other strings, both integers, or both lists. Such lists agree in their length up to 4, in whether they are a
+        transaction and one that appends, and for pairs in whether the second element is null or a pair.
+        """
+        return getattr(self.lines, "samples", self.lines)
+
     def client_fs(self) -> set[str]:
         """Return the names of the operations that clients asked for."""
-        lines: Any = self.lines
-        if hasattr(lines, "client_fs"):
-            return set(lines.client_fs())
-        return {op.f for op in lines if type(op.process) is int}
+        return {op.f for op in self.samples if type(op.process) is int}
 
     def has_answer(self) -> bool:
         """Whether any operation of a client ended ``ok``, or was a cas that the system compared and refused."""
-        lines: Any = self.lines
-        if hasattr(lines, "has_answer") and lines.has_answer():
-            return True
         return any(
             op.type == "ok" or (op.type == "fail" and is_mismatch(op, bare=self.bare_mismatch))
-            for op in lines
+            for op in self.samples
             if type(op.process) is int
         )
+
+    def has_revisions(self) -> bool:
+        """Whether any event has a revision."""
+        return any(op.revision is not None for op in self.samples)
 
     def where(self, index: int, type_: str = "invoke") -> str:
         """Name an operation for an error message, as ``h.edn: line 7, index 5``; this may read the whole text again."""
@@ -448,8 +457,7 @@ def nobody_asked(history: History) -> str | None:
     Raises:
         HistoryError: what looks like clients has names instead of numbers.
     """
-    lines: Any = history.lines
-    if len(lines.clients()) if hasattr(lines, "clients") else any(type(op.process) is int for op in lines):
+    if any(type(op.process) is int for op in history.samples):
         return None
     named = next((op.process for op in history.lines if op.type == "invoke"), None)
     if named is not None:

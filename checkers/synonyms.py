@@ -25,7 +25,7 @@ FINAL_READ = "final-read"
 def in_terms_of(history: History, known: Collection[str], fs: Collection[str]) -> History:
     """Rename the operations `fs` of a history to the names in `known`, and mark final reads if those are known."""
     names = {f: _SYNONYMS[f] for f in fs if f not in known and _SYNONYMS.get(f) in known}
-    if FINAL_READ in known and any(op.final for op in history.lines):
+    if FINAL_READ in known and any(op.final for op in history.samples):
         return _with_final_reads(in_terms_of(history, set(known) - {FINAL_READ}, fs))
     if not names:
         return history
@@ -45,9 +45,7 @@ def _with_final_reads(history: History) -> History:
 
 def empty_as_absent(history: History) -> History:
     """Read ``""`` as an absent key, as Go returns it, if it is never written and no read returns null."""
-    if hasattr(history.lines, "columns") and history.lines.number("") < 0:  # type: ignore[attr-defined]
-        return history
-    reads = [op.value for op in history.lines if op.type == "ok" and op.f in READS]
+    reads = [op.value for op in history.samples if op.type == "ok" and op.f in READS]
     if "" not in reads or None in reads or history.initial is not None:
         return history
     writes = (op.value for op in history.lines if op.type == "invoke" and op.f in {"put", "write", "cas"})

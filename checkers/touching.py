@@ -14,16 +14,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise
-from typing import Any
 
 import msgspec
 
+from splitbrain.checkers.events import Events
 from splitbrain.checkers.history import History, Op
 
 
 def apart(history: History) -> History:
     """The same history where no operation begins at the very time at which the last one of its process has ended."""
-    if not history.timed or not _has_ties(history.lines):
+    if not history.timed or not _may_touch(history.lines):
         return history
     groups = [list(group) for _, group in groupby(history.lines, key=lambda op: op.time_ns)]
     clients = [_touching(group) for group in groups]
@@ -43,14 +43,10 @@ def apart(history: History) -> History:
     return history.with_lines(lines)
 
 
-def _has_ties(lines: Sequence[Op]) -> bool:
-    """Whether two lines have one time; of lines that were scanned this is read off a column."""
-    columns: Any = getattr(lines, "columns", None)
-    if columns is not None:
-        from splitbrain.checkers.compiled.lines import TIME  # noqa: PLC0415 - it is loaded then
-
-        times = columns[TIME]
-        return bool((times[1:] == times[:-1]).any())
+def _may_touch(lines: Sequence[Op]) -> bool:
+    """A quick test that most histories fail."""
+    if isinstance(lines, Events):
+        return lines.table.has_touching_operations()
     before = None
     for op in lines:
         if op.time_ns == before:

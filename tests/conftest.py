@@ -1,8 +1,10 @@
 """Shared configuration: the tiers, the rule for skips, and the settings of Hypothesis."""
 
+import itertools
 import os
 import re
 import signal
+import time
 from pathlib import Path
 
 import pytest
@@ -66,3 +68,10 @@ def pytest_runtest_makereport():
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report():
     return fail_unlisted_skip((yield))
+
+
+@pytest.fixture
+def ticking_clock(monkeypatch):
+    """CPU time that advances by a microsecond at each reading; the real one may stand still for milliseconds."""
+    readings = itertools.count()
+    monkeypatch.setattr(time, "process_time", lambda: next(readings) / 1e6)

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
+from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.etcd.observations import Observations
 from splitbrain.checkers.etcd.operations import Operation, Watch, operations_of
 from splitbrain.checkers.etcd.replay import BudgetError, Replay
@@ -15,7 +16,6 @@ from splitbrain.checkers.etcd.timing import timing_violations
 from splitbrain.checkers.etcd.violations import Violation
 from splitbrain.checkers.etcd.watches import Deliveries, omitted_previous_values, stream_violation
 from splitbrain.checkers.history import History
-from splitbrain.checkers.linear.problem import now_s
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.words import counted
 

@@ -19,6 +19,7 @@ from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.etcd.observations import Observations, Sighting
 from splitbrain.checkers.etcd.operations import Operation, Watch, content_text
 from splitbrain.checkers.etcd.schema import (
@@ -36,7 +37,6 @@ from splitbrain.checkers.etcd.store import Change, Store
 from splitbrain.checkers.etcd.timing import returned_at
 from splitbrain.checkers.etcd.violations import Precedence, Violation
 from splitbrain.checkers.etcd.watches import Deliveries, agrees, effect_text, entry_text, pair_text
-from splitbrain.checkers.linear.problem import now_s
 
 #: Operations that one replay tries in gaps before its result is unknown.
 ATTEMPTS_MAX = 2_000_000

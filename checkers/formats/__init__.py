@@ -10,15 +10,17 @@ Rules of this module
 from __future__ import annotations
 
 import errno
+import io
 import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 import msgspec
 
-from splitbrain.checkers.formats import etcd, plume, stores, table, unpack
+from splitbrain.checkers.formats import etcd, plume, scanning, stores, table, unpack
 from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
 from splitbrain.checkers.formats.jepsen import is_log, is_old_edn, read_edn, read_jepsen_log
 from splitbrain.checkers.formats.jsonl import Header, decode_line, is_cut, read_json, read_jsonl, split_header
@@ -136,23 +138,62 @@ def read_files(
 ) -> History:
     """The history that is stored in one file, or in several together (`checkers.formats.stores`)."""
     source, unread = str(stores.run_of(files)), stores.unread_files(files)
-    texts = _texts(files, source)
+    mapping = NO_MAPPING.extended([fields] if isinstance(fields, str) else fields)
+    history, is_scanned = (
+        _stream(files[0], format, source, order, mapping) if len(files) == 1 else (None, False)
+    )
+    texts = _texts(files, source) if history is None else []
     if format in {"auto", "json", "jsonl"} and any(etcd.has_operations(text.data) for text in texts):
-        mapping = NO_MAPPING.extended([fields] if isinstance(fields, str) else fields)
         is_wanted = field_of(etcd.WATCH_FILE) not in mapping.ignored
         watches = [file for file in unread if file.name == etcd.WATCH_FILE and is_wanted]
         history = _read_report(files, texts, watches, mapping)
         unread = [file for file in unread if file not in watches]
-    else:
+    elif history is None:
         whole = texts[0]
         if len(texts) > 1:
             whole = unpack.Text(b"\n".join(text.data for text in texts), any(text.cut for text in texts))
-        history = _parse(whole, format, source, order, fields)
+        history = _parse(whole, format, source, order, fields, scans=not is_scanned)
     for file in unread:
         if field_of(file.name) not in history.ignored:
             remedy = f"give --field ignore={file.name} to check the rest"
             history.unused += (Unused(f"the file {_short_name(file)}", VALID, remedy=remedy),)
     return history
+
+
+def _stream(
+    path: stores.Place, form: str, source: str, order: str, mapping: FieldMapping
+) -> tuple[History | None, bool]:
+    """Scan a plain file without holding its text; return the history, if that gave one, and whether it was tried."""
+    try:
+        with unpack.open_plain(path) as opened:
+            if opened is None or etcd.has_operations(opened[1]):
+                return None, False
+            file, head = opened
+            if form == "auto":
+                form = _form_of(head[:_SNIFF_BYTES].decode("utf-8", "replace")) or form
+            return _scan(
+                file, form, source, order, mapping, lambda: unpack.read_text(path, source).data
+            ), True
+    except OSError as error:
+        raise _unreadable(str(path), error) from None
+
+
+def _scan(
+    file: IO[bytes], form: str, source: str, order: str, mapping: FieldMapping, text: Callable[[], bytes]
+) -> History | None:
+    """Read a stream with `checkers.formats.scanning`; `text` fetches all of it if a message must name a line."""
+    general = cache(lambda: _READERS[form](text(), source, mapping))
+
+    def where(place: int) -> str:
+        try:
+            return general().where(place)
+        except (OSError, HistoryError, LookupError, StopIteration):  # the file has changed since
+            return f"operation {place}"
+
+    with collector_paused():
+        is_usual = order in {"auto", "lines"} and not mapping.needs_records
+        reading = scanning.scan(file, form, where) if is_usual else None
+        return None if reading is None else _history_of(reading, source, order, mapping)
 
 
 def _short_name(file: stores.Place) -> str:
@@ -214,7 +255,9 @@ def parse_history(
     return _parse(unpack.decode(data), format, source, order, fields)
 
 
-def _parse(text: unpack.Text, form: str, source: str, order: str, fields: Sequence[str]) -> History:
+def _parse(
+    text: unpack.Text, form: str, source: str, order: str, fields: Sequence[str], *, scans: bool = True
+) -> History:
     mapping = NO_MAPPING.extended([fields] if isinstance(fields, str) else fields)
     data = text.data
     if not data or data.isspace():
@@ -226,8 +269,9 @@ def _parse(text: unpack.Text, form: str, source: str, order: str, fields: Sequen
         raise HistoryError(f"{source}: unknown format {form!r}: use auto, {', '.join(FORMATS)}")
     try:
         with collector_paused():
-            reading = reader(data, source, mapping)
-            history = _history_of(reading, source, order, mapping)
+            history = _scan(io.BytesIO(data), form, source, order, mapping, lambda: data) if scans else None
+            if history is None:
+                history = _history_of(reader(data, source, mapping), source, order, mapping)
     except ValueError as error:
         # Processes, indexes and times become integers in many places, and Python rejects the longest ones.
         digits = None if isinstance(error, HistoryError) else _TOO_MANY_DIGITS.search(data)
@@ -266,8 +310,7 @@ def _expect_values(history: History, source: str) -> None:
         HistoryError: somebody writes, and no line has a value.
     """
     writes = False
-    for place in range(len(history.lines)):  # an iterator decodes them all, where they are in columns
-        op = history.lines[place]
+    for op in history.samples:
         is_write = op.f in TAKE_VALUES and type(op.process) is int
         if op.value is not None and (is_write or not history.unused):
             return

@@ -89,19 +89,23 @@ def interpret(
     Raises:
         HistoryError: a mapped field has a value that does not fit its role.
     """
-    is_odd = any(
-        (op.error is not None or op.value is False)
-        if op.type == "ok"
-        else op.value is None and op.f in WRITES
-        for op in lines
-    )
-    if not columns and not is_odd:
+    if not columns and not needs_interpretation(lines):
         return Interpretation(lines)
     fields = _Fields(lines, columns, source, where, is_whole=is_whole)
     fields.apply_mapping(mapping)
     fields.apply_certain()
     rest = UnusedFields(fields.lines, fields.columns, where, is_whole=is_whole)
     return Interpretation(fields.lines, tuple(fields.notes), (*fields.doubts, *rest.unused()))
+
+
+def needs_interpretation(lines: Sequence[Op]) -> bool:
+    """Whether an ``ok`` has an error or the value false, or a write has no value."""
+    return any(
+        (op.error is not None or op.value is False)
+        if op.type == "ok"
+        else op.value is None and op.f in WRITES
+        for op in lines
+    )
 
 
 class _Fields(FieldTable):

@@ -30,7 +30,6 @@ from splitbrain.checkers.formats.edn import (
     read_members,
 )
 from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
-from splitbrain.checkers.formats.flat import read_flat
 from splitbrain.checkers.formats.maps import read_maps
 from splitbrain.checkers.formats.positions import line_of_record
 from splitbrain.checkers.formats.reading import Reading
@@ -69,14 +68,6 @@ def read_edn(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Re
         HistoryError: it is none; with the place.
     """
     text = text_of(data, source)
-    reading = None if mapping.needs_records else read_flat(text, source)
-    if reading is not None:
-        return replace(reading, where=partial(_where, text), bare_mismatch=True)
-    return _read_any_edn(text, source, mapping)
-
-
-def _read_any_edn(text: str, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:
-    """Value by value, whatever stands there."""
     records: list[dict[Any, Any]] = []
     notes: tuple[str, ...] = ()
     try:

@@ -4,8 +4,8 @@ Rules of this module
     1. One `Op` a line, after a header line that may name the model; docs/history-format.md has it in full.
     2. The last line may be cut off where its writer was killed: what stands before it is read, and a note says so. Any
        other fault is a `HistoryError` with the line.
-    3. Lines as `encode_op` writes them are read by compiled code (`checkers.formats.scanned`) or by msgspec at once;
-       all others one by one. What comes out is the same.
+    3. Lines that `checkers.formats.scanning` has left are read by msgspec at once where they have the usual names, else
+       one by one. The result is the same.
 """
 
 from __future__ import annotations
@@ -18,19 +18,25 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.compiled import jit
 from splitbrain.checkers.formats import nesting
 from splitbrain.checkers.formats.extras import column_for
 from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
 from splitbrain.checkers.formats.maps import add_extras, read_maps, told_times
 from splitbrain.checkers.formats.positions import Where, json_offsets, line_of_record
 from splitbrain.checkers.formats.reading import Reading, Told
-from splitbrain.checkers.formats.records import FIELDS, READS, field_of, operation, plain, says_nothing
+from splitbrain.checkers.formats.records import (
+    FIELDS,
+    READS,
+    field_of,
+    operation,
+    plain,
+    says_nothing,
+    word_of,
+)
 from splitbrain.checkers.formats.times import column_of, columns_in
 from splitbrain.checkers.formats.unpack import not_utf8, text_of
 from splitbrain.checkers.history import (
@@ -44,11 +50,6 @@ from splitbrain.checkers.history import (
 )
 from splitbrain.checkers.values import freeze, number, show
 
-#: Columns of files from that size on are kept beside them.
-_KEEP_BYTES = 1 << 26
-_COLUMNS_SUFFIX = ".columns"
-#: From that size on the lines are read by compiled code: where that is loaded, must be loaded, must be compiled.
-_SCAN_BYTES_LOADED, _SCAN_BYTES_WARM, _SCAN_BYTES_COLD = 1 << 20, 1 << 24, 1 << 26
 #: So much of a file tells which names it uses.
 _NAMES_LINES, _NAMES_BYTES = 32, 1 << 16
 
@@ -124,7 +125,7 @@ def read_jsonl(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> 
     notes: tuple[str, ...] = ()
     if body and not body.endswith(b"\n"):
         body, notes = _drop_cut_line(body, first_line, source)
-    reading = _with_header(_read_lines(body, first_line, source, mapping), header)
+    reading = with_header(_read_lines(body, first_line, source, mapping), header)
     return replace(reading, notes=(*reading.notes, *notes), truncated=bool(notes))
 
 
@@ -133,7 +134,7 @@ def _read_lines(body: bytes, first_line: int, source: str, mapping: FieldMapping
     nesting.check_json_lines(body, source, first_line)
     is_usual = not mapping.needs_records and _usual_names(body)
     reading = _read_at_once(body, first_line, source) if is_usual else None
-    if reading is not None and not reading.regular:
+    if reading is not None:
         extras = _extras(body, len(reading.lines))
         reading = None if extras is None else replace(reading, extras=extras)
     return reading or _read_one_by_one(body, first_line, source, mapping)
@@ -168,12 +169,7 @@ def _extras(body: bytes, count: int) -> dict[str, list[Any]] | None:
 
 
 def _read_at_once(body: bytes, first_line: int, source: str) -> Reading | None:
-    """By compiled code or by msgspec; None if the lines need the general reader."""
-    scanned = _scanned(body, source)
-    if scanned is not None:
-        return Reading(
-            scanned, "jsonl", where=partial(_filled_line, body, first_line), timed=scanned.timed, regular=True
-        )
+    """By msgspec; None if the lines need the general reader."""
     with collector_paused():
         try:
             lines: list[Op] = _op_decoder.decode_lines(body)
@@ -340,12 +336,12 @@ def read_json(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> R
                 f"{source}: {where(place)}: element {place} is {show(freeze(record), 40)}: a history in JSON is made "
                 "of objects"
             )
-    return _with_header(
+    return with_header(
         read_maps(records, "json", source, where, mapping=mapping, where_inside=where_inside), header
     )
 
 
-def _with_header(reading: Reading, header: Header) -> Reading:
+def with_header(reading: Reading, header: Header) -> Reading:
     """Override the format's defaults with the values in the header."""
     implied = reading.told
     told = Told(
@@ -386,22 +382,6 @@ def _no_number(word: str) -> None:
 
 
 _TOLERANT: dict[str, Any] = {"parse_constant": _no_number, "parse_float": number, "parse_int": number}
-
-
-def _scanned(body: bytes, source: str) -> Any:
-    """The lines read by compiled code, where they are many and as `encode_op` writes them; else None."""
-    if len(body) < _SCAN_BYTES_LOADED or not jit.installed() or not body.endswith(b"\n"):
-        return None
-    if len(body) < jit.by_readiness("lines", _SCAN_BYTES_COLD, _SCAN_BYTES_WARM, _SCAN_BYTES_LOADED):
-        return None
-    from splitbrain.checkers.formats import scanned  # noqa: PLC0415  (imports numba)
-
-    beside = Path(f"{source}{_COLUMNS_SUFFIX}")
-    found = scanned.restore(beside, body) if beside.exists() else None
-    if found is None:
-        keeps = len(body) >= _KEEP_BYTES and Path(source).is_file()  # no pipe
-        found = scanned.scan_and_keep(beside, body) if keeps else scanned.scan(body)
-    return found if found is not None and found.regular() else None
 
 
 def split_header(data: bytes, source: str) -> tuple[Header, bytes, int]:
@@ -502,6 +482,23 @@ def decode_line(
     fields = plain(mapping.renamed(_object(raw, number, source)))
     has_time = fields.get("time_ns") is not None
     return operation(fields | {"time": None}, place, f"{source}: line {number}"), has_time
+
+
+def decode_usual_line(raw: bytes, place: int) -> tuple[Op, bool, bool] | None:
+    """Return the event on a line and whether it has an index and a time; None unless every reader agrees on it."""
+    nesting.check_json_lines(raw, "")
+    try:
+        line, names = _line_decoder.decode(raw), _any_decoder.decode(raw).keys()
+    except _UNREADABLE:
+        return None
+    words = (word for word in (line.process, line.f, line.error, line.node) if isinstance(word, str))
+    if (
+        not names <= FIELDS - {"time"}
+        or _as_elsewhere([line])
+        or any(word != word_of(word) for word in words)
+    ):
+        return None
+    return _op_of(line, place), line.index is not None, line.time_ns is not None
 
 
 def extra_fields(raw: bytes, mapping: FieldMapping) -> dict[str, Any]:

@@ -34,7 +34,7 @@ def by_key(lines: Sequence[Op]) -> list[Op] | None:
         if tells is None:
             return None
         telling = telling or tells
-    return [_apart(op) if type(op.process) is int else op for op in lines] if telling else None
+    return [apart(op) if type(op.process) is int else op for op in lines] if telling else None
 
 
 def _tells(op: Op) -> bool | None:
@@ -55,7 +55,8 @@ def _is_list(value: Any, size: int) -> bool:
     return isinstance(value, list | tuple) and len(value) == size
 
 
-def _apart(op: Op) -> Op:
+def apart(op: Op) -> Op:
+    """Move the key out of an event's value."""
     if op.f == "cas" and _is_list(op.value, 3):
         key, *value = op.value
         return msgspec.structs.replace(op, key=key, value=value)

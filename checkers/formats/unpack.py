@@ -210,6 +210,26 @@ def read_text(path: Place, source: str) -> Text:
         return unpack(file, source)
 
 
+@contextmanager
+def open_plain(path: Place) -> Iterator[tuple[IO[bytes], bytes] | None]:
+    """Open a file that can be streamed as it is, after its byte-order mark, together with its first bytes.
+
+    Yields None for any other: one that is compressed, in another encoding, past the limit, or no regular file.
+
+    Raises:
+        OSError: it cannot be read.
+    """
+    if not isinstance(path, Path) or not path.is_file() or path.stat().st_size > TEXT_BYTES_MAX:
+        yield None
+        return
+    with path.open("rb") as file:
+        start = len(codecs.BOM_UTF8) if file.read(len(codecs.BOM_UTF8)) == codecs.BOM_UTF8 else 0
+        file.seek(start)
+        head = file.read(_BUFFER_BYTES)
+        file.seek(start)
+        yield (file, head) if _packer(head[:8]) is None and decode(head).data == head else None
+
+
 def read_document(path: Path, source: str, bytes_max: int) -> bytes:
     """Read a configuration or a plan, compressed or not, as UTF-8.
 

@@ -20,33 +20,24 @@ Rules of this module
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
-from splitbrain.checkers.address_space import OUT_OF_MEMORY
-from splitbrain.checkers.compiled import jit
+from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, OverBudget, guarded
 from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.history import History, HistoryError, Op, collector_paused, nobody_asked
 from splitbrain.checkers.linear import transactions
 from splitbrain.checkers.linear.check import Check
-from splitbrain.checkers.linear.problem import Budget
 from splitbrain.checkers.models import Model, MultiRegister, Register, StringKv, model_by_name
 from splitbrain.checkers.models.objects import Counter
-from splitbrain.checkers.models.vetted import ModelError, ProcessUsedError, remarks_of, returning, vetted
-from splitbrain.checkers.values import show
-from splitbrain.checkers.verdict import KEY_CHARS, ConfirmationScope, Verdict
-
-#: From that many lines on the compiled search of all keys is loaded: where it must be compiled first, where it must be
-#: loaded, where other compiled code is loaded already, and where it was used before.
-_ALL_LINES, _ALL_LINES_USED = (400_000, 60_000, 1_000), 10
-#: Longer histories of registers go through the zones first, which need no search: of one or two keys, and of more.
-_ZONES_FIRST_ALONE, _ZONES_FIRST = 4_000, 400_000
+from splitbrain.checkers.models.vetted import ModelError, ProcessUsedError, returning, vetted
+from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 
 #: Configurations of transactions that are searched before their dependencies are looked at.
 _TRANSACTIONS_FIRST = 5_000
 
-#: Models that it knows.
+#: Built-in models that have columns.
 _KNOWN = frozenset({Register, StringKv, Counter})
 
 __all__ = ["ALGORITHMS", "Budget", "check_linearizable"]
@@ -87,11 +78,9 @@ def check_linearizable(
     if not isinstance(history, History):
         history = _history_of(history)
     model = _model_of(model, history)
-    budget = budget or Budget()
+    budget = (budget or Budget()).started()
     if etcd.stands_for_checker(model.name, history):
-        from splitbrain.checkers.etcd.check import check_etcd  # noqa: PLC0415 - it imports this package
-
-        return check_etcd(history, seconds=budget.seconds)
+        return _check_etcd_report(history, budget)
     nothing = nobody_asked(history)
     if nothing is not None:
         return Verdict(
@@ -118,6 +107,16 @@ def check_linearizable(
         return _crashed(history, model, error)
 
 
+def _check_etcd_report(history: History, budget: Budget) -> Verdict:
+    from splitbrain.checkers.etcd.check import check_etcd  # noqa: PLC0415 - only for those
+
+    try:
+        with guarded(budget, len(history)):
+            return check_etcd(history, seconds=budget.seconds_left())
+    except OverBudget as error:
+        return Verdict(valid="unknown", checker=etcd.CHECKER, cause=str(error))
+
+
 def _model_of(model: Model | str, history: History) -> Model:
     if isinstance(model, str):
         return model_by_name(model, history.initial)
@@ -125,56 +124,12 @@ def _model_of(model: Model | str, history: History) -> Model:
 
 
 def _decide(history: History, model: Model, budget: Budget, algorithm: str, *, explain: bool) -> Verdict:
-    found = _all_at_once(history, model, budget, explain=explain) if algorithm == "auto" else None
-    if found is None and algorithm == "auto" and type(model) is MultiRegister:
+    if algorithm == "auto" and type(model) is MultiRegister:
         found = _of_transactions(history, model, budget, explain=explain)
-    if found is not None:
-        return found
+        if found is not None:
+            return found
     with collector_paused(), returning(model, budget.seconds):
         return Check(history, model, budget, algorithm, explain=explain).run()
-
-
-def _all_at_once(history: History, model: Model, budget: Budget, *, explain: bool) -> Verdict | None:
-    """The verdict of a history whose keys are all easy (see `checkers.linear.table`), or None.
-
-    Where only some are, the rest is a history of its own.
-    """
-    if type(model) not in _KNOWN or not _ready_for_all(history, model):
-        return None
-    from splitbrain.checkers.linear import table as tables  # noqa: PLC0415  (imports numba)
-
-    if tables.most_configurations(history, model) > budget.configurations:
-        return None
-    found = tables.check(history, model)
-    if found is None or not found.count:
-        return None
-    status = found.status
-    worst = max(status)
-    if worst == tables.UNDECIDED or (explain and worst == tables.NO):
-        if min(status) != tables.YES:
-            return None
-        with collector_paused():
-            rest = Check(tables.part(history, found), model, budget, explain=explain).run()
-        algorithms = dict.fromkeys((tables.NAME, *filter(None, rest.algorithm.split("+"))))
-        return replace(
-            rest,
-            algorithm="+".join(algorithms),
-            operations=found.count,
-            keys=len(status),
-            configurations=rest.configurations + found.configurations,
-            notes=(*history.notes, *rest.notes),
-        )
-    wrong = [name for name, one in zip(found.names, status, strict=True) if one == tables.NO] if worst else ()
-    return Verdict(
-        valid="invalid" if wrong else "valid",
-        model=model.name,
-        algorithm=tables.NAME,
-        operations=found.count,
-        keys=len(status),
-        configurations=found.configurations,
-        failing_keys=tuple(show(name, KEY_CHARS) for name in wrong),
-        notes=(*history.notes, *remarks_of(model)),
-    )
 
 
 def _of_transactions(
@@ -186,7 +141,11 @@ def _of_transactions(
         found = Check(history, model, short, explain=explain).run()
         if found.valid != "unknown":
             return found
-        graph = transactions.decide(history, model)
+        try:
+            with guarded(budget, len(history)):
+                graph = transactions.decide(history, model)
+        except OverBudget as error:
+            return replace(found, cause=str(error))
     if graph is None:
         return None
     return replace(
@@ -204,27 +163,6 @@ def _of_transactions(
     )
 
 
-def _ready_for_all(history: History, model: Model) -> bool:
-    """Whether the compiled search of all keys knows the model, and is worth loading for this history."""
-    count = len(history.lines)
-    if hasattr(history.lines, "columns") or (type(model) is Register and _for_zones(history.lines)):
-        return False
-    if jit.used("keys"):
-        return count >= _ALL_LINES_USED
-    if count < min(_ALL_LINES) or not jit.installed() or count < jit.by_readiness("keys", *_ALL_LINES):
-        return False
-    jit.prepare("keys")
-    return True
-
-
-def _for_zones(lines: Sequence[Op]) -> bool:
-    """Whether a history of registers is long for its keys, by some of its lines."""
-    if len(lines) <= _ZONES_FIRST_ALONE or not jit.used("zones"):
-        return False
-    few = len({str(op.key) for op in lines[:: len(lines) // 16]}) <= 2
-    return few or len(lines) > _ZONES_FIRST
-
-
 def _history_of(lines: Any) -> History:
     kept = list(lines) if isinstance(lines, Iterable) else [lines]
     if isinstance(lines, str | bytes) or not all(isinstance(op, Op) for op in kept):
@@ -239,7 +177,7 @@ def _crashed(history: History, model: Model, error: Exception) -> Verdict:
         valid="unknown",
         model=model.name,
         algorithm="none",
-        operations=sum(op.type == "invoke" for op in history.lines),
+        operations=0 if isinstance(error, MemoryError) else sum(op.type == "invoke" for op in history.lines),
         cause=str(error)
         if isinstance(error, ModelError)
         else OUT_OF_MEMORY

@@ -7,50 +7,49 @@ Rules of this module
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from splitbrain.checkers.compiled import jit
+from splitbrain.checkers.budget import Budget, OverBudget, guarded, now_s
+from splitbrain.checkers.compiled import IS_COMPILED
+from splitbrain.checkers.compiled.arrays import Column, full
+from splitbrain.checkers.compiled.pairing import REGISTERS, event_places
+from splitbrain.checkers.compiled.zones import FITS, VIOLATION
+from splitbrain.checkers.events import part_of
 from splitbrain.checkers.history import History, Operation
-from splitbrain.checkers.linear import containers, revisions
+from splitbrain.checkers.linear import containers, easy_keys, revisions
+from splitbrain.checkers.linear.columns import ObjectColumns, columns_of, from_events
 from splitbrain.checkers.linear.intervals import Stale, refute
-from splitbrain.checkers.linear.problem import (
-    NEVER,
-    Budget,
-    Levels,
-    Meter,
-    Problem,
-    compile_problem,
-    groups_of,
-    now_s,
-)
-from splitbrain.checkers.linear.registers import PLAIN, Backend, RegisterColumns, columns_of, solve
+from splitbrain.checkers.linear.problem import Levels, Meter, Problem, compile_problem, groups_of
+from splitbrain.checkers.linear.registers import OrderError, solve
 from splitbrain.checkers.linear.search import Outcome, search
 from splitbrain.checkers.linear.witness import WitnessError, replay, verify
-from splitbrain.checkers.linear.zones import FITS, VIOLATION
-from splitbrain.checkers.models import Model, Register, by_key, reaches_of, uses_revisions
-from splitbrain.checkers.models.vetted import Endless, ImpureError, ProcessUsedError, look_back, remarks_of
+from splitbrain.checkers.models import Model, by_key, reaches_of, uses_revisions
+from splitbrain.checkers.models.vetted import (
+    Endless,
+    ImpureError,
+    OwnModel,
+    ProcessUsedError,
+    look_back,
+    remarks_of,
+)
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import KEY_CHARS, Validity, Verdict
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.linear.columns import KeyParts
     from splitbrain.checkers.linear.explain import Explanation
 
-#: From that many lines on histories of registers are read into arrays and checked by compiled code: where that must
-#: be compiled first, where it must be loaded, and where it is loaded already.
-_COLUMNS_LINES_COLD, _COLUMNS_LINES_WARM, _COLUMNS_LINES_LOADED = 400_000, 100_000, 2_000
-#: What the plain search tries before the compiled one, by the same three: as much as takes as long as to load it.
-_PLAIN_COLD, _PLAIN_WARM, _PLAIN_LOADED = 100_000, 12_000, 1_000
-#: Shorter objects go to the plain search first, whatever is loaded.
-_COLUMNS_OPERATIONS = 200
-#: Where all of the compiled code was used before, so many lines of a history, and operations of an object, are enough.
-_COLUMNS_LINES_USED, _COLUMNS_OPERATIONS_USED = 100, 24
+#: Configurations of the search that asks the model as it goes, before the model is explored for the compiled one.
+_PLAIN_SHARE = 4_000
+#: The guard leaves `checkers.models.endless` the time to name a call of a user's model that does not return.
+_USER_MODEL_PATIENCE_S = 3.0
+#: The clash of a key with more operations is cut out before it is explained.
+_EXPLAINED_WHOLE_MAX = 4_000
 
 _ORDERS = {"wgl-dfs": ("dfs",), "jit-bfs": ("bfs",)}
 _BOTH = ("dfs", "bfs")
-_PARTS = {"dfs": "deep", "bfs": "levelwise"}
 #: Cause of an `Outcome` of a key that the algorithm which the user asked for does not fit.
 NOT_THIS = "algorithm"
 #: So many operations are searched even where it is known already which of them clash: the search tells more.
@@ -60,7 +59,7 @@ SHORT = 60
 class Check:
     """One run of `check_linearizable`: its objects, its budget and what it has found.
 
-    Operations of a long history of registers are made only for the keys that need them (`operations`).
+    Where the history has columns, `Operation` objects are made only for the keys that need them (`operations`).
     """
 
     def __init__(
@@ -72,58 +71,25 @@ class Check:
         self.algorithm = algorithm
         self.explain = explain
         self.orders = _ORDERS.get(algorithm, _BOTH)
-        self.deadline_s = now_s() + budget.seconds
+        self.deadline_s = now_s() + budget.seconds_left()
         self.spent = 0
         self.algorithms: dict[str, None] = {}
         self.failing: dict[Hashable, Outcome | None] = {}
         self.undecided: dict[Hashable, Outcome] = {}
         self.groups: dict[Hashable, list[Operation]] = {}
-        self.columns: RegisterColumns | None = None
-        self.parts: KeyParts | None = None
-        self.clashes: dict[Hashable, list[int]] = {}
-        self.status: Any = None
+        self.columns: ObjectColumns | None = None
+        self.clashes: dict[Hashable, Column] = {}
+        self.status = full(0, 0)
         self.stale: dict[Hashable, Stale] = {}
         self.found: dict[Hashable, containers.Found] = {}
         self.misordered: dict[Hashable, revisions.Found] = {}
         #: For each key that the graph checker refuted, the operation whose completion it could not pass.
         self.blocked: dict[Hashable, Operation] = {}
         self.notes: list[str] = []
-        self.places: dict[Hashable, Any] = {}
         #: The verified orders of keys that were searched operation by operation.
         self.proofs: dict[Hashable, Sequence[Operation]] = {}
-        self.backend: Backend = PLAIN
-        self._prepare()
-
-    def _prepare(self) -> None:
-        """Columns for registers (see `checkers.linear.zones`), straight from the lines of a long history."""
-        model = self.model
-        if (
-            isinstance(model, Register)
-            and len(self.history.lines) >= self._lines_for_columns()
-            and jit.installed()
-        ):
-            from splitbrain.checkers.linear.columns import register_columns  # noqa: PLC0415  (numpy only for long histories)
-
-            self.columns = register_columns(self.history, model)
-            if self.columns is not None:
-                self._ready("zones")
-                self.backend = jit.Compiled()
-        if self.columns is None:
-            self.backend = PLAIN
-            self.groups = groups_of(self.history, model)
-            if by_key(model):
-                self.columns = columns_of(self.groups, model)
-
-    def _lines_for_columns(self) -> int:
-        if self._used():
-            return _COLUMNS_LINES_USED
-        if len(self.history.lines) < _COLUMNS_LINES_LOADED:
-            return _COLUMNS_LINES_LOADED
-        return jit.by_readiness("zones", _COLUMNS_LINES_COLD, _COLUMNS_LINES_WARM, _COLUMNS_LINES_LOADED)
-
-    def _used(self) -> bool:
-        """Whether this process has used all of the compiled code that registers need."""
-        return jit.used("zones", "expand", "replay", *(_PARTS[order] for order in self.orders))
+        #: Why the guard interrupted the check, if it did.
+        self.overrun = ""
 
     @property
     def keys(self) -> list[Hashable]:
@@ -139,27 +105,20 @@ class Check:
 
     def run(self) -> Verdict:
         """The verdict."""
-        if not self.count:
-            self.notes.append("every operation failed, so nothing could contradict the model")
-        left = self.keys
-        if self.columns is not None and self.algorithm in {"auto", "zones"}:
-            left = self._by_zones()
-            if self.algorithm == "auto":
-                left = self._by_intervals(left)
-        elif self.columns is None and self.algorithm in {"auto", "containers"}:
-            left = self._by_containers()
-        if self.algorithm in {"auto", "revisions"}:
-            left = self._by_revisions(left)
-        if self.algorithm in {"zones", "containers", "revisions"}:
-            self.undecided.update(dict.fromkeys(left, Outcome(None, 0, 0, "none", cause=NOT_THIS)))
-            left = []
-        if self.algorithm == "graph":
-            self._by_graph(left)
-        else:
-            self.search_all(self._by_columns(left))
+        patience_s = _USER_MODEL_PATIENCE_S if isinstance(self.model, OwnModel) else 0.0
+        try:
+            with guarded(self.budget, len(self.history), patience_s):
+                self._decide()
+        except OverBudget as error:
+            self.overrun = str(error)
+            self.undecided = {
+                key: Outcome(None, 0, 0, "none") for key in self.keys if key not in self.failing
+            }
         look_back(self.model)
         explanation = self._explanation() if self.explain and self.failing else None
-        valid: Validity = "invalid" if self.failing else "unknown" if self.undecided else "valid"
+        valid: Validity = (
+            "invalid" if self.failing else "unknown" if self.undecided or self.overrun else "valid"
+        )
         return Verdict(
             valid=valid,
             model=self.model.name,
@@ -167,7 +126,7 @@ class Check:
             operations=self.count,
             keys=len(self.keys),
             configurations=self.spent,
-            cause=self._cause() if valid == "unknown" else None,
+            cause=(self.overrun or self._cause()) if valid == "unknown" else None,
             failing_keys=tuple(show(key, KEY_CHARS) for key in self.keys if key in self.failing),
             unknown_keys=tuple(show(key, KEY_CHARS) for key in self.keys if key in self.undecided),
             evidence=explanation.lines if explanation else (),
@@ -175,10 +134,35 @@ class Check:
             notes=(*self.history.notes, *self.notes, *remarks_of(self.model)),
         )
 
+    def _decide(self) -> None:
+        """Apply the algorithms from the cheapest on; each leaves the keys that it cannot decide to the next."""
+        is_auto = self.algorithm == "auto"
+        if self.algorithm in {"auto", "zones"}:
+            self.columns = from_events(self.history, self.model)
+        if self.columns is None:
+            self.groups = groups_of(self.history, self.model)
+            if by_key(self.model):
+                self.columns = columns_of(self.groups, self.model)
+        if not self.count:
+            self.notes.append("every operation failed, so nothing could contradict the model")
+        left = self.keys
+        if self.columns is None:
+            left = self._by_containers() if is_auto or self.algorithm == "containers" else left
+        elif self.columns.kind == REGISTERS and (is_auto or self.algorithm == "zones"):
+            left = self._by_intervals(self._by_zones()) if is_auto else self._by_zones()
+        if is_auto or self.algorithm == "revisions":
+            left = self._by_revisions(left)
+        if self.algorithm in {"zones", "containers", "revisions"}:
+            self.undecided.update(dict.fromkeys(left, Outcome(None, 0, 0, "none", cause=NOT_THIS)))
+        elif self.algorithm == "graph":
+            self._by_graph(left)
+        else:
+            self.search_all(self._by_quick_search(left) if is_auto else left)
+
     def search_all(self, keys: Iterable[Hashable]) -> None:
         """Searches these keys, the hard ones last."""
         for key in keys:
-            self._search(key, self._plain_share())
+            self._search(key, *self._first_search(key))
         for key in list(self.undecided):
             self._search_hard(key)
 
@@ -186,15 +170,15 @@ class Check:
         """The keys that it cannot decide: not registers with values written once."""
         columns = self.columns
         assert columns is not None, "called for registers only"
-        solution = solve(columns, self.backend)
+        solution = solve(columns)
         self.status = solution.status
         left: list[Hashable] = []
         for number, (key, status) in enumerate(zip(columns.keys, solution.status, strict=True)):
             if status in (FITS, VIOLATION):
                 self.algorithms.setdefault("zones")
             if status == VIOLATION:
+                self.clashes[key] = solution.clash[3 * number + 1 : 3 * number + 3]
                 self.failing[key] = None
-                self.clashes[key] = [int(value) for value in solution.clash[3 * number + 1 : 3 * number + 3]]
             elif status != FITS:
                 left.append(key)
         return left
@@ -204,7 +188,7 @@ class Check:
         if not left:
             return left
         assert self.columns is not None, "called for registers only"
-        found = refute(self.columns, self.status, self.backend)
+        found = refute(self.columns, self.status)
         for number, stale in found.items():
             key = self.columns.keys[number]
             self.algorithms.setdefault("intervals")
@@ -213,19 +197,21 @@ class Check:
         return [key for key in left if key not in self.stale]
 
     def operations(self, key: Hashable) -> list[Operation]:
-        """The operations of a key; of a long history they are made when somebody asks."""
+        """Return the operations of a key, which are made on first use."""
         if key not in self.groups:
-            self.groups[key] = groups_of(self.key_parts().part(key), self.model).get(key, [])
+            assert self.columns is not None, "without columns, the groups have all keys"
+            self.groups[key] = self._operations_at(self.columns.operations_of(key))
         return self.groups[key]
 
-    def key_parts(self) -> KeyParts:
-        """The lines of each key of a long history."""
-        if self.parts is None:
-            assert self.columns is not None, "groups hold all keys where there are no columns"
-            from splitbrain.checkers.linear.columns import KeyParts  # noqa: PLC0415  (only for long histories)
-
-            self.parts = KeyParts(self.history, self.columns)
-        return self.parts
+    def _operations_at(self, places: Column) -> list[Operation]:
+        """Return the operations at these places of the columns, which are of one key."""
+        columns = self.columns
+        assert columns is not None, "the places are from them"
+        if columns.pairs is None:
+            every = [operation for group in self.groups.values() for operation in group]
+            return [every[columns.origin[place]] for place in places]
+        part = part_of(self.history, event_places(columns.pairs, columns.origin, places))
+        return next(iter(groups_of(part, self.model).values()), [])
 
     def _by_containers(self) -> list[Hashable]:
         """The keys that it cannot decide: see `checkers.linear.containers`."""
@@ -243,7 +229,7 @@ class Check:
 
     def _by_revisions(self, left: list[Hashable]) -> list[Hashable]:
         """The keys that it cannot decide: see `checkers.linear.revisions`."""
-        if not left or not by_key(self.model) or not tells_revisions(self.history):
+        if not left or not by_key(self.model) or not self.history.has_revisions():
             return left
         still: list[Hashable] = []
         for key in left:
@@ -297,96 +283,63 @@ class Check:
             if result.is_linearizable is False and result.blocked is not None:
                 self.blocked[key] = result.blocked
 
-    def _ready(self, part: str) -> None:
-        """Loads or compiles a part; what that takes is no fault of the history."""
-        began_s = now_s()
-        jit.prepare(part)
-        self.deadline_s += now_s() - began_s
-
-    def _by_columns(self, left: list[Hashable]) -> list[Hashable]:
-        """The keys that are not for the compiled search on columns; of the others long ones are searched at once."""
-        columns = self.columns
-        chosen = [key for key in left if self._for_columns(key)]
-        if columns is None or not chosen:
+    def _by_quick_search(self, left: list[Hashable]) -> list[Hashable]:
+        """Return the keys that are not easy: see `checkers.linear.easy_keys`."""
+        if self.columns is None or not left:
             return left
-        for part in ("expand", *(_PARTS[order] for order in self.orders)):
-            self._ready(part)
-        from splitbrain.checkers.linear.register_search import batches, search_keys  # noqa: PLC0415  (imports numba)
+        meter = Meter(self.budget.configurations // 2, self.budget.bytes_max, self.deadline_s)
+        decided = easy_keys.decide(self.columns, left, meter)
+        self.spent += meter.used
+        for key, is_linearizable in decided.items():
+            self._settle(key, Outcome(is_linearizable, 0, 0, "wgl-dfs"))
+        return [key for key in left if key not in decided]
 
-        for batch in batches(chosen, [len(self.places[key]) for key in chosen]):
-            meters = {key: self._meter(key, self.budget.configurations, len(batch)) for key in batch}
-            tasks = {key: (self.places[key], meter) for key, meter in meters.items() if meter is not None}
-            outcomes = search_keys(columns, list(tasks.values()), self.orders)
-            for (key, (_, meter)), outcome in zip(tasks.items(), outcomes, strict=True):
-                self.spent += meter.used
-                self._settle(key, outcome)
-        searched = set(chosen)
-        return [key for key in left if key not in searched]
-
-    def _for_columns(self, key: Hashable) -> bool:
-        columns = self.columns
-        if self.backend is PLAIN or columns is None or key in self.undecided:
-            return False
-        if not self.places:
-            from splitbrain.checkers.linear.columns import places_by_key  # noqa: PLC0415  (only for long histories)
-
-            self.places = places_by_key(columns)
-        count = len(self.places[key])
-        return count >= (_COLUMNS_OPERATIONS_USED if self._used() else _COLUMNS_OPERATIONS) and (
-            jit.warm("deep") or count >= _COLUMNS_LINES_WARM // 20
-        )
-
-    def _plain_share(self) -> int:
-        """Objects that only grow have too many states for tables, and the plain search looks ahead for them."""
-        if reaches_of(self.model) is not None:
-            return self.budget.configurations
-        if self.count <= SHORT and not jit.used("deep"):
-            return _PLAIN_WARM  # which is as quick as to find out what is compiled
-        return jit.by_readiness("deep", _PLAIN_COLD, _PLAIN_WARM, _PLAIN_LOADED)
+    def _first_search(self, key: Hashable) -> tuple[int, Callable[[Problem, Meter], Outcome]]:
+        """Return the configurations and the search of a key's first attempt."""
+        if (
+            reaches_of(self.model) is not None
+        ):  # too many states for a table, and the plain search looks ahead
+            return self.budget.configurations, self._plain
+        count = len(self.operations(key))
+        return (_PLAIN_SHARE, self._plain) if count < _PLAIN_SHARE else (2 * count, self.compiled)
 
     def _search_hard(self, key: Hashable) -> None:
-        """Compiled where that can be had; the plain search has gone on for long."""
+        """Search a key again, with all that is left of the budget."""
         if self.undecided[key].cause == NOT_THIS or reaches_of(self.model) is not None:
             return
-        by = self.compiled if jit.installed() else self._plain
-        self._search(key, self.budget.configurations, by=by)
+        self._search(key, self.budget.configurations, self.compiled)
 
     def _plain(self, problem: Problem, meter: Meter) -> Outcome:
         return search(problem, meter, self.orders)
 
     def compiled(self, problem: Problem, meter: Meter) -> Outcome:
-        """The compiled search, or the plain one for what does not fit into it."""
-        began_s = now_s()
-        for part in ("expand", *(_PARTS[order] for order in self.orders)):
-            jit.prepare(part)
-        from splitbrain.checkers.linear import compiled_search  # noqa: PLC0415  (imports numba)
+        """Use the compiled search, or the plain one without compiled kernels and for what does not fit into it."""
+        if not IS_COMPILED or problem.grows is not None:
+            return search(problem, meter, self.orders)
+        from splitbrain.checkers.linear import compiled_search  # noqa: PLC0415 - only for hard keys
 
-        meter.deadline_s += now_s() - began_s
         try:
             return compiled_search.search(problem, meter, self.orders)
         except compiled_search.TooLarge:
             return search(problem, meter, self.orders)
 
-    def _meter(self, key: Hashable, configurations: int, at_once: int = 1) -> Meter | None:
-        """What a search of the key may use, of so many at once; None where nothing is left, which is then said."""
+    def _meter(self, key: Hashable, configurations: int) -> Meter | None:
+        """What a search of the key may use; None where nothing is left, which is then said."""
         left = self.budget.configurations - self.spent
         late = now_s() > self.deadline_s
         if late or (left <= 0 and key in self.undecided):
             before = self.undecided.get(key, Outcome(None, 0, 0, "none"))
             self.undecided[key] = replace(before, cause="seconds" if late else "configurations")
             return None
-        bytes_max = max(1, self.budget.bytes_max // at_once)
-        return Meter(max(1, min(left, configurations) // at_once), bytes_max, self.deadline_s)
+        return Meter(max(1, min(left, configurations)), self.budget.bytes_max, self.deadline_s)
 
-    def _search(
-        self, key: Hashable, configurations: int, by: Callable[[Problem, Meter], Outcome] | None = None
-    ) -> None:
+    def _search(self, key: Hashable, configurations: int, by: Callable[[Problem, Meter], Outcome]) -> None:
         meter = self._meter(key, configurations)
         if meter is None:
             return
         operations = self.operations(key)
         problem = compile_problem(operations, self.model)
-        outcome = (by or self._plain)(problem, meter)
+        outcome = by(problem, meter)
         self.spent += meter.used
         self._settle(key, outcome)
         if outcome.valid:
@@ -410,7 +363,7 @@ class Check:
 
     def _explanation(self) -> Explanation:  # noqa: PLR0911 - one for each algorithm
         """Of the first key that is wrong."""
-        from splitbrain.checkers.linear.explain import Explanation, explain  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear.explain import Explanation  # noqa: PLC0415  (rule 2)
 
         key, outcome = next(iter(self.failing.items()))
         name = key if by_key(self.model) else None
@@ -425,17 +378,27 @@ class Check:
                 return self._wrong_values(key, name)
             if outcome is None:
                 return self._clash(key, name)
-            if not outcome.recent:
-                # The search on columns says that there is an end, not yet which states it was reached in.
-                problem = compile_problem(self.operations(key), self.model)
-                outcome = self.compiled(
-                    problem, Meter(2 * self.budget.configurations, self.budget.bytes_max, NEVER)
-                )
-            return explain(self.operations(key), self.model, name, outcome)
-        except (ImpureError, ProcessUsedError):  # then the verdict does not stand either
+            return self._searched(key, name, outcome)
+        except (ImpureError, ProcessUsedError, OrderError):  # then the verdict does not stand either
             raise
         except (Exception, Endless) as error:  # noqa: BLE001  (the verdict stands, even if it cannot be explained)
             return Explanation((f"the counterexample could not be built: {type(error).__name__}: {error}",))
+
+    def _searched(self, key: Hashable, name: Hashable, outcome: Outcome) -> Explanation:
+        """Explain the verdict of a search. The quick one does not say where the key fails, so it is searched again."""
+        from splitbrain.checkers.linear.explain import Explanation, explain  # noqa: PLC0415  (rule 2)
+
+        operations = self.operations(key)
+        deadline_s = now_s() + self.budget.seconds
+        for configurations, by in (self._first_search(key), (2 * self.budget.configurations, self.compiled)):
+            if not outcome.recent:
+                meter = Meter(configurations, self.budget.bytes_max, deadline_s)
+                outcome = by(compile_problem(operations, self.model), meter)
+            if outcome.valid:
+                raise OrderError(f"two searches disagree on key {show(key, KEY_CHARS)}")
+        if outcome.valid is None:
+            return Explanation(("no order is possible; the budget did not suffice to find a counterexample",))
+        return explain(operations, self.model, name, outcome)
 
     def _blocked(self, key: Hashable, name: Hashable) -> Explanation:
         """Explain a verdict of the graph checker: by a minimal counterexample, else by the completion that fails."""
@@ -452,12 +415,12 @@ class Check:
         """Of a long history only the operations that clash are made."""
         from splitbrain.checkers.linear.explain import explain_clash, explain_part  # noqa: PLC0415  (rule 2)
 
-        if key in self.groups:
-            return explain_clash(self.groups[key], self.model, name)
-        parts = self.key_parts()
-        part = parts.clash(self.clashes[key])
-        operations = groups_of(part, self.model).get(key, []) if part is not None else []
-        return explain_part(operations, self.model, name, parts.size(key))
+        columns = self.columns
+        assert columns is not None, "found in columns"
+        if columns.size(key) <= _EXPLAINED_WHOLE_MAX:
+            return explain_clash(self.operations(key), self.model, name)
+        operations = self._operations_at(columns.operations_on(self.clashes[key]))
+        return explain_part(operations, self.model, name, columns.size(key))
 
     def _stale(self, key: Hashable, name: Hashable) -> Explanation:
         """A short history is searched, which tells more."""
@@ -478,14 +441,8 @@ class Check:
             outcome = failed_search(operations, self.model)
             if outcome is not None:
                 return explain(operations, self.model, name, outcome)
-        places = sorted(place for place in stale if place >= 0)
-        if self.backend is PLAIN:  # then the columns were made of the operations
-            every = [operation for group in self.groups.values() for operation in group]
-            part = [every[columns.origin[place]] for place in places]
-            count = len(self.groups[key])
-        else:
-            part = groups_of(self.key_parts().chosen(places), self.model)[key]
-            count = self.key_parts().size(key)
+        places = sorted({place for place in stale if place >= 0})
+        part, count = self._operations_at(array("q", places)), columns.size(key)
         seen, writer, shown = (part[places.index(place)] if place >= 0 else None for place in stale)
         assert seen is not None, "it is what was found"
         if writer is None and seen_value(seen) != self.model.initial():
@@ -521,14 +478,6 @@ class Check:
             return f"the algorithm {self.algorithm} cannot decide this history: use --algorithm auto"
         problem = compile_problem(self.operations(key), self.model)
         return _how_far(problem, outcome, key if by_key(self.model) else None, self.budget)
-
-
-def tells_revisions(history: History) -> bool:
-    """Whether any answer says which change it made or saw."""
-    lines: Any = history.lines
-    if hasattr(lines, "tells_revisions"):
-        return bool(lines.tells_revisions())
-    return any(op.revision is not None for op in lines)
 
 
 def _how_far(problem: Problem, outcome: Outcome, key: Hashable, budget: Budget) -> str:

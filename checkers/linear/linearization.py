@@ -9,13 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 
+from splitbrain.checkers.budget import Budget
+from splitbrain.checkers.compiled.zones import FITS
 from splitbrain.checkers.history import History, Op, Operation, collector_paused
 from splitbrain.checkers.linear import revisions
 from splitbrain.checkers.linear.check import Check
-from splitbrain.checkers.linear.problem import Budget, groups_of
-from splitbrain.checkers.linear.registers import columns_of, solve
+from splitbrain.checkers.linear.columns import columns_of
+from splitbrain.checkers.linear.problem import groups_of
+from splitbrain.checkers.linear.registers import solve
 from splitbrain.checkers.linear.witness import WitnessError, verify
-from splitbrain.checkers.linear.zones import FITS
 from splitbrain.checkers.models import Model, by_key, model_by_name
 from splitbrain.checkers.models.vetted import look_back, returning, vetted
 
@@ -59,6 +61,7 @@ def linearizations(
             if told is not None and told.valid and _holds(told.order, operations, model):
                 found[key] = told.order
         check = Check(history, model, budget, "search", explain=False)
+        check.groups = groups
         check.search_all(key for key in groups if key not in found)
         found.update((key, tuple(order)) for key, order in check.proofs.items())
         look_back(model)
@@ -68,7 +71,7 @@ def linearizations(
 def _of_registers(
     groups: Mapping[Hashable, Sequence[Operation]], model: Model
 ) -> dict[Hashable, tuple[Operation, ...]]:
-    """Of the keys that `checkers.linear.zones` decides."""
+    """Of the keys that `checkers.compiled.zones` decides."""
     columns = columns_of(groups, model)
     if columns is None:
         return {}

@@ -9,7 +9,7 @@ Rules of this module
        returned and that nobody saw.
 
 Theory of operation
-    The zones of `checkers.linear.zones` (Gibbons and Korach 1997): a value's block is its write and its reads, f its
+    The zones of `checkers.compiled.zones` (Gibbons and Korach 1997): a value's block is its write and its reads, f its
     first return and s its last call. Two blocks clash iff f_A < s_B and f_B < s_A. Completions come in order, so f is
     fixed by the first one and s only grows; a clash is found when a zone changes.
 

@@ -23,11 +23,10 @@ Theory of operation
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Hashable, Sequence
-from dataclasses import dataclass
 from typing import Any
 
+from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.history import History, HistoryError, Operation
 from splitbrain.checkers.models import (
     Model,
@@ -306,31 +305,6 @@ CONFIG_BYTES = 320
 _CLOCK_EVERY = 64
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Budget:
-    """What a check may use before it answers ``unknown``.
-
-    Attributes:
-        configurations: how many configurations may be expanded, over all keys.
-        bytes_max: how many bytes remembered configurations may take, by estimate.
-        seconds: how much processor time it may take; the one bound that depends on the machine.
-    """
-
-    configurations: int = 5_000_000
-    bytes_max: int = 1 << 29
-    seconds: float = 60.0
-
-    def __post_init__(self) -> None:
-        for name in ("configurations", "bytes_max", "seconds"):
-            if not getattr(self, name) > 0:
-                raise ValueError(f"budget {name} is {getattr(self, name)}: give a number above 0")
-
-
-def now_s() -> float:
-    """The clock of budgets: processor time of this process, so that a busy machine makes no valid history unknown."""
-    return time.process_time()
-
-
 class Exhausted(Exception):
     """A meter ran out; ``args[0]`` is what: ``configurations``, ``bytes`` or ``seconds``."""
 
@@ -351,6 +325,15 @@ class Meter:
         self.held_max = max(1, bytes_max // CONFIG_BYTES)
         self.deadline_s = deadline_s
 
+    def is_late(self) -> bool:
+        """Whether the deadline has passed."""
+        return now_s() > self.deadline_s
+
+    def count(self, configurations: int) -> None:
+        """Record the configurations that a compiled search has taken."""
+        self.left -= min(configurations, self.left)
+        self.used += configurations
+
     def spend(self, held: int) -> None:
         """Takes one configuration, while ``held`` are remembered."""
         if self.left <= 0:
@@ -359,5 +342,5 @@ class Meter:
         self.used += 1
         if held > self.held_max:
             raise Exhausted("bytes")
-        if self.used % _CLOCK_EVERY == 0 and now_s() > self.deadline_s:
+        if self.used % _CLOCK_EVERY == 0 and self.is_late():
             raise Exhausted("seconds")

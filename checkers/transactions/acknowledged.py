@@ -11,13 +11,14 @@ Theory of operation
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Iterable
 from dataclasses import replace
 
+from splitbrain.checkers.compiled.passes import FREE, OK, READ
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import WR, find_cycle
 from splitbrain.checkers.transactions.parts import Step
-from splitbrain.checkers.transactions.passes import FREE, OK, READ
 from splitbrain.checkers.transactions.versions import Versions
 
 
@@ -61,17 +62,17 @@ def acknowledged(versions: Versions) -> Versions:
         free_start.append(free_start[-1] + len(some))
     return replace(
         versions,
-        there=[int(status == OK) for status in c.status],
-        place=place,
-        row_start=row_start,
-        row=row,
-        free_start=free_start,
-        free=[version for some in free for version in some],
-        read_start=[0] * (len(c.status) + 1),
-        reads=[],
-        write_start=write_start,
-        writes=writes,
-        rank=list(versions.rank),
+        there=array("q", (status == OK for status in c.status)),
+        place=array("q", place),
+        row_start=array("q", row_start),
+        row=array("q", row),
+        free_start=array("q", free_start),
+        free=array("q", (version for some in free for version in some)),
+        read_start=array("q", [0] * (len(c.status) + 1)),
+        reads=array("q"),
+        write_start=array("q", write_start),
+        writes=array("q", writes),
+        rank=versions.rank[:],
         forced=1,
     )
 

@@ -21,6 +21,7 @@ from dataclasses import replace
 from typing import Any
 
 from splitbrain.checkers.calls import hashable
+from splitbrain.checkers.compiled.causality import CausalCheck
 from splitbrain.checkers.history import History
 from splitbrain.checkers.transactions import (
     EVIDENCE_LINES,
@@ -31,6 +32,7 @@ from splitbrain.checkers.transactions import (
     without_retried,
 )
 from splitbrain.checkers.transactions.graph import find_cycle, sorted_by
+from splitbrain.checkers.transactions.versions import Versions
 from splitbrain.checkers.verdict import Verdict
 
 MODEL = "causal"
@@ -40,6 +42,20 @@ BASE = "strong-session-read-atomic"
 CLOCK_ENTRIES_MAX = 50_000_000
 
 _ANOMALY = "causality-violation"
+
+
+def is_consistent(versions: Versions, history: History) -> bool:
+    """Whether the columns alone show causal consistency, by rule 1; if not, `with_causality` decides and explains."""
+    if 1 in versions.odd:
+        return False
+    if (
+        not history.timed and not versions.forced and not versions.early
+    ):  # with ties, a session may be out of order
+        return True
+    if versions.lists:
+        return False
+    check = CausalCheck(versions)
+    return len(versions.there) * check.sessions <= CLOCK_ENTRIES_MAX and check.is_consistent()
 
 
 def with_causality(verdict: Verdict, history: History) -> Verdict:

@@ -15,7 +15,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any, Protocol
 
-from splitbrain.checkers.compiled import jit
+from splitbrain.checkers.compiled.arrays import indexes_of
+from splitbrain.checkers.compiled.passes import OK
 from splitbrain.checkers.drawing import Figure
 from splitbrain.checkers.history import CheckerCallError, History, collector_paused
 from splitbrain.checkers.transactions import (
@@ -27,7 +28,7 @@ from splitbrain.checkers.transactions import (
     transactions_of,
     without_retried,
 )
-from splitbrain.checkers.transactions.columns import columns_of
+from splitbrain.checkers.transactions.columns import Columns, columns_of
 from splitbrain.checkers.transactions.cycle_report import told
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.decide import (
@@ -39,6 +40,7 @@ from splitbrain.checkers.transactions.decide import (
     broken_at,
     violations,
 )
+from splitbrain.checkers.transactions.events import from_events
 from splitbrain.checkers.transactions.graph import PROCESS, REALTIME, RW
 from splitbrain.checkers.transactions.isolation import (
     ALIASES,
@@ -46,11 +48,9 @@ from splitbrain.checkers.transactions.isolation import (
     SUFFIXES,
     anomalies_named,
     forbids,
-    is_model,
     violated,
 )
 from splitbrain.checkers.transactions.parts import PAIRS, Kind, Meter, Undecided
-from splitbrain.checkers.transactions.passes import OK
 from splitbrain.checkers.transactions.versions import Versions, versions_of
 from splitbrain.checkers.verdict import Verdict
 
@@ -77,10 +77,6 @@ _NAMES = {
     Kind.SERIAL: "G2-item",
 }
 _STRONGEST = Level(Kind.SERIAL, 2)
-_LINES_WARM, _LINES_COLD = (
-    20_000,
-    200_000,
-)  # from which on compiled code is worth to be loaded, and to be made
 _EXPLAINED_MAX = 20  # violations that are told in words
 
 
@@ -138,42 +134,41 @@ def check_transactions(
         raise CheckerCallError(
             "the option allow cannot be combined with the model causal: remove one of them"
         )
+    for name in bases:
+        forbids(name)
     has_real_time = history.format != "plume"
-    if not has_real_time and causal.MODEL not in names and all(map(is_model, names)):
-        verdict = _decide_without_real_time(history, names, checker, data)
-        if verdict is not None:
-            return verdict
-    (verdict,) = check_models(
-        history,
-        ["+".join(bases)],
-        checker,
-        data,
-        notes=has_real_time,
-        allowed=allowed,
-        seconds=seconds,
-        searches=names != [causal.MODEL] or data.write == "append",
-    )
-    if causal.MODEL not in names:
-        return verdict
-    notes = tuple(note.replace(causal.BASE, causal.MODEL) for note in verdict.notes)
-    verdict = replace(verdict, model=" and ".join(names), notes=notes)
+    levels = list(map(level_of, bases))
+    if not has_real_time and causal.MODEL not in names and any(level.extra == 2 for level in levels):
+        joined = " and ".join(names)
+        cause = f"{joined} needs real time, which Plume's format does not have: choose a strong-session model"
+        return Verdict(valid="unknown", checker=checker, model=joined, cause=cause)
     with collector_paused():
-        return causal.with_causality(verdict, history) if verdict.valid == "valid" else verdict
+        read = _read(history, data.write)
+        if isinstance(read, Verdict):
+            return replace(
+                read, checker=checker, model=" and ".join(names) if causal.MODEL in names else model
+            )
+        everyone, versions = read
 
+        def verdict_of(
+            models: Sequence[str], *, searches: bool, allowed: frozenset[str] = frozenset()
+        ) -> Verdict:
+            check = _Check(everyone, versions, models, checker, data, {})
+            return check.verdict(notes=has_real_time, allowed=allowed, seconds=seconds, searches=searches)
 
-def _decide_without_real_time(
-    history: History, models: Sequence[str], checker: str, data: type[Data]
-) -> Verdict | None:
-    """Return the verdict if it needs no search, which is slow when real time does not suggest an order."""
-    levels = list(map(level_of, models))
-    names = " and ".join(models)
-    if any(level.extra == 2 for level in levels):
-        cause = f"{names} needs real time, which Plume's format does not have: choose a strong-session model"
-        return Verdict(valid="unknown", checker=checker, model=names, cause=cause)
-    if any(level.kind > Kind.ATOMIC for level in levels):
-        return None
-    stronger = check_transactions(history, causal.MODEL, checker, data)
-    return replace(stronger, model=names) if stronger.valid == "valid" else None
+        # Without real time the search is slow, and causal consistency, which implies these levels, needs none.
+        if not has_real_time and not versions.lists and all(level.kind <= Kind.ATOMIC for level in levels):
+            stronger = verdict_of([causal.BASE], searches=False)
+            if stronger.valid == "valid" and causal.is_consistent(versions, history):
+                return replace(stronger, model=" and ".join(names))
+        verdict = verdict_of(bases, searches=names != [causal.MODEL] or versions.lists, allowed=allowed)
+        if causal.MODEL not in names:
+            return verdict
+        notes = tuple(note.replace(causal.BASE, causal.MODEL) for note in verdict.notes)
+        verdict = replace(verdict, model=" and ".join(names), notes=notes)
+        if verdict.valid != "valid" or causal.is_consistent(versions, history):
+            return verdict
+        return causal.with_causality(verdict, history)
 
 
 def check_models(
@@ -199,8 +194,6 @@ def check_models(
         if isinstance(read, Verdict):
             return [replace(read, checker=checker, model=model) for model in models]
         everyone, versions = read
-        versions.initial = history.initial
-        versions.perform()
         known: _Known = {}
         return [
             _Check(
@@ -216,14 +209,17 @@ def check_models(
 
 
 def _read(history: History, write: str) -> tuple[Sequence[Transaction], Versions] | Verdict:
-    """The transactions, and the versions that they had; long histories are read by compiled code, if there is any."""
-    if len(history.lines) >= (_LINES_WARM if jit.warm("transactions") else _LINES_COLD) and jit.installed():
-        from splitbrain.checkers.transactions.packed import read_packed  # noqa: PLC0415  (imports numba)
+    """Return the transactions and their versions, in a first order; or the verdict if they cannot be checked."""
+    read = from_events(history, write) or _read_objects(history, write)
+    if isinstance(read, Verdict):
+        return read
+    versions = versions_of(read[1], lists=write == "append")
+    versions.initial = history.initial
+    versions.perform()
+    return read[0], versions
 
-        jit.prepare("transactions")
-        packed = read_packed(history, write)
-        if packed is not None:
-            return packed[0], versions_of(packed[1], lists=write == "append", tools=jit.Compiled())
+
+def _read_objects(history: History, write: str) -> tuple[Sequence[Transaction], Columns] | Verdict:
     everyone = transactions_of(history)
     columns = columns_of(everyone, write, history.initial)
     if isinstance(columns, str):  # perhaps for a value that was written again
@@ -231,7 +227,7 @@ def _read(history: History, write: str) -> tuple[Sequence[Transaction], Versions
         columns = columns_of(everyone, write, history.initial)
     if isinstance(columns, str):
         return Verdict(valid="unknown", operations=len(everyone), cause=columns)
-    return everyone, versions_of(columns, lists=write == "append")
+    return everyone, columns
 
 
 #: How some transactions alone break a level, or None.
@@ -267,9 +263,7 @@ class _Check:
     ) -> Verdict:
         """The whole check."""
         self.meter.deadline_s = time.process_time() + seconds
-        wrong = [int(place) for place in self.versions.tools.where(self.versions.odd, 1)]
-        if wrong or self.versions.forced or self.versions.early:
-            self.versions.as_lists()
+        wrong = indexes_of(self.versions.odd, 1)
         for place in wrong:
             self.data.look(place)
         if wrong:
@@ -411,7 +405,7 @@ class _Check:
             )
         if undecided is not None:
             return Verdict(valid="unknown", cause=self._cause(undecided), **common)
-        committed = any(status == OK for status in self.versions.columns.status)
+        committed = OK in self.versions.columns.status
         if not committed or not keys:
             cause = "no transaction touched a key" if committed else "no transaction was committed"
             return Verdict(valid="unknown", cause=f"{cause}: there is nothing to check", **common)

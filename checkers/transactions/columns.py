@@ -1,20 +1,21 @@
 """Transactions as columns of integers, and the versions that they had of each key.
 
 Rules of this module
-    1. What stands in the columns is as `checkers.transactions.passes` has it.
+    1. What stands in the columns is as `checkers.compiled.passes` has it.
     2. What a transaction of unknown outcome has read is not known, and is left out.
 """
 
 from __future__ import annotations
 
+from array import array
 from bisect import bisect_left
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers.calls import hashable
-from splitbrain.checkers.transactions import Transaction, show_value, shown
-from splitbrain.checkers.transactions.passes import (
+from splitbrain.checkers.compiled.arrays import Column
+from splitbrain.checkers.compiled.passes import (
     FAIL,
     INFO,
     INITIAL,
@@ -25,8 +26,13 @@ from splitbrain.checkers.transactions.passes import (
     READ,
     WRITE,
 )
+from splitbrain.checkers.transactions import Transaction, show_value, shown
 
 _STATUS = {"ok": OK, "info": INFO, "fail": FAIL}
+
+
+def _empty() -> Column:
+    return array("q")
 
 
 @dataclass(slots=True)
@@ -34,7 +40,8 @@ class Columns:
     """Transactions, in the order of their calls.
 
     Attributes:
-        status, call, ret, process: of each; ``ret`` is `NEVER` where it precedes nothing.
+        status, call, ret, process: of each; ``ret`` is `NEVER` where it precedes nothing, and processes are
+            numbered from 0.
         op_start: where the operations of each begin; one more at the end.
         op_kind, op_key: `READ` or `WRITE`, and the number of the key.
         op_at: of a write its version; of the read of a register the version or `INITIAL` or `NOBODY`; of the read of a
@@ -43,19 +50,19 @@ class Columns:
         keys: their names.
     """
 
-    status: Any
-    call: Any
-    ret: Any
-    process: Any
-    op_start: Any = field(default_factory=lambda: [0])
-    op_kind: Any = field(default_factory=list)
-    op_key: Any = field(default_factory=list)
-    op_at: Any = field(default_factory=list)
-    op_size: Any = field(default_factory=list)
-    elements: Any = field(default_factory=list)
-    by: Any = field(default_factory=list)
-    of: Any = field(default_factory=list)
-    last: Any = field(default_factory=list)
+    status: Column
+    call: Column
+    ret: Column
+    process: Column
+    op_start: Column = field(default_factory=lambda: array("q", [0]))
+    op_kind: Column = field(default_factory=_empty)
+    op_key: Column = field(default_factory=_empty)
+    op_at: Column = field(default_factory=_empty)
+    op_size: Column = field(default_factory=_empty)
+    elements: Column = field(default_factory=_empty)
+    by: Column = field(default_factory=_empty)
+    of: Column = field(default_factory=_empty)
+    last: Column = field(default_factory=_empty)
     keys: Sequence[Any] = ()
     _numbers: dict[Any, int] = field(default_factory=dict, repr=False)
     _versions: dict[int, list[int]] = field(default_factory=dict, repr=False)
@@ -69,7 +76,7 @@ class Columns:
 
     def value(self, everyone: Sequence[Transaction], version: int) -> Any:
         """What was written to make a version; versions have numbers in the order in which they were written."""
-        writer = int(self.by[version])
+        writer = self.by[version]
         wrote = [value for f, _, value in everyone[writer].ops if f != "r"]
         return wrote[version - bisect_left(self.by, writer)]
 
@@ -77,7 +84,7 @@ class Columns:
         """The version that a value (in the form in which values are compared) makes of a key; None for none."""
         if not self._versions:
             for version, of in enumerate(self.of):
-                self._versions.setdefault(int(of), []).append(version)
+                self._versions.setdefault(of, []).append(version)
         if number not in self._by_value:
             versions = reversed(self._versions.get(number, ()))
             self._by_value[number] = {hashable(self.value(everyone, one)): one for one in versions}
@@ -87,18 +94,19 @@ class Columns:
 def columns_of(  # noqa: C901
     everyone: Sequence[Transaction], write: str, initial: Any = None
 ) -> Columns | str:
-    """The columns (lists) of transactions that read, and write by `write`; a sentence where that cannot be done.
+    """The columns of transactions that read, and write by `write`; a sentence where that cannot be done.
 
     Args:
         everyone: the transactions.
         write: ``append`` for lists, ``w`` for registers.
         initial: the value with which registers begin.
     """
+    processes: dict[int, int] = {}
     columns = Columns(
-        [_STATUS[one.call.status] for one in everyone],
-        [one.call.call for one in everyone],
-        [NEVER if one.call.ret is None else one.call.ret for one in everyone],
-        [one.call.process for one in everyone],
+        array("q", (_STATUS[one.call.status] for one in everyone)),
+        array("q", (one.call.call for one in everyone)),
+        array("q", (NEVER if one.call.ret is None else one.call.ret for one in everyone)),
+        array("q", (processes.setdefault(one.call.process, len(processes)) for one in everyone)),
     )
     keys: dict[Any, int] = {}
     versions: dict[tuple[int, Any], int] = {}

@@ -22,12 +22,20 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from splitbrain.checkers.transactions import passes
+from splitbrain.checkers.compiled import dependencies
+from splitbrain.checkers.compiled.arrays import Column
+from splitbrain.checkers.compiled.dependencies import (
+    ALL_DEPENDENCIES,
+    SPLIT,
+    WW_AND_WR,
+    WW_ONLY,
+    VersionOrder,
+)
+from splitbrain.checkers.compiled.passes import FREE
 from splitbrain.checkers.transactions.acknowledged import acknowledged, written_over_each_other
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import RW, WR, WW, find_cycle, path_finder, sorted_by
 from splitbrain.checkers.transactions.parts import PAIRS, Kind, Meter, Step, Undecided, fits
-from splitbrain.checkers.transactions.passes import FREE, OK
 from splitbrain.checkers.transactions.versions import Versions
 
 PART_MAX = 150  # transactions of a component that are tried as a whole, and not by a circle in it
@@ -37,14 +45,19 @@ STEPS_MAX = 30_000_000
 _STARTS_MAX = 16
 _BITS = 2048
 _FOLLOW = {
-    Kind.UNCOMMITTED: 0,
-    Kind.COMMITTED: 1,
-    Kind.MONOTONIC: 1,
-    Kind.ATOMIC: 1,
-    Kind.CURSOR: 1,
-    Kind.VIEW: 3,
-    Kind.SNAPSHOT: 3,
-    Kind.SERIAL: 2,
+    Kind.UNCOMMITTED: WW_ONLY,
+    Kind.COMMITTED: WW_AND_WR,
+    Kind.MONOTONIC: WW_AND_WR,
+    Kind.ATOMIC: WW_AND_WR,
+    Kind.CURSOR: WW_AND_WR,
+    Kind.VIEW: SPLIT,
+    Kind.SNAPSHOT: SPLIT,
+    Kind.SERIAL: ALL_DEPENDENCIES,
+}
+_ANOMALY_OF_PAIRS = {
+    Kind.MONOTONIC: dependencies.VANISHED_TRANSACTION,
+    Kind.ATOMIC: dependencies.FRACTURED_READ,
+    Kind.CURSOR: dependencies.LOST_UPDATE,
 }
 
 
@@ -85,8 +98,8 @@ class _Graph:
 
     split: bool
     size: int
-    start: list[int]
-    out: list[int]
+    start: Column
+    out: Column
 
     def transaction(self, node: int) -> int:
         """The transaction of a node, -1 for a joint."""
@@ -222,12 +235,14 @@ def _renumbered(step: Step, members: Sequence[int]) -> Step:
 
 def _suspects(versions: Versions, level: Level, meter: Meter) -> Iterator[tuple[list[int], tuple[Edge, ...]]]:
     """Transactions among which there is a forbidden circle by the present order, and the circle if it is certain."""
-    start, seq, spot = versions.sequences()
-    graph = _draw(versions, level, start, seq, spot)
+    order = VersionOrder(versions)
+    drawn = order.graph(_FOLLOW[level.kind], level.extra)
+    split = _FOLLOW[level.kind] == SPLIT
+    graph = _Graph(split, (2 if split else 1) * len(versions.there), drawn.start, drawn.out)
     meter.step(len(graph.out))
-    look = _Look(versions, graph, level, seq, start, spot, meter)
+    look = _Look(versions, graph, level, order.spot, meter)
     cyclic = False
-    for nodes in _components(graph):
+    for nodes in drawn.cyclic_components():
         if level.kind == Kind.VIEW:
             for circle in look.with_one_miss(nodes):
                 cyclic = True
@@ -240,100 +255,10 @@ def _suspects(versions: Versions, level: Level, meter: Meter) -> Iterator[tuple[
         else:
             yield look.suspect(look.circle(nodes))
     if not cyclic and level.kind in PAIRS:
-        yield from ((members, ()) for members in look.pairs())
-
-
-def _draw(versions: Versions, level: Level, start: list[int], seq: list[int], spot: list[int]) -> _Graph:
-    """The graph at a level, by the versions in their present order."""
-    c = versions.columns
-    split = _FOLLOW[level.kind] == 3
-    room = len(versions.of) + 2 * len(versions.reads)
-    first, second = [0] * room, [0] * room
-    count = passes.follow(
-        _FOLLOW[level.kind],
-        versions.there,
-        versions.read_start,
-        versions.reads,
-        start,
-        seq,
-        spot,
-        versions.of,
-        versions.by,
-        first,
-        second,
-    )
-    del first[count:], second[count:]
-    size = 2 * len(c.call) if split else len(c.call)
-    if split:
-        first += range(0, size, 2)
-        second += range(1, size, 2)
-    joints = _add_time(versions, level.extra, size, first, second, split=split)
-    out_start = [0] * (size + joints + 1)
-    for node in first:
-        out_start[node + 1] += 1
-    for node in range(size + joints):
-        out_start[node + 1] += out_start[node]
-    out, at = [0] * len(first), list(out_start)
-    for one, other in zip(first, second, strict=True):
-        out[at[one]] = other
-        at[one] += 1
-    return _Graph(split, size, out_start, out)
-
-
-def _add_time(  # noqa: C901
-    versions: Versions, extra: int, size: int, first: list[int], second: list[int], *, split: bool
-) -> int:
-    """Edges of the order of processes, and of real time: by a chain of joints, one for each end. How many joints."""
-    c = versions.columns
-
-    def end(t: int) -> int:
-        return 2 * t + 1 if split else t
-
-    def begin(t: int) -> int:
-        return 2 * t if split else t
-
-    there = [t for t in range(len(c.call)) if versions.there[t]]
-    if extra < 2:
-        last: dict[int, int] = {}
-        for t in there if extra else ():
-            if c.process[t] in last:
-                first.append(end(last[c.process[t]]))
-                second.append(begin(t))
-            if c.status[t] == OK:
-                last[c.process[t]] = t
-        return 0
-    ends = sorted((c.ret[t], t) for t in there if c.status[t] == OK)
-    for joint, (_, t) in enumerate(ends):
-        first.append(end(t))
-        second.append(size + joint)
-        if joint:
-            first.append(size + joint - 1)
-            second.append(size + joint)
-    ended = 0
-    for t in there:
-        while ended < len(ends) and ends[ended][0] < c.call[t]:
-            ended += 1
-        if ended:
-            first.append(size + ended - 1)
-            second.append(begin(t))
-    return len(ends)
-
-
-def _components(graph: _Graph) -> list[list[int]]:
-    """The strongly connected components of more than one node."""
-    nodes = len(graph.start) - 1
-    low = [0] * nodes
-    found = passes.components(graph.start, graph.out, [0] * nodes, low, [0] * nodes, [0] * nodes, [0] * nodes)
-    sizes = [0] * found
-    for number in low:
-        sizes[number] += 1
-    if found == nodes:
-        return []
-    members: dict[int, list[int]] = {}
-    for node, number in enumerate(low):
-        if sizes[number] > 1:
-            members.setdefault(number, []).append(node)
-    return list(members.values())
+        meter.step(len(versions.there) + len(versions.reads))
+        triples = order.suspect_pairs(_ANOMALY_OF_PAIRS[level.kind], level.extra)
+        for at in range(0, len(triples), 3):
+            yield sorted(set(triples[at : at + 3]) - {-1}), ()
 
 
 @dataclass(slots=True)
@@ -343,9 +268,7 @@ class _Look:
     versions: Versions
     graph: _Graph
     level: Level
-    seq: list[int]
-    start: list[int]
-    spot: list[int]
+    spot: Column
     meter: Meter
 
     def suspect(self, circle: list[int]) -> tuple[list[int], tuple[Edge, ...]]:
@@ -453,64 +376,3 @@ class _Look:
         for other in self.graph.out[self.graph.start[node] : self.graph.start[node + 1]]:
             if node >= self.graph.size or node % 2 or other == node + 1:
                 yield other
-
-    def pairs(self) -> Iterator[list[int]]:
-        """Transactions of which one missed what another one wrote that it must see, or wrote over."""
-        v = self.versions
-        ended = self._ended_first()
-        own: dict[
-            tuple[int, int], int
-        ] = {}  # (process, key) -> the latest version that the process has written
-        for t, there in enumerate(v.there):
-            if not there:
-                continue
-            reads = v.reads[v.read_start[t] : v.read_start[t + 1]]
-            writes = v.writes[v.write_start[t] : v.write_start[t + 1]]
-            process = v.columns.process[t]
-            self.meter.step(1 + len(reads))
-            for n, had in enumerate(reads):
-                key = v.of[had]
-                if self.level.kind == Kind.CURSOR:
-                    last = max((self.spot[w] for w in writes if v.of[w] == key), default=0)
-                    between = (v.by[w] for w in self.seq[self.spot[had] + 1 : last] if v.by[w] != t)
-                    other = next(between, -1)
-                else:
-                    other = self._unseen(had, reads[:n] if self.level.kind == Kind.MONOTONIC else reads)
-                    if other < 0 and self.level.extra == 1 and own.get((process, key), -1) > self.spot[had]:
-                        other = v.by[self.seq[own[process, key]]]
-                    first = ended[self.spot[had] + 1] if self.level.extra == 2 else -1
-                    if other < 0 <= first and v.columns.ret[first] < v.columns.call[t]:
-                        other = first
-                if other >= 0:
-                    yield sorted({t, other, v.by[had]} - {-1})
-            if v.columns.status[t] == OK:
-                for w in writes:
-                    own[process, v.of[w]] = max(self.spot[w], own.get((process, v.of[w]), -1))
-
-    def _unseen(self, had: int, reads: Sequence[int]) -> int:
-        """Who wrote something that was read, and something later than the version that was read of a key; or -1."""
-        v = self.versions
-        for version in reads:
-            writer = v.by[version]
-            if writer >= 0 and writer != v.by[had]:
-                wrote = v.writes[v.write_start[writer] : v.write_start[writer + 1]]
-                if any(v.of[w] == v.of[had] and self.spot[w] > self.spot[had] for w in wrote):
-                    return int(writer)
-        return -1
-
-    def _ended_first(self) -> list[int]:
-        """For each place in a key's order, who ended first of those that wrote there or later; -1 for nobody."""
-        v = self.versions
-        first = [-1] * (len(self.seq) + 1)
-        for key in range(len(self.start) - 1):
-            best = -1
-            for place in range(self.start[key + 1] - 1, self.start[key] - 1, -1):
-                writer = v.by[self.seq[place]]
-                known = writer >= 0 and v.columns.status[writer] == OK
-                if known and (best < 0 or v.columns.ret[writer] < v.columns.ret[best]):
-                    best = writer
-                first[place] = best
-        # The place behind a key's last version is the first of the next key, whose versions do not count.
-        for key in range(1, len(self.start)):
-            first[self.start[key]] = -1
-        return first

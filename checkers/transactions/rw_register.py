@@ -20,12 +20,12 @@ import math
 from collections.abc import Sequence
 from typing import Any
 
+from splitbrain.checkers.compiled.passes import INITIAL, NOBODY, READ
 from splitbrain.checkers.history import History
 from splitbrain.checkers.transactions import Anomalies, Transaction, show_value, shown
 from splitbrain.checkers.transactions.check import check_transactions
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import WR, WW
-from splitbrain.checkers.transactions.passes import INITIAL, NOBODY, READ
 from splitbrain.checkers.transactions.versions import Versions
 from splitbrain.checkers.verdict import Verdict
 

@@ -3,30 +3,30 @@
 Theory of operation
     Of lists the longest read of a key shows the order of all versions before it; what was appended and that nobody read
     came after it. Of registers nothing is shown but that the initial value was there first. What is left open is
-    the order of *free* versions (`checkers.transactions.passes`). `Versions.rank` is a guess: a place for each
+    the order of *free* versions (`checkers.compiled.passes`). `Versions.rank` is a guess: a place for each
     transaction, by which free versions stand. `checkers.transactions.decide` corrects it where it does not fit.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections.abc import Sequence
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field, replace
 from itertools import combinations
 from typing import Any
 
-from splitbrain.checkers.linear.registers import PLAIN
-from splitbrain.checkers.transactions import passes
+from splitbrain.checkers.compiled import passes
+from splitbrain.checkers.compiled.arrays import Column, count_of, counting, full, sort_order
+from splitbrain.checkers.compiled.passes import ABSENT, FREE, OK
+from splitbrain.checkers.compiled.transactions import transactions_of_steps
 from splitbrain.checkers.transactions.columns import Columns
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import PROCESS, REALTIME, RW, WR, WW
 from splitbrain.checkers.transactions.parts import PAIRS, Kind, Part
-from splitbrain.checkers.transactions.passes import ABSENT, FREE, OK
 
 
 @dataclass(slots=True)
 class Versions:
-    """What is known of the versions; columns as in `checkers.transactions.passes`.
+    """What is known of the versions; columns as in `checkers.compiled.passes`.
 
     Attributes:
         columns: the transactions.
@@ -40,30 +40,28 @@ class Versions:
         longest: who read the longest list of each key, -1 for nobody; of registers nothing.
         initial: the value with which registers begin.
         lists: whether they are of lists.
-        tools: what makes columns; see `checkers.linear.registers.Plain`.
         rank: a place for each transaction, by which free versions stand.
         forced, early: how many transactions cannot stand there, or not in real time; see `passes.replay`.
     """
 
     columns: Columns
-    there: Any
-    odd: Any
-    of: Any
-    by: Any
-    place: Any
-    row_start: Any
-    row: Any
-    free_start: Any = field(default_factory=list)
-    free: Any = field(default_factory=list)
-    read_start: Any = field(default_factory=lambda: [0])
-    reads: Any = field(default_factory=list)
-    write_start: Any = field(default_factory=lambda: [0])
-    writes: Any = field(default_factory=list)
+    there: Column
+    odd: Column
+    of: Column
+    by: Column
+    place: Column
+    row_start: Column
+    row: Column
+    free_start: Column
+    free: Column
+    read_start: Column
+    reads: Column
+    write_start: Column
+    writes: Column
     longest: Sequence[int] = ()
     initial: Any = None
     lists: bool = True
-    tools: Any = PLAIN
-    rank: Any = field(default_factory=list)
+    rank: Column = field(default_factory=lambda: full(0, 0))
     forced: int = 0
     early: int = 0
 
@@ -73,31 +71,30 @@ class Versions:
         Args:
             extra: whether that of processes (1) and of real time (2) counts.
         """
-        c, tools = self.columns, self.tools
+        c = self.columns
         count, keys, versions = len(c.call), len(c.keys), len(self.of)
-        start, ended = tools.copy(range(versions - keys, versions)), tools.copy(c.ret)
-        done = tools.full(int(sum(self.there)), 0)
-        begun = tools.copy(c.call)
+        start, ended = counting(versions - keys, versions), c.ret[:]
+        done = full(count_of(self.there, 1), 0)
+        begun = c.call[:]
         if extra < 2:
-            numbers = {process: n for n, process in enumerate(dict.fromkeys(c.process))}
-            tools.kernel(passes.loosen)(
+            passes.loosen(
                 extra,
                 c.status,
-                tools.copy([numbers[process] for process in c.process]),
+                c.process,
                 self.there,
                 c.ret,
                 self.read_start,
                 self.reads,
                 self.write_start,
                 self.by,
-                tools.full(len(numbers), -1),
+                full(count, -1),
                 begun,
             )
-        tools.kernel(passes.deadlines)(self.there, self.read_start, self.reads, self.by, ended)
-        tools.kernel(passes.serial)(
-            tools.sort(ended),
-            tools.sort(begun),
-            tools.sort(c.ret),
+        passes.deadlines(self.there, self.read_start, self.reads, self.by, ended)
+        passes.serial(
+            sort_order(ended),
+            sort_order(begun),
+            sort_order(c.ret),
             self.there,
             begun,
             c.ret,
@@ -108,17 +105,17 @@ class Versions:
             self.of,
             self.place,
             self.row_start,
-            tools.copy(start),
-            tools.full(versions, 0),
-            tools.full(5 * count + 4, 0),
-            tools.full(versions, 0),
-            tools.full(4 << count.bit_length(), 0),
-            tools.full(len(done) + 1, 0),
-            tools.full(len(done), 0),
+            start[:],
+            full(versions, 0),
+            full(5 * count + 4, 0),
+            full(versions, 0),
+            full(4 << count.bit_length(), 0),
+            full(len(done) + 1, 0),
+            full(len(done), 0),
             done,
         )
-        self.rank = tools.full(count, 0)
-        found: Any = tools.kernel(passes.replay)(
+        self.rank = full(count, 0)
+        found: Any = passes.replay(
             done,
             begun,
             c.ret,
@@ -127,47 +124,17 @@ class Versions:
             self.write_start,
             self.writes,
             self.of,
-            self.by,
             self.place,
             self.row_start,
             start,
             self.rank,
-            tools.full(len(done), 0),
+            full(len(done), 0),
         )
-        self.forced, self.early = map(int, found)
+        self.forced, self.early = found
 
     def copy(self) -> Versions:
         """The same, with a guess of its own."""
-        return replace(self, rank=self.tools.copy(self.rank))
-
-    def as_lists(self) -> Versions:
-        """The same with lists for columns, which whoever looks at single transactions needs."""
-        if isinstance(self.there, list):
-            return self
-        for holder in (self, self.columns):
-            for one in fields(holder):
-                column = getattr(holder, one.name)
-                if hasattr(column, "tolist"):
-                    setattr(holder, one.name, column.tolist())
-        self.tools = PLAIN
-        return self
-
-    def sequences(self) -> tuple[list[int], list[int], list[int]]:
-        """All versions of each key in order: where each key begins, the versions, and the place of each."""
-        keys = len(self.columns.keys)
-        start, seq, spot = [0], list[int](), [0] * len(self.of)
-        first = len(self.of) - keys
-        for key in range(keys):
-            mine = [first + key, *self.row[self.row_start[key] : self.row_start[key + 1]]]
-            mine += sorted(
-                self.free[self.free_start[key] : self.free_start[key + 1]],
-                key=lambda v: self.rank[self.by[v]],
-            )
-            for version in mine:
-                spot[version] = len(seq)
-                seq.append(version)
-            start.append(len(seq))
-        return start, seq, spot
+        return replace(self, rank=self.rank[:])
 
     # -- parts --------------------------------------------------------------------------------------------------
 
@@ -207,7 +174,7 @@ class Versions:
     def _add_time(self, part: Part, members: Sequence[int], extra: int) -> None:
         """The order of processes and of real time, as `precedes` has it."""
         c = self.columns
-        times = [(int(c.call[t]), int(c.ret[t]), int(c.process[t]), c.status[t] == OK) for t in members]
+        times = [(c.call[t], c.ret[t], c.process[t], c.status[t] == OK) for t in members]
         for a, (_, ret, process, known) in enumerate(times):
             if not known:
                 continue
@@ -265,27 +232,27 @@ class Versions:
             ]
 
 
-def versions_of(columns: Columns, *, lists: bool, tools: Any = PLAIN) -> Versions:
-    """The versions of a history in columns; `tools` makes columns of the kind that there are."""
+def versions_of(columns: Columns, *, lists: bool) -> Versions:
+    """The versions of a history in columns."""
     c = columns
     keys, count, txns, ops = len(c.keys), len(c.by), len(c.status), len(c.op_kind)
-    place, row_start, row, aside = (tools.full(size, 0) for size in (count, keys + 1, count, count))
-    read, odd, observed = tools.full(ops, ABSENT), tools.full(txns, 0), tools.full(txns, 0)
-    longest = tools.full(keys if lists else 0, -1)
+    place, row_start, row, aside = (full(size, 0) for size in (count, keys + 1, count, count))
+    read, odd, observed = full(ops, ABSENT), full(txns, 0), full(txns, 0)
+    longest = full(keys if lists else 0, -1)
     shared = (c.status, c.op_start, c.op_kind, c.op_key, c.op_at)
     if lists:
         operations = (*shared, c.op_size, c.elements, c.by)
-        tools.kernel(passes.line_up)(*operations, c.of, longest, place, row_start, row, odd)
-        tools.kernel(passes.look_at_lists)(
-            *operations, c.last, place, row_start, row, tools.full(ops, 0), read, odd, observed, aside
+        passes.line_up(*operations, c.of, longest, place, row_start, row, odd)
+        passes.look_at_lists(
+            *operations, c.last, place, row_start, row, full(ops, 0), read, odd, observed, aside
         )
     else:
-        tools.kernel(passes.look_at_registers)(*shared, c.by, c.last, keys, read, odd, observed)
-    there = tools.full(txns, 0)
-    tools.kernel(passes.happened)(c.status, observed, there)
-    read_start, write_start, free_start = (tools.full(size + 1, 0) for size in (txns, txns, keys))
-    reads, writes, free = tools.full(ops, 0), tools.full(count, 0), tools.full(count, 0)
-    laid: Any = tools.kernel(passes.lay_out)(
+        passes.look_at_registers(*shared, c.by, c.last, keys, read, odd, observed)
+    there = full(txns, 0)
+    passes.happened(c.status, observed, there)
+    read_start, write_start, free_start = (full(size + 1, 0) for size in (txns, txns, keys))
+    reads, writes, free = full(ops, 0), full(count, 0), full(count, 0)
+    laid: Any = passes.lay_out(
         int(lists),
         there,
         *shared[1:],
@@ -300,25 +267,24 @@ def versions_of(columns: Columns, *, lists: bool, tools: Any = PLAIN) -> Version
         writes,
         free_start,
         free,
-        tools.full(keys, -1),
+        full(keys, -1),
     )
-    found = Versions(
+    del free[free_start[keys] :], reads[laid[0] :], writes[laid[1] :]
+    return Versions(
         columns,
         there,
         odd,
-        tools.join(c.of, tools.copy(range(keys))),
-        tools.join(c.by, tools.full(keys, -1)),
-        tools.join(place, tools.full(keys, 0)),
+        c.of + counting(0, keys),
+        c.by + full(keys, -1),
+        place + full(keys, 0),
         row_start,
         row,
         free_start,
-        free[: free_start[keys]],
+        free,
         read_start,
-        reads[: laid[0]],
+        reads,
         write_start,
-        writes[: laid[1]],
+        writes,
+        transactions_of_steps(c.op_start, longest),
         lists=lists,
-        tools=tools,
     )
-    found.longest = [-1 if op < 0 else bisect_right(c.op_start, op) - 1 for op in longest]
-    return found

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
+from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import History, Op
 from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.models import MultiRegister, model_by_name
@@ -15,7 +16,9 @@ from splitbrain.checkers.verdict import Confirmation, ConfirmationScope, Verdict
 NAME = "multi-register"
 
 
-def check_multi_register(history: History, *, confirm: ConfirmationScope = "none") -> Verdict:
+def check_multi_register(
+    history: History, *, confirm: ConfirmationScope = "none", budget: Budget | None = None
+) -> Verdict:
     """Whether the transactions of each key are linearizable as reads and writes of several registers.
 
     Registers are absent at first, which reads as null, unless the history says what they hold, each or all of them.
@@ -39,7 +42,9 @@ def check_multi_register(history: History, *, confirm: ConfirmationScope = "none
         for key, lines in groups.items()
     }
     model = replace(_model(history.initial), strict_nil=True)
-    verdicts = {key: check_linearizable(group, model, confirm=confirm) for key, group in apart.items()}
+    verdicts = {
+        key: check_linearizable(group, model, budget=budget, confirm=confirm) for key, group in apart.items()
+    }
     bad = [(key, verdict) for key, verdict in verdicts.items() if verdict.valid != "valid"]
     if disputed := next((verdict for verdict in verdicts.values() if verdict.has_disagreement), None):
         return replace(disputed, checker=NAME)

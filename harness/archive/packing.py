@@ -23,7 +23,7 @@ PLAIN = frozenset({files.RESULTS, files.REPORT, files.STORY, files.PAGE})
 PACKED_SUFFIXES = (PACKED, ".zst", ".xz", ".bz2", ".png")
 SIZE_MIN = 4096  # the file system's block: there is nothing to gain below
 LEVEL = 6
-_COLUMNS = ".columns"  # a cache of the checker, made again when it is missed
+_COLUMNS = ".columns"  # a cache that earlier releases wrote
 
 
 def files_to_pack(run_dir: Path) -> list[Path]:

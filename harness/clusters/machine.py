@@ -11,6 +11,7 @@ from pathlib import Path
 
 import msgspec
 
+from splitbrain.checkers import fast
 from splitbrain.harness.clusters.real import fuse_disks, scopes
 
 PATH = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
@@ -40,6 +41,7 @@ def facts() -> Mapping[str, Fact]:
     found = {
         "system": Fact(f"{platform.system()} {platform.release()} {platform.machine()}"),
         "python": Fact(platform.python_version()),
+        "checkers": Fact("compiled") if fast.installed() else Fact("interpreted", fast.slowness()),
         "user": Fact("root" if os.geteuid() == 0 else f"uid {os.geteuid()}"),
         "cores": Fact(
             str(len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count())

@@ -45,7 +45,7 @@ GROUPS: Mapping[str, Mapping[str, str]] = {
     "set up and measure": {
         "doctor": "show which clusters and faults this machine supports",
         "images": "build the images for --cluster docker",
-        "warmup": "compile the fast checkers ahead of time",
+        "warmup": "say whether the checkers are compiled",
         "hunt": "measure how soon a sweep finds each seeded bug",
     },
 }

@@ -1,13 +1,11 @@
-"""`splitbrain warmup`: compile the fast checkers ahead."""
+"""`splitbrain warmup`: say whether the checkers are compiled. Installation compiles them."""
 
 from __future__ import annotations
 
 import argparse
 import sys
 
-from splitbrain import checkers
-from splitbrain._origin import install_command
-from splitbrain.checkers.compiled import jit
+from splitbrain.checkers import fast
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -16,13 +14,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def main(args: argparse.Namespace) -> int:
-    """Compile part by part, and say so."""
+    """Print the state of the kernels."""
     del args
-    jit.announce = lambda sentence: print(sentence, flush=True)  # noqa: T201
-    if not checkers.warm_up():
-        sys.stdout.write(
-            f"numpy and numba are not installed: {install_command('fast')}, then run this again\n"
-        )
-        return 0
-    sys.stdout.write("the fast checkers are compiled\n")
+    sys.stdout.write(f"{fast.slowness() or 'the checkers are compiled, and need no warming up'}\n")
     return 0

@@ -268,7 +268,7 @@ def _run(
     hints = [*filter(None, [clock_hint(cause)]), *(one.message for one in blind if not one.is_in_test_module)]
     checks.append(Check("harness", "unknown" if problems else "valid", problems))
     if sim.model is not None:
-        Tripwire.disarm()  # the checker uses numpy and numba
+        Tripwire.disarm()  # the checker reads the clock and sets a timer
         from splitbrain.harness.verdict.linearizable import check_model  # noqa: PLC0415 - most tests have no model
 
         model = _model_of(sim.model)

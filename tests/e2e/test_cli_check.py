@@ -297,14 +297,13 @@ def test_algorithm_and_budget(capsys, tmp_path):
 
 
 def test_a_command_imports_only_itself():
-    """`check` must not pay for the simulator's imports, nor for numba's."""
+    """`check` must not pay for the simulator's imports."""
     program = "import sys; from splitbrain.harness import cli; cli.parser(['check']); print(*sys.modules)"
     loaded = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=True
     ).stdout.split()
     assert "splitbrain.harness.commands.check" in loaded
     assert not {
-        "numba",
         "numpy",
         "networkx",
         "asyncio",

@@ -58,7 +58,6 @@ for table in {tables}:
     for module, names in table.items():
         for name in names.split():
             vars(__import__(module)).pop(name, None)
-sys.modules["numba"] = sys.modules["numpy"] = None  # they would look for the libraries of that platform
 sys.platform = {platform!r}
 if sys.platform == "win32":
     sys.modules.update(dict.fromkeys({modules}))

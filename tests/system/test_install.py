@@ -65,36 +65,19 @@ def clone(tmp_path_factory):
     return place
 
 
-@pytest.fixture(scope="module")
-def wheel(clone):
-    """Built from the clone; skips where the build's own needs cannot be fetched."""
-    reach = [
-        sys.executable,
-        "-m",
-        "pip",
-        "download",
-        "-q",
-        "--no-deps",
-        "-d",
-        str(clone.parent / "reach"),
-        "hatchling",
-    ]
+def build_wheel(source, folder, **env):
+    """Skips if the build's own requirements cannot be fetched."""
+    reach = [sys.executable, "-m", "pip", "download", "-q", "--no-deps", "-d", folder / "reach", "hatchling"]
     if subprocess.run(reach, capture_output=True, check=False).returncode:
         pytest.skip("pip reaches no package index")
-    call(
-        sys.executable,
-        "-m",
-        "pip",
-        "wheel",
-        "-q",
-        "--no-deps",
-        "-w",
-        clone.parent / "wheels",
-        clone,
-        cwd=clone,
-    )
-    (built,) = (clone.parent / "wheels").glob("*.whl")
+    call(sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "-w", folder, source, cwd=folder, **env)
+    (built,) = folder.glob("*.whl")
     return built
+
+
+@pytest.fixture(scope="module")
+def wheel(clone, tmp_path_factory):
+    return build_wheel(clone, tmp_path_factory.mktemp("wheels"))
 
 
 def test_a_checkout_without_links_can_be_used(clone):
@@ -104,7 +87,10 @@ def test_a_checkout_without_links_can_be_used(clone):
     assert told == "True splitbrain.checkers\n"
 
 
-def test_a_wheel_holds_one_package_whatever_it_is_built_from(clone, wheel, tmp_path):
+def test_a_wheel_holds_one_package_whatever_it_is_built_from(clone, tmp_path):
+    """Without a C compiler, the build still succeeds."""
+    wheel = build_wheel(clone, tmp_path, CC="false")
+    assert wheel.name.endswith("-py3-none-any.whl")
     made = contents(wheel)
     assert {name.split("/")[0].split("-")[0] for name in made} == {"splitbrain"}
     assert {
@@ -117,12 +103,12 @@ def test_a_wheel_holds_one_package_whatever_it_is_built_from(clone, wheel, tmp_p
     commit = call("git", "rev-parse", "HEAD", cwd=clone).strip()
     assert json.loads(made["splitbrain/_origin.json"]) == {"commit": commit, "repository": f"file://{ROOT}"}
     build = [sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "-w"]
-    call(*build, tmp_path / "a", tmp_path / "linked", cwd=tmp_path)
+    call(*build, tmp_path / "a", tmp_path / "linked", cwd=tmp_path, SPLITBRAIN_INTERPRETED="1")
     assert contents(next((tmp_path / "a").glob("*.whl"))) == made
     sdist = "from hatchling.build import build_sdist; build_sdist('../sdist')"
     call(sys.executable, "-c", sdist, cwd=tmp_path / "linked")
     (packed,) = (tmp_path / "sdist").glob("*.tar.gz")
-    call(*build, tmp_path / "b", packed, cwd=tmp_path)
+    call(*build, tmp_path / "b", packed, cwd=tmp_path, SPLITBRAIN_INTERPRETED="1")
     assert contents(next((tmp_path / "b").glob("*.whl"))) == made
 
 
@@ -135,6 +121,7 @@ def test_the_main_job_in_an_empty_environment(wheel, tmp_path, source, which):
     pip = [python, "-m", "pip", "install", "-q"]
     call(*pip, OTHERS[0], cwd=tmp_path)
     call(*pip, wheel if source == "wheel" else f"git+file://{ROOT}", cwd=tmp_path)
+    assert "the checkers are compiled" in call(command, "warmup", cwd=tmp_path)
     assert "VALID" in call(command, "run", "--time-limit", "5", "--seed", "1", cwd=tmp_path)
     commit = call("git", "rev-parse", "HEAD", cwd=ROOT).strip()
     assert json.loads((tmp_path / "store/latest/version.json").read_text())["commit"] == commit

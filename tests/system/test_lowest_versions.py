@@ -72,7 +72,6 @@ with LocalCluster(n_workers=1, threads_per_worker=1, host="127.0.0.1", dashboard
 """,
     "fast": """
 assert main(["warmup"]) == 0
-assert list(pathlib.Path(os.environ["NUMBA_CACHE_DIR"]).rglob("*.nbi"))
 """,
     "docker": """
 import http.server
@@ -248,7 +247,7 @@ def python(install):
 
 @pytest.mark.parametrize("extra", ["dependencies", *(extra for extra in EXTRAS if extra != APART)])
 def test_the_lowest_versions_work(python, extra, tmp_path):
-    call(python, "-c", PROLOGUE + USES[extra], cwd=tmp_path, NUMBA_CACHE_DIR=str(tmp_path / "numba"))
+    call(python, "-c", PROLOGUE + USES[extra], cwd=tmp_path)
 
 
 def test_the_lowest_versions_show_a_bug_of_another_program(install, tmp_path):

@@ -32,6 +32,7 @@ from collections.abc import Container, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, cast
 
+from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.drawing import START, Arrow, Box, Figure
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.linear.explain.clashing_writes import clashing
@@ -43,7 +44,6 @@ from splitbrain.checkers.linear.problem import (
     Problem,
     compile_exact,
     compile_problem,
-    now_s,
 )
 from splitbrain.checkers.linear.search import Config, Outcome, Searcher, Trail, search
 from splitbrain.checkers.models import Model, effect_of
@@ -266,7 +266,7 @@ def _box(operation: Operation) -> Box:
 
 
 def explain_clash(operations: Sequence[Operation], model: Model, key: Hashable) -> Explanation:
-    """The counterexample for a register that `checkers.linear.zones` found impossible.
+    """The counterexample for a register that `checkers.compiled.zones` found impossible.
 
     The search finds where a short history fails. A long one is cut down first: whoever sees the same value
     is kept together, since any part with the writers of all that it sees must be linearizable too.

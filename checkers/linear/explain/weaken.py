@@ -12,8 +12,9 @@ from dataclasses import replace
 
 import msgspec
 
+from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.history import Operation
-from splitbrain.checkers.linear.problem import Levels, Meter, Problem, compile_problem, now_s
+from splitbrain.checkers.linear.problem import Levels, Meter, Problem, compile_problem
 from splitbrain.checkers.linear.search import Outcome, Searcher, search
 from splitbrain.checkers.models import Model, effect_of, register_code
 from splitbrain.checkers.models.effects import Effect

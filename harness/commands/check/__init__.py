@@ -9,7 +9,6 @@ import sys
 from pathlib import Path
 
 from splitbrain.checkers import ALGORITHMS, MODELS, Budget
-from splitbrain.checkers.compiled import jit
 from splitbrain.checkers.formats import FORMATS, ORDERS, stores, unpack
 from splitbrain.checkers.text import one_line
 from splitbrain.harness.commands.check import one
@@ -139,14 +138,13 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
     add(
         "--mib",
         type=int,
-        default=budget.bytes_max >> 20,
-        help=f"memory of the search, in MiB, before the verdict is unknown (default {budget.bytes_max >> 20})",
+        help=f"memory for the check, in MiB, before the verdict is unknown (default {budget.bytes_max >> 20}, "
+        "and 1 KiB for each event)",
     )
 
 
 def main(args: argparse.Namespace) -> int:
     """Read, check, explain."""
-    jit.announce = _announce
     path: Path = args.file
     return check_several(args, [path, *args.more]) if args.more else _check_path(args, path)
 
@@ -210,8 +208,3 @@ def _validate_outputs(args: argparse.Namespace) -> None:
         raise ConfigError(
             f"--report {args.report} is not an HTML file; give a name that ends in .html, or omit the name"
         )
-
-
-def _announce(sentence: str) -> None:
-    sys.stderr.write(f"splitbrain: {sentence}\n")
-    sys.stderr.flush()

@@ -20,6 +20,7 @@ from splitbrain.checkers import (
     Model,
     Verdict,
     drawing,
+    fast,
     read_history,
 )
 from splitbrain.checkers.check import Judged, call_of, judge, lacks_real_time
@@ -34,6 +35,8 @@ if TYPE_CHECKING:
     from splitbrain.checkers.formats.stores import Place
 
 DRAWINGS = (".svg", ".dot", ".graphml")
+#: For longer histories, the user is told if the kernels are not compiled.
+_SLOW_EVENTS = 100_000
 _RUN_LOG = "log.jsonl"
 #: So many operations of an order are shown of each key, and of so many keys.
 _ORDER_SHOWN, _KEYS_SHOWN = 1000, 20
@@ -101,13 +104,17 @@ def check(args: argparse.Namespace, task: Task) -> Checked:
     """
     started_s = time.monotonic()
     try:
-        budget = Budget(configurations=args.configurations, bytes_max=args.mib << 20, seconds=args.seconds)
+        budget = Budget(configurations=args.configurations, seconds=args.seconds)
+        if args.mib is not None:
+            budget = replace(budget, bytes_max=args.mib << 20)
     except ValueError as error:
         raise ConfigError(str(error).replace("bytes_max", "mib").replace("budget ", "--", 1)) from None
     if task.files:
         history = read_files(task.files, args.format, order=args.order, fields=args.field or ())
     else:
         history = read_history(task.path, args.format, order=args.order, fields=args.field or ())
+    if len(history) > _SLOW_EVENTS and not fast.installed():
+        sys.stderr.write(f"splitbrain: {fast.slowness()}\n")
     judged = _judged(args, task, history, budget)
     model, verdicts = judged.model, judged.verdicts
     if args.with_log:

@@ -44,7 +44,7 @@ def main(args: argparse.Namespace) -> int:
     there = [file for file in files if (args.directory / file).exists()]
     if there:
         raise ConfigError(f"{args.directory / there[0]} already exists; remove it, or choose another name")
-    source = requirement("fast")
+    source = requirement()
     fields = {"name": name, "klass": klass, "file": f"{name}.py", "requirement": shell_command(source)}
     for file, template in files.items():
         text = resources.files(__name__).joinpath(template).read_text(encoding="utf-8")

@@ -52,7 +52,7 @@ def test_a_generated_job_installs_from_the_source_of_this_copy(
     assert main(["init", "mydb", "--directory", str(tmp_path)]) == 0
     job = (tmp_path / ".github/workflows/mydb-nightly.yml").read_text()
     (requirement,) = shlex.split(re.search(r"pip install (.*)", job)[1])
-    assert requirement.startswith(f"splitbrain[fast] @ {source}")
+    assert requirement.startswith(f"splitbrain @ {source}")
     assert ("replace that by a URL" in capsys.readouterr().out) is (repository is None)
 
 

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 import splitbrain
-from splitbrain.checkers import address_space
 from splitbrain.harness import cli
 from splitbrain.harness.commands.check import one
 from splitbrain.harness.console import Console
@@ -111,11 +110,3 @@ def test_running_out_of_memory_is_unknown(error, monkeypatch, capsys):
     out, err = capsys.readouterr()
     assert json.loads(out)["valid"] == "unknown"
     assert err.startswith("splitbrain: out of memory")
-
-
-def test_the_address_space_is_probed_only_under_a_limit(monkeypatch):
-    resource = pytest.importorskip("resource")
-    monkeypatch.setenv("OPENBLAS_NUM_THREADS", "1")
-    for limit, expected in ((resource.RLIM_INFINITY, [True, True]), (1 << 40, [True, False])):
-        monkeypatch.setattr(resource, "getrlimit", lambda _, limit=limit: (limit, limit))
-        assert [address_space.has_room(size) for size in (1 << 20, 1 << 60)] == expected

@@ -7,8 +7,6 @@ import inspect
 import re
 from pathlib import Path
 
-import pytest
-
 ROOT = Path(__file__).parents[3]
 FOLDERS = ("checkers", "harness", "nemesis", "raft", "splitbrain", "tests", "benchmarks", "examples", "docs")
 #: An import, in an example too; or `package.module.name` in prose, below `splitbrain`.
@@ -41,7 +39,6 @@ def resolves(name):
 
 
 def test_what_is_named_is_there():
-    pytest.importorskip("numba")  # some of the modules are for it
     named = {}
     for path in texts():
         for match in NAMED.finditer(path.read_text()):

@@ -1,13 +1,10 @@
-"""JSON lines have three readers, for speed. Whatever is in a file, they tell the same operations, or all refuse it."""
+"""JSON lines have two general readers, for speed. They read the same operations from any file, or both reject it."""
 
 import json
 import random
 
-import pytest
-
 from splitbrain.checkers import HistoryError
-from splitbrain.checkers.compiled import jit
-from splitbrain.checkers.formats import flat, jepsen, jsonl
+from splitbrain.checkers.formats import jsonl
 
 VALUES = (
     *(0, 1, -1, 12, "a", "é", "", None, True, False, 1.0, 1.5, "3", "\u2028", 1 << 70, 1e300),
@@ -116,123 +113,19 @@ def result(read):
         return "refused"
 
 
-def compare(seed, monkeypatch):
-    """One file in all three ways."""
+def compare(seed):
+    """One file in both ways."""
     rng = random.Random(seed)
     rows = rows_of(rng)
     spoil(rng, rows)
     body = text_of(rng, rows)
     slow = result(lambda: jsonl._read_one_by_one(body, 1, "h"))
-    with monkeypatch.context() as patch:
-        patch.setattr(jsonl, "_scanned", lambda *_: None)
-        assert result(lambda: jsonl._read_lines(body, 1, "h")) == slow, (seed, body.decode())
-    if jit.installed():
-        with monkeypatch.context() as patch:
-            for name in ("_SCAN_BYTES_COLD", "_SCAN_BYTES_WARM", "_SCAN_BYTES_LOADED"):
-                patch.setattr(jsonl, name, 1)
-            assert result(lambda: jsonl._read_lines(body, 1, "h")) == slow, (seed, body.decode())
+    assert result(lambda: jsonl._read_lines(body, 1, "h")) == slow, (seed, body.decode())
     return slow
 
 
-WORDS = (
-    *(
-        "nil",
-        "1",
-        "-2",
-        "1.50",
-        "1.1M",
-        '"a b"',
-        '"{:type :ok}"',
-        ":a",
-        "sym",
-        '#inst "2024"',
-        "\\a",
-        '"\\n"',
-        "3N",
-    ),
-    *(
-        "[]",
-        "[1 2]",
-        "[:x nil]",
-        "[:x [1 2]]",
-        "[[:r :x nil] [:append :y 1]]",
-        "{:n1 #{:n2}}",
-        "[1 [2 [3 [4 [5]]]]]",
-    ),
-)
-
-
-def edn_of(rng):
-    """Maps as Jepsen stores them, and as people edit them."""
-    names = [
-        "process",
-        "type",
-        "f",
-        "value",
-        *rng.sample(["key", "time", "index", "error", "source", "link"], rng.randrange(4)),
-    ]
-    if rng.random() < 0.5:
-        rng.shuffle(names)
-    maps = []
-    for place in range(rng.randrange(1, 10)):
-        row = {name: rng.choice(WORDS) for name in names}
-        row |= {
-            "process": str(rng.randrange(3)),
-            "type": rng.choice((":invoke", ":ok", ":info")),
-            "f": rng.choice((":read", ":write")),
-        }
-        row |= {name: str(place) for name in ("time", "index") if name in row}
-        if rng.random() < 0.2:
-            row |= {"process": ":nemesis", "f": ":kill", "value": "{:n1 [:type 3]}"}
-        for name in list(row):
-            if rng.random() < 0.05:
-                row.pop(name)
-            elif rng.random() < 0.02:
-                row[name] = rng.choice(WORDS)
-        items = list(row.items())
-        if rng.random() < 0.05:
-            rng.shuffle(items)
-        maps.append(
-            rng.choice(("", "", "", "", "", "#jepsen.history.Op", "#_ 3 ", "; no\n", "; "))
-            * (rng.random() < 0.2)
-            + "{"
-            + rng.choice((", ", " ", ",\n ")).join(f":{name} {value}" for name, value in items)
-            + "}"
-        )
-    text = rng.choice(("\n", " ", "\n\n")).join(maps)
-    text = rng.choice(("%s", "%s", "[%s]", "(%s)", "; a comment\n[%s]\n", "[%s", "%s]")) % text.replace(
-        "%", "%%"
-    )
-    if rng.random() < 0.05:
-        at = rng.randrange(len(text))
-        text = text[:at] + rng.choice(("", "{", "}", "[", '"', ";", " ")) + text[at + 1 :]
-    return text
-
-
-def compare_edn(seed):
-    """Whether the pattern took the text; then both readers tell the same."""
-    text = edn_of(random.Random(seed))
-    quick = flat.read_flat(text, "h")
-    if quick is None:
-        return False
-    try:
-        slow = jepsen._read_any_edn(text, "h")
-    except HistoryError:
-        raise AssertionError(f"only the quick reader took {seed}: {text}") from None
-    told = [[repr(op) for op in one.lines] for one in (quick, slow)]
-    assert told[0] == told[1], (seed, text)
-    assert result(lambda: jepsen.read_edn(text.encode(), "h")) == result(lambda: slow), (seed, text)
-    return True
-
-
-@pytest.mark.long
-def test_both_readers_of_edn_tell_the_same():
-    """And of texts as odd as these more than a quarter are for the quick one."""
-    assert sum(map(compare_edn, range(3000))) > 750
-
-
-def test_all_readers_tell_the_same(monkeypatch):
+def test_all_readers_tell_the_same():
     """And the files are not all refused."""
-    found = [compare(seed, monkeypatch) for seed in range(3000)]
+    found = [compare(seed) for seed in range(3000)]
     refused = found.count("refused")
     assert 300 < refused < 2500

@@ -6,15 +6,11 @@ import time
 import pytest
 
 from splitbrain.checkers import Budget, History, Op, check_linearizable, linear, model_by_name
-from splitbrain.checkers.compiled import jit
+from splitbrain.checkers.linear.compiled_search import CompiledSearcher, TooLarge, explore
 from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.problem import compile_problem
 from splitbrain.checkers.linear.search import Levels, Meter, Searcher
 from splitbrain.checkers.linear.witness import replay, verify
-
-pytestmark = [
-    pytest.mark.skipif(not jit.installed(), reason="numpy and numba are not installed (extra 'fast')"),
-]
 
 
 def random_operations(rng, count, clients, info, values, *, broken):
@@ -68,8 +64,6 @@ def meter(configurations=10**5):
 
 def test_compiled_searches_agree():
     """Both orders, small histories against the oracle and larger ones against the plain searches."""
-    from splitbrain.checkers.linear.compiled_search import CompiledSearcher  # noqa: PLC0415  (imports numba)
-
     verdicts = []
     for seed in range(3_000):
         rng = random.Random(f"compiled {seed}")
@@ -102,30 +96,24 @@ def test_compiled_searches_agree():
     assert 500 < sum(map(bool, verdicts)) < 2_900
 
 
-@pytest.mark.long
 def test_a_hard_history_end_to_end(monkeypatch):
     """What the first pass cannot decide goes to the compiled search; a no is explained, a yes verified."""
-    for name in ("_PLAIN_COLD", "_PLAIN_WARM", "_PLAIN_LOADED"):
-        monkeypatch.setattr(linear.check, name, 50)
-    monkeypatch.setattr(jit, "warm", lambda _part="deep": True)
+    monkeypatch.setattr(linear.check, "_PLAIN_SHARE", 50)
     rng = random.Random(7)
     lines = random_operations(rng, 1_500, 12, 0.01, 5, broken=False)
-    verdict = check_linearizable(lines, model_by_name("cas-register", 0))
-    assert (verdict.valid, verdict.algorithm) == ("valid", "wgl-dfs-numba")
+    verdict = check_linearizable(lines, model_by_name("cas-register", 0), algorithm="search")
+    assert verdict.valid == "valid"
     last = len(lines)
     lines += [Op(last, 0, 10**6, "invoke", "read"), Op(last + 1, 0, 10**6, "ok", "read", None, 99)]
     verdict = check_linearizable(lines, model_by_name("cas-register", 0), algorithm="search")
     assert verdict.valid == "invalid"
-    assert verdict.algorithm.endswith("numba")
     assert any("read -> 99" in line for line in verdict.evidence)
     assert len(verdict.evidence) <= 20
 
 
 def test_budgets_of_the_compiled_search(monkeypatch):
     """Running out is unknown here too, and names what ran out."""
-    for name in ("_PLAIN_COLD", "_PLAIN_WARM", "_PLAIN_LOADED"):
-        monkeypatch.setattr(linear.check, name, 50)
-    monkeypatch.setattr(jit, "warm", lambda _part="deep": True)
+    monkeypatch.setattr(linear.check, "_PLAIN_SHARE", 50)
     lines = random_operations(random.Random(7), 1_500, 12, 0.01, 5, broken=False)
     verdict = check_linearizable(lines, model_by_name("cas-register", 0), budget=Budget(configurations=500))
     assert verdict.valid == "unknown"
@@ -134,8 +122,6 @@ def test_budgets_of_the_compiled_search(monkeypatch):
 
 def test_a_slow_model_is_not_explored_for_ever():
     """An object of endless states is given up by size or by time, and left to the search that asks as it goes."""
-    from splitbrain.checkers.linear.compiled_search import CompiledSearcher, TooLarge, explore  # noqa: PLC0415  (imports numba)
-
     lines = [
         Op(n, 0, n // 2, kind, "append", None, value)
         for n, (kind, value) in enumerate((kind, value) for value in "ab" for kind in ("invoke", "ok"))
@@ -145,15 +131,3 @@ def test_a_slow_model_is_not_explored_for_ever():
     assert explore(problem, until_s=0) is None
     with pytest.raises(TooLarge):
         CompiledSearcher(problem, until_s=0)
-
-
-def test_the_search_keeps_to_its_seconds():
-    """The longer it goes on the closer it looks at the clock: what is left decides how long a turn is."""
-    from splitbrain.checkers.linear import compiled_search  # noqa: PLC0415  (imports numba)
-
-    used = Meter(10**7, 10**9, time.process_time() + 1000)
-    pace = compiled_search._Pace(used)
-    assert pace.left() == compiled_search._FIRST_SHARE * compiled_search._LEVELWISE_SHARE
-    used.used += 1
-    used.deadline_s = 0
-    assert pace.left() == compiled_search._LAST_SHARE

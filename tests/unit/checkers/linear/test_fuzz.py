@@ -27,7 +27,7 @@ def test_no_disagreement():
     fuzz = load_fuzz()
     seen = set()
     for seed in range(HISTORIES):
-        name, verdict, wrong = fuzz.disagreement(seed, with_compiled=False)
+        name, verdict, wrong = fuzz.disagreement(seed)
         assert wrong is None, f"seed {seed}, model {name}: {wrong}"
         seen.add((name, verdict.valid))
     assert len({name for name, _ in seen}) == len(fuzz.OPERATIONS)
@@ -67,7 +67,6 @@ def test_a_tally_goes_on(tmp_path, monkeypatch, capsys):
     fuzz = load_fuzz()
     for name in ("first", "second"):
         monkeypatch.setattr(fuzz.sys, "argv", [name, "--histories", "20", "--tally", str(tmp_path / "tally")])
-        monkeypatch.setattr(fuzz.jit, "installed", lambda: False)
         assert fuzz.main() == 0
     assert "40 histories, no disagreement" in capsys.readouterr().out
     monkeypatch.setattr(fuzz, "code", lambda: "other")
@@ -98,4 +97,4 @@ def test_a_broken_checker_is_noticed(monkeypatch, name, broken):
     fuzz = load_fuzz()
     monkeypatch.setattr(fuzz, "OPERATIONS", {name: fuzz.OPERATIONS[name]})
     broken(monkeypatch)
-    assert any(fuzz.disagreement(seed, with_compiled=False)[2] for seed in range(1, 3_000))
+    assert any(fuzz.disagreement(seed)[2] for seed in range(1, 3_000))

@@ -229,7 +229,6 @@ def test_at_the_bound_the_fast_verdict_stands_and_says_how_much_was_confirmed(mo
 def test_a_wrong_fast_verdict_is_a_disagreement(monkeypatch, rows, wrong):
     run = Check.run
     monkeypatch.setattr(Check, "run", lambda self: replace(run(self), **wrong))
-    monkeypatch.setattr("splitbrain.checkers.linear._all_at_once", lambda *_, **__: None)
     verdict = check_linearizable(sequential(*rows), "register", confirm="all")
     assert (verdict.valid, verdict.has_disagreement) == ("unknown", True)
     assert merge([verdict, verdict]).has_disagreement

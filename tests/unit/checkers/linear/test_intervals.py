@@ -8,11 +8,12 @@ import msgspec
 import pytest
 
 from splitbrain.checkers import History, check_linearizable, linear, model_by_name
-from splitbrain.checkers.compiled import jit
+from splitbrain.checkers.compiled import intervals as kernels
+from splitbrain.checkers.compiled.arrays import full
+from splitbrain.checkers.compiled.zones import NOT_UNIQUE
 from splitbrain.checkers.linear import intervals
+from splitbrain.checkers.linear.columns import columns_of
 from splitbrain.checkers.linear.oracle import is_linearizable
-from splitbrain.checkers.linear.registers import PLAIN, columns_of
-from splitbrain.checkers.linear.zones import NOT_UNIQUE
 from splitbrain.checkers.own_code import module_from_file
 from tests.mutants import mutant
 
@@ -22,7 +23,7 @@ MODELS = ("cas-register", "etcd-register")
 @pytest.fixture(scope="module")
 def random_lines():
     """The generator of the compiled search's tests."""
-    return module_from_file(Path(__file__).with_name("test_register_search.py")).random_lines
+    return module_from_file(Path(__file__).with_name("test_level_search.py")).random_lines
 
 
 def broken_lines(random_lines, rng):
@@ -42,14 +43,11 @@ def small_history(random_lines, seed):
     return linear.problem.groups_of(History.of(lines), model).get(None, []), model
 
 
-def refuted_by(module, operations, model, backend=PLAIN):
+def refuted_by(module, operations, model):
     """The three operations; None where the module does not refute them."""
     columns = columns_of({None: operations}, model)
-    if backend is not PLAIN:
-        for name in ("f", "a", "b", "call", "ret", "key", "value_key", "initial_value"):
-            setattr(columns, name, backend.copy(getattr(columns, name)))
     # Where zones would know the answer it is asked all the same: that gives more cases.
-    return module.refute(columns, backend.full(1, NOT_UNIQUE), backend).get(0)
+    return module.refute(columns, full(1, NOT_UNIQUE)).get(0)
 
 
 def test_what_is_refuted_is_impossible(random_lines):
@@ -70,16 +68,6 @@ def test_what_is_refuted_is_impossible(random_lines):
     assert 0.6 * impossible < refuted < impossible
 
 
-@pytest.mark.skipif(not jit.installed(), reason="numpy and numba are not installed (extra 'fast')")
-def test_compiled_says_the_same(random_lines):
-    """Operation for operation."""
-    backend = jit.Compiled()
-    for seed in range(400):
-        case = small_history(random_lines, seed)
-        if case[0]:
-            assert refuted_by(intervals, *case) == refuted_by(intervals, *case, backend), f"seed {seed}"
-
-
 MUTANTS = {
     "an operation shows its value before it returned": (
         "ret[by_ret[at]] < call[i]",
@@ -89,14 +77,20 @@ MUTANTS = {
     "a writer counts only when it returned": ("call[at] < ret[i]", "ret[at] < ret[i]"),
     "the same value counts as another": ("(1 if values[2 * key[i]] == a[i] else 0)", "0"),
     "cas write nothing": ("if f[at] == WRITE or f[at] == CAS:", "if f[at] == WRITE:"),
-    "the initial value is nobody's": ("latest[value] = -1", "latest[value] = NOBODY"),
+    "the initial value is nobody's": ("latest[value] = -1", "latest[value] = UNWRITTEN_SO_FAR"),
 }
 
 
 @pytest.mark.parametrize("name", MUTANTS)
-def test_mutants_are_caught(random_lines, name):
+def test_mutants_are_caught(random_lines, name, monkeypatch):
     """Each refutes what is possible."""
-    broken = mutant(intervals, *MUTANTS[name])
+    broken = intervals
+    if "initial value" in name:
+        broken = mutant(intervals, *MUTANTS[name])
+    else:
+        changed = mutant(kernels, *MUTANTS[name])
+        monkeypatch.setattr(intervals, "shown_before", changed.shown_before)
+        monkeypatch.setattr(intervals, "unseen", changed.unseen)
     cases = (small_history(random_lines, seed) for seed in range(4_000))
     assert any(refuted_by(broken, *case) is not None and is_linearizable(*case) for case in cases)
 
@@ -117,21 +111,3 @@ def test_the_words(random_lines, monkeypatch):
             assert any("cannot have seen" in line for line in verdict.evidence)
             sentences.add(re.sub(r"\d+", "n", verdict.evidence[-2]))
     assert len(sentences) >= 2
-
-
-def test_a_stale_read_of_a_long_history_is_told(random_lines, monkeypatch):
-    """Its operations are made of its lines only for that."""
-    pytest.importorskip("numba")
-    from splitbrain.checkers.linear import check  # noqa: PLC0415
-
-    for name in ("SHORT", *(name for name in dir(check) if name.startswith("_COLUMNS_"))):
-        monkeypatch.setattr(check, name, 0)
-    monkeypatch.setattr(linear, "_ready_for_all", lambda *_: False)
-    told = 0
-    for seed in range(60):
-        lines = broken_lines(random_lines, random.Random(f"intervals {seed}"))
-        verdict = check_linearizable(History.of(lines), model_by_name("cas-register", 0))
-        if verdict.algorithm == "intervals":
-            assert any("cannot have seen" in line for line in verdict.evidence), verdict.evidence
-            told += 1
-    assert told > 3

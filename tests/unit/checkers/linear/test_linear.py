@@ -281,6 +281,7 @@ def test_a_kind_that_never_succeeded_is_no_pass():
         check_stats(History.of(FINE[1:]))
 
 
+@pytest.mark.usefixtures("ticking_clock")
 def test_running_out_of_time_is_said_to_be_that():
     """The deadline passes before the second attempt."""
     twice = [Op(n, 0, n // 2, ("invoke", "ok")[n % 2], "write", None, 1) for n in range(40)]
@@ -295,11 +296,11 @@ def test_running_out_of_time_is_said_to_be_that():
 
 def test_a_budget_counts_processor_time(monkeypatch):
     """Time that other programs had, or in which this one slept, makes nothing unknown."""
-    from splitbrain.checkers.linear import problem as meter  # noqa: PLC0415
+    from splitbrain.checkers import budget  # noqa: PLC0415
 
     slept = iter(range(0, 10**9, 1000))
-    monkeypatch.setattr(meter.time, "monotonic", lambda: float(next(slept)))
-    monkeypatch.setattr(meter.time, "perf_counter", lambda: float(next(slept)))
+    monkeypatch.setattr(budget.time, "monotonic", lambda: float(next(slept)))
+    monkeypatch.setattr(budget.time, "perf_counter", lambda: float(next(slept)))
     lines = [op for n in range(40) for op in _write_and_read(n)]
     assert (
         check_linearizable(lines, "cas-register", algorithm="search", budget=Budget(seconds=30)).valid

@@ -8,14 +8,17 @@ import random
 import sys
 import time
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from splitbrain import checkers
 from splitbrain.checkers import Operation, model_by_name
-from splitbrain.checkers.linear import problem, search, zones
+from splitbrain.checkers.compiled import zones
+from splitbrain.checkers.linear import problem, registers, search
+from splitbrain.checkers.linear.columns import columns_of
 from splitbrain.checkers.linear.oracle import is_linearizable
-from splitbrain.checkers.linear.registers import Plain, columns_of, solve
+from splitbrain.checkers.linear.registers import solve
 from splitbrain.checkers.linear.witness import replay, verify
 from splitbrain.checkers.own_code import module_from_file
 from tests.mutants import mutant
@@ -148,21 +151,12 @@ def caught_by_search(search_module, problem_module):
     return False
 
 
-class Mutated(Plain):
-    """The plain backend with the kernels of a mutant."""
-
-    def __init__(self, module):
-        self.module = module
-
-    def kernel(self, kernel):
-        return getattr(self.module, kernel.__name__)
-
-
 def caught_by_zones(module):
     for history, model in unique_cases():
         expected = is_linearizable(history, model)
         try:
-            (status,) = solve(columns_of({None: history}, model), Mutated(module)).status
+            with mock.patch.object(registers, "zones", module):
+                (status,) = solve(columns_of({None: history}, model)).status
         except Exception:  # noqa: BLE001
             return True
         if (status == zones.FITS and not expected) or (status == zones.VIOLATION and expected):

@@ -1,7 +1,7 @@
-"""Registers with values written once: the zones against the oracle, plain and compiled."""
+"""Registers with values written once: the zones against the oracle."""
 
 import random
-import time
+from array import array
 from collections import Counter
 
 import msgspec
@@ -13,24 +13,18 @@ from splitbrain.checkers import (
     Operation,
     check_linearizable,
     encode_op,
-    formats,
-    linear,
     model_by_name,
     parse_history,
 )
-from splitbrain.checkers.compiled import jit
-from splitbrain.checkers.linear import zones
-from splitbrain.checkers.linear.columns import KeyParts, register_columns
+from splitbrain.checkers.compiled import zones
+from splitbrain.checkers.compiled.zones import FITS, NOT_UNIQUE, UNPLACED, VIOLATION, check_order
+from splitbrain.checkers.linear.columns import columns_of, from_events
 from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.problem import groups_of
-from splitbrain.checkers.linear.registers import PLAIN, OrderError, RegisterColumns, columns_of, solve
-from splitbrain.checkers.linear.zones import FITS, NOT_UNIQUE, UNPLACED, VIOLATION, check_order
+from splitbrain.checkers.linear.registers import OrderError, solve
 from splitbrain.checkers.models import uses_mismatch
 
 MODELS = [model_by_name("cas-register", 0), model_by_name("etcd-register", 0)]
-NEEDS_FAST = pytest.mark.skipif(
-    not jit.installed(), reason="numpy and numba are not installed (extra 'fast')"
-)
 
 
 def run_of(rng, *, count, clients, info, refused):
@@ -102,7 +96,7 @@ def random_case(seed):
     return (broken(rng, history) if rng.random() < 0.6 else history), model
 
 
-def agree(seed, backend, tally):
+def agree(seed, tally):
     history, model = random_case(seed)
     other, _ = random_case(seed + 1)
     parts = {"x": history, "y": other}
@@ -115,9 +109,7 @@ def agree(seed, backend, tally):
         for key, part in parts.items()
     }
     columns = columns_of(groups, model)
-    if backend is not PLAIN:
-        columns = arrays(columns, backend)
-    solution = solve(columns, backend)
+    solution = solve(columns)
     for key, status in zip("xy", solution.status, strict=True):
         expected = is_linearizable(groups[key], model)
         tally[int(status), expected] += 1
@@ -126,32 +118,14 @@ def agree(seed, backend, tally):
         assert status != NOT_UNIQUE, "these histories write every value once"
 
 
-def arrays(columns, backend):
-    names = ("f", "a", "b", "call", "ret", "key", "value_key", "initial_value")
-    return RegisterColumns(
-        **{name: backend.copy(getattr(columns, name)) for name in names}, keys=columns.keys, origin=None
-    )
-
-
 def test_zones_agree_with_the_oracle():
     """What they say is right, and they seldom say nothing."""
     tally = Counter()
     for seed in range(6_000):
-        agree(seed, PLAIN, tally)
+        agree(seed, tally)
     assert tally[FITS, True] > 4_000
     assert tally[VIOLATION, False] > 1_000
     assert tally[UNPLACED, True] + tally[UNPLACED, False] < 500
-
-
-@NEEDS_FAST
-def test_compiled_zones_agree_with_the_oracle():
-    """The same kernels, compiled, on arrays."""
-    tally = Counter()
-    backend = jit.Compiled()
-    for seed in range(6_000, 8_000):
-        agree(seed, backend, tally)
-    assert tally[FITS, True] > 1_000
-    assert tally[VIOLATION, False] > 300
 
 
 @pytest.mark.long
@@ -159,7 +133,7 @@ def test_zones_agree_with_the_oracle_at_length():
     """An order of magnitude more often."""
     tally = Counter()
     for seed in range(10_000, 70_000):
-        agree(seed, PLAIN, tally)
+        agree(seed, tally)
 
 
 def test_values_written_twice_are_left_to_the_search():
@@ -169,7 +143,7 @@ def test_values_written_twice_are_left_to_the_search():
             Operation(0, "write", None, v, None, "ok", 2 * n, 2 * n + 1, n)
             for n, v in enumerate((value, again))
         ]
-        assert solve(columns_of({None: writes}, MODELS[0])).status == [NOT_UNIQUE]
+        assert solve(columns_of({None: writes}, MODELS[0])).status.tolist() == [NOT_UNIQUE]
 
 
 @pytest.mark.parametrize(
@@ -204,14 +178,14 @@ def test_each_kind_of_violation(rows, fits):
     ]
     history.sort(key=lambda one: one.call)
     assert is_linearizable(history, MODELS[0]) is fits
-    assert solve(columns_of({None: history}, MODELS[0])).status == [FITS if fits else VIOLATION]
+    assert solve(columns_of({None: history}, MODELS[0])).status.tolist() == [FITS if fits else VIOLATION]
 
 
 def test_an_order_that_does_not_hold_is_refused():
     """The verification catches a wrong order, one twice, one missing."""
     columns = ([1, 0], [5, 5], [-1, -1], [0, 2], [1, 3], [0, 0], [FITS])
     for order, holds in (([0, 1], True), ([1, 0], False), ([0], False), ([0, 0, 1], False)):
-        assert (check_order(order, *columns, [9], [-1], [0, 0]) == 0) is holds
+        assert (check_order(*(array("q", one) for one in (order, *columns, [9], [-1], [0, 0]))) == 0) is holds
 
 
 def test_a_wrong_kernel_is_noticed(monkeypatch):
@@ -220,7 +194,7 @@ def test_a_wrong_kernel_is_noticed(monkeypatch):
     def lay_out_nothing(*_arguments):
         return 0
 
-    monkeypatch.setattr(zones, "lay_out", lay_out_nothing)
+    monkeypatch.setattr(zones, "order_blocks", lay_out_nothing)
     write = [Op(0, 1, 0, "invoke", "write", value=1), Op(1, 2, 0, "ok", "write", value=1)]
     verdict = check_linearizable(write, "register")
     assert verdict.valid == "unknown"
@@ -260,7 +234,6 @@ def as_lines(rng, groups):
     return lines
 
 
-@NEEDS_FAST
 def test_columns_of_lines_are_those_of_operations():
     """Reading straight into arrays gives what pairing to operations gives."""
     for seed in range(300):
@@ -270,29 +243,18 @@ def test_columns_of_lines_are_those_of_operations():
         history = History.of(as_lines(rng, {"x": first, "y": second}))
         groups = groups_of(history, model)
         expected = columns_of(groups, model)
-        columns = register_columns(history, model)
-        solved = dict(zip(columns.keys, solve(columns, jit.Compiled()).status, strict=True))
+        columns = from_events(history, model)
+        solved = dict(zip(columns.keys, solve(columns).status, strict=True))
         plain = dict(zip(expected.keys, solve(expected).status, strict=True))
         for key, status in plain.items():
-            if key not in solved:
-                assert {(o.f, o.status) for o in groups[key]} == {("read", "info")}
-                continue
             assert solved[key] == status, f"seed {seed}, key {key}"
-            part = groups_of(KeyParts(history, columns).part(key), model).get(key, [])
-            whole = [o.invoke_index for o in groups[key] if o.status != "info" or o.f != "read"]
-            assert [o.invoke_index for o in part] == whole
+            calls = [columns.call[place] for place in columns.operations_of(key)]
+            assert calls == [o.call for o in groups[key]]
 
 
-@NEEDS_FAST
-@pytest.mark.parametrize("scanned", [False, True])
 @pytest.mark.parametrize("algorithm", ["auto", "search"])
-def test_a_key_that_no_operation_has_is_none(monkeypatch, scanned, algorithm):
+def test_a_key_that_no_operation_has_is_none(algorithm):
     """Completions may leave their key out, and all operations of a key may have failed."""
-    for name in dir(linear.check):
-        if name.startswith("_COLUMNS_"):
-            monkeypatch.setattr(linear.check, name, 1)
-    for name in ("_SCAN_BYTES_COLD", "_SCAN_BYTES_WARM", "_SCAN_BYTES_LOADED"):
-        monkeypatch.setattr(formats.jsonl, name, 1 if scanned else 1 << 40)
     rows = [
         ("invoke", "write", "y", 1), ("fail", "write", "y", 1), ("invoke", "write", "x", 1), ("ok", "write", None, 1),
         ("invoke", "write", "x", 1), ("ok", "write", None, 1), ("invoke", "write", "z", 1), ("ok", "write", None, 1),
@@ -301,12 +263,11 @@ def test_a_key_that_no_operation_has_is_none(monkeypatch, scanned, algorithm):
     history = parse_history(b"".join(map(encode_op, lines)))
     verdict = check_linearizable(history, "cas-register", algorithm=algorithm)
     assert (verdict.valid, verdict.keys, verdict.operations) == ("valid", 2, 3), verdict.cause
-    assert register_columns(history, model_by_name("cas-register")).keys == ["x", "z"]
+    assert from_events(history, model_by_name("cas-register")).keys == ["x", "z"]
     nothing = parse_history(b"".join(map(encode_op, lines[:2])))
     assert check_linearizable(nothing, "cas-register", algorithm=algorithm).valid == "valid"
 
 
-@NEEDS_FAST
 @pytest.mark.parametrize(
     "change",
     [
@@ -321,11 +282,10 @@ def test_a_key_that_no_operation_has_is_none(monkeypatch, scanned, algorithm):
 def test_columns_leave_the_unusual_to_the_slow_way(change):
     """Which says what is wrong."""
     lines = [Op(n, n + 1, n // 2, ("invoke", "ok")[n % 2], "write", "k", n // 2) for n in range(6)]
-    assert register_columns(History.of(lines), MODELS[0]) is not None
-    assert register_columns(History.of(change(lines)), MODELS[0]) is None
+    assert from_events(History.of(lines), MODELS[0]) is not None
+    assert from_events(History.of(change(lines)), MODELS[0]) is None
 
 
-@NEEDS_FAST
 @pytest.mark.long
 def test_a_long_history_end_to_end():
     """Two hundred thousand lines of two keys: valid, and with one stale read invalid with a short story."""
@@ -339,8 +299,6 @@ def test_a_long_history_end_to_end():
             Op(4 * n + 3, 8 * n + 7, n % 5, "ok", "read", key, n),
         ]
     data = b"".join(map(encode_op, lines))
-    jit.warm_up()  # what compiling takes is no fault of the history
-    began_s = time.process_time()
     verdict = check_linearizable(parse_history(data), "etcd-register")
     assert (verdict.valid, verdict.algorithm, verdict.operations, verdict.keys) == (
         "valid",
@@ -352,28 +310,15 @@ def test_a_long_history_end_to_end():
     verdict = check_linearizable(lines, "etcd-register")
     assert (verdict.valid, verdict.failing_keys) == ("invalid", ('"x"',))
     assert any("[150002..150003]" in line for line in verdict.evidence)
-    assert time.process_time() - began_s < 60
 
 
-@NEEDS_FAST
-def test_many_keys_with_values_written_twice(monkeypatch):
+def test_many_keys_with_values_written_twice():
     """Each goes to the search on its own, without reading the whole history again for each."""
-    for name in ("_COLUMNS_LINES_COLD", "_COLUMNS_LINES_WARM", "_COLUMNS_LINES_LOADED"):
-        monkeypatch.setattr(linear.check, name, 1_000)
     lines = []
     for n in range(5_000):
         key = n % 1_000
         for f, value in (("write", n % 3), ("read", n % 3)):
             lines.append(Op(len(lines), len(lines) + 1, 0, "invoke", f, key, value if f == "write" else None))
             lines.append(Op(len(lines), len(lines) + 1, 0, "ok", f, key, value))
-    jit.warm_up()
-    began_s = time.process_time()
     verdict = check_linearizable(lines, "etcd-register")
     assert (verdict.valid, verdict.keys) == ("valid", 1_000)
-    assert time.process_time() - began_s < 30
-
-
-@NEEDS_FAST
-def test_warming_up_runs_everything():
-    """So that nothing is left to compile."""
-    assert jit.warm_up()

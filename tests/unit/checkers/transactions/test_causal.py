@@ -133,6 +133,7 @@ def test_a_name_that_is_no_anomaly():
     )
 
 
+@pytest.mark.usefixtures("ticking_clock")
 def test_the_search_for_an_order_ends_with_its_budget():
     verdict = check(overlapping(*WRITE_SKEW), "serializable", budget=Budget(seconds=1e-12))
     assert (verdict.valid, "--seconds" in verdict.cause) == ("unknown", True)

@@ -12,13 +12,14 @@ import pytest
 
 from splitbrain.checkers import History, Op
 from splitbrain.checkers.catalogue import run_checker
-from splitbrain.checkers.compiled import jit
+from splitbrain.checkers.compiled import passes
 from splitbrain.checkers.drawing import dot, svg
 from splitbrain.checkers.formats import read_history
 from splitbrain.checkers.history import CheckerCall, HistoryError
 from splitbrain.checkers.own_code import module_from_file
-from splitbrain.checkers.transactions import check, decide, parts, passes, shown, transactions_of, versions
+from splitbrain.checkers.transactions import check, decide, parts, shown, transactions_of, versions
 from splitbrain.checkers.transactions.columns import columns_of
+from splitbrain.checkers.transactions.events import from_events
 from splitbrain.checkers.transactions.isolation import MODELS
 from splitbrain.checkers.transactions.list_append import check_list_append
 from splitbrain.checkers.transactions.rw_register import check_rw_register
@@ -126,18 +127,15 @@ def caught(module, seed, *, lists):
     return bool(wrong or told["unknown"])
 
 
-@pytest.mark.skipif(not jit.installed(), reason="needs numpy and numba")
 @pytest.mark.parametrize("lists", [True, False], ids=["lists", "registers"])
-def test_compiled_code_reads_and_judges_as_plain_python(lists):
+def test_columns_from_events_are_those_from_objects(lists):
     """The same columns, and the same verdict with its words."""
-    from splitbrain.checkers.transactions.packed import read_packed  # noqa: PLC0415  (imports numba)
-
     module, write = fuzz(), "append" if lists else "w"
     seen = set()
     for seed in range(60):
         txns = module.random_txns(random.Random(seed), lists=lists)
         history = module.history_of(txns, lists=lists)
-        everyone, packed = read_packed(history, write)
+        everyone, packed = from_events(history, write)
         plain = columns_of(transactions_of(history), write)
         for name in (
             "status",
@@ -153,13 +151,12 @@ def test_compiled_code_reads_and_judges_as_plain_python(lists):
             "last",
         ):
             assert getattr(packed, name).tolist() == list(getattr(plain, name)), (seed, name)
-        assert (packed.elements.tolist() if lists else []) == plain.elements
+        assert (packed.elements.tolist() if lists else []) == plain.elements.tolist()
         assert [str(key) for key in packed.keys] == [str(key) for key in plain.keys]
         assert [shown(one) for one in everyone] == [shown(one) for one in transactions_of(history)]
         expected = (check_list_append if lists else check_rw_register)(history)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(check, "_LINES_WARM", 0)
-            patch.setattr(check, "_LINES_COLD", 0)
+            patch.setattr(check, "from_events", lambda *_: None)
             verdict = (check_list_append if lists else check_rw_register)(history)
         assert verdict.to_json() == expected.to_json()
         seen.add(verdict.valid)
@@ -176,10 +173,7 @@ def test_unusual_values_are_read_in_the_other_way(odd):
             [("invoke", values[0]), ("ok", values[0]), ("invoke", [["r", "x", None]]), ("ok", values[1])]
         )
     ]
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(check, "_LINES_WARM", 0)
-        patch.setattr(check, "_LINES_COLD", 0)
-        assert check_list_append(History.of(lines)).valid == "valid"
+    assert check_list_append(History.of(lines)).valid == "valid"
 
 
 def ring(length):

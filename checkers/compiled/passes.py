@@ -1,9 +1,6 @@
 """Passes over transactions in columns: which versions there were, who had which, and whether a serial order fits.
 
-Rules of this module
-    1. Columns are lists, or arrays of int64; the same functions run on both, the latter compiled. So there is nothing
-       here but integers, loops and columns, and no function calls another one.
-    2. A pass finds that something is wrong and where, never what: words are made from the transactions themselves.
+A pass finds that something is wrong and where; the messages are made from the transactions themselves.
 
 Theory of operation
     Transactions are numbered in the order of their calls, keys and *versions* in the order in which they occur. A
@@ -18,13 +15,12 @@ Theory of operation
     history is strictly serializable, and no graph need be built.
 """
 
-# ruff: noqa: ARG001, C901, D417, PLR0912, PLR0913, PLR0915, PLR0917
-
 from __future__ import annotations
 
 from typing import Any
 
-_Column = Any
+from splitbrain.checkers.compiled import use_compiled
+from splitbrain.checkers.compiled.arrays import Ints, full
 
 OK, INFO, FAIL = 0, 1, 2
 READ, WRITE = 0, 1
@@ -36,20 +32,20 @@ STUCK_MAX = 4000  # steps taken back before `serial` gives up a place
 
 
 def line_up(
-    status: _Column,
-    op_start: _Column,
-    op_kind: _Column,
-    op_key: _Column,
-    op_at: _Column,
-    op_size: _Column,
-    elements: _Column,
-    by: _Column,
-    of: _Column,
-    longest: _Column,
-    place: _Column,
-    row_start: _Column,
-    row: _Column,
-    odd: _Column,
+    status: Ints,
+    op_start: Ints,
+    op_kind: Ints,
+    op_key: Ints,
+    op_at: Ints,
+    op_size: Ints,
+    elements: Ints,
+    by: Ints,
+    of: Ints,
+    longest: Ints,
+    place: Ints,
+    row_start: Ints,
+    row: Ints,
+    odd: Ints,
 ) -> int:
     """The row of each key from its longest read: ``longest`` (-1 each), ``place`` (0), ``row_start`` and ``row``.
 
@@ -81,8 +77,8 @@ def line_up(
                     odd[by[version]] = 1
                 total += 1
     row_start[len(longest)] = total
-    owner = [-1] * len(longest)
-    missing = [0] * len(longest)
+    owner: Ints = full(len(longest), -1)
+    missing: Ints = full(len(longest), 0)
     for version in range(len(by)):
         key = of[version]
         if owner[key] != by[version]:
@@ -95,23 +91,23 @@ def line_up(
 
 
 def look_at_lists(
-    status: _Column,
-    op_start: _Column,
-    op_kind: _Column,
-    op_key: _Column,
-    op_at: _Column,
-    op_size: _Column,
-    elements: _Column,
-    by: _Column,
-    last: _Column,
-    place: _Column,
-    row_start: _Column,
-    row: _Column,
-    before: _Column,
-    read: _Column,
-    odd: _Column,
-    observed: _Column,
-    aside: _Column,
+    status: Ints,
+    op_start: Ints,
+    op_kind: Ints,
+    op_key: Ints,
+    op_at: Ints,
+    op_size: Ints,
+    elements: Ints,
+    by: Ints,
+    last: Ints,
+    place: Ints,
+    row_start: Ints,
+    row: Ints,
+    before: Ints,
+    read: Ints,
+    odd: Ints,
+    observed: Ints,
+    aside: Ints,
 ) -> int:
     """What each read of a list had: ``read`` (`ABSENT` each) is the version, the key's first one being the last.
 
@@ -120,10 +116,10 @@ def look_at_lists(
     operation.
     """
     keys, versions = len(row_start) - 1, len(by)
-    mine = [-1] * keys  # the last operation of this transaction on the key
-    owner = [-1] * keys
-    known = [-1] * keys  # the length of the list when it was read
-    own = [0] * keys  # how many it has appended since
+    mine: Ints = full(keys, -1)  # the last operation of this transaction on the key
+    owner: Ints = full(keys, -1)
+    known: Ints = full(keys, -1)  # the length of the list when it was read
+    own: Ints = full(keys, 0)  # how many it has appended since
     count = 0
     for t in range(len(status)):
         for op in range(op_start[t], op_start[t + 1]):
@@ -186,23 +182,23 @@ def look_at_lists(
 
 
 def look_at_registers(
-    status: _Column,
-    op_start: _Column,
-    op_kind: _Column,
-    op_key: _Column,
-    op_at: _Column,
-    by: _Column,
-    last: _Column,
+    status: Ints,
+    op_start: Ints,
+    op_kind: Ints,
+    op_key: Ints,
+    op_at: Ints,
+    by: Ints,
+    last: Ints,
     keys: int,
-    read: _Column,
-    odd: _Column,
-    observed: _Column,
+    read: Ints,
+    odd: Ints,
+    observed: Ints,
 ) -> int:
     """The same of registers, whose reads have one version; see `look_at_lists`."""
     versions = len(by)
-    owner = [-1] * keys
-    wrote = [ABSENT] * keys  # by this transaction
-    had = [ABSENT] * keys
+    owner: Ints = full(keys, -1)
+    wrote: Ints = full(keys, ABSENT)  # by this transaction
+    had: Ints = full(keys, ABSENT)
     count = 0
     for t in range(len(status)):
         for op in range(op_start[t], op_start[t + 1]):
@@ -234,7 +230,7 @@ def look_at_registers(
     return count
 
 
-def happened(status: _Column, observed: _Column, there: _Column) -> int:
+def happened(status: Ints, observed: Ints, there: Ints) -> int:
     """Which transactions happened, as far as anybody can tell."""
     for t in range(len(status)):
         if status[t] == OK or (status[t] == INFO and observed[t] == 1):
@@ -244,23 +240,23 @@ def happened(status: _Column, observed: _Column, there: _Column) -> int:
 
 def lay_out(
     lists: int,
-    there: _Column,
-    op_start: _Column,
-    op_kind: _Column,
-    op_key: _Column,
-    op_at: _Column,
-    of: _Column,
-    last: _Column,
-    read: _Column,
-    aside: _Column,
-    place: _Column,
-    read_start: _Column,
-    reads: _Column,
-    write_start: _Column,
-    writes: _Column,
-    free_start: _Column,
-    free: _Column,
-    mine: _Column,
+    there: Ints,
+    op_start: Ints,
+    op_kind: Ints,
+    op_key: Ints,
+    op_at: Ints,
+    of: Ints,
+    last: Ints,
+    read: Ints,
+    aside: Ints,
+    place: Ints,
+    read_start: Ints,
+    reads: Ints,
+    write_start: Ints,
+    writes: Ints,
+    free_start: Ints,
+    free: Ints,
+    mine: Ints,
 ) -> Any:
     """What each transaction read and wrote, the latter by key and place, and the free versions of each key.
 
@@ -313,7 +309,7 @@ def lay_out(
     return read_count, count
 
 
-def deadlines(there: _Column, read_start: _Column, reads: _Column, by: _Column, ended: _Column) -> int:
+def deadlines(there: Ints, read_start: Ints, reads: Ints, by: Ints, ended: Ints) -> int:
     """When each transaction must be done: ``ended`` starts as ``ret``, and each writer comes before its readers."""
     for t in range(len(there) - 1, -1, -1):
         if there[t] == 1:
@@ -326,16 +322,16 @@ def deadlines(there: _Column, read_start: _Column, reads: _Column, by: _Column, 
 
 def loosen(
     extra: int,
-    status: _Column,
-    process: _Column,
-    there: _Column,
-    ret: _Column,
-    read_start: _Column,
-    reads: _Column,
-    write_start: _Column,
-    by: _Column,
-    last: _Column,
-    begun: _Column,
+    status: Ints,
+    process: Ints,
+    there: Ints,
+    ret: Ints,
+    read_start: Ints,
+    reads: Ints,
+    write_start: Ints,
+    by: Ints,
+    last: Ints,
+    begun: Ints,
 ) -> int:
     """From when on each transaction can come where real time does not count: ``begun`` starts as ``call``.
 
@@ -359,27 +355,27 @@ def loosen(
 
 
 def serial(
-    urgent: _Column,
-    begins: _Column,
-    ends: _Column,
-    there: _Column,
-    call: _Column,
-    ret: _Column,
-    read_start: _Column,
-    reads: _Column,
-    write_start: _Column,
-    writes: _Column,
-    of: _Column,
-    place: _Column,
-    row_start: _Column,
-    current: _Column,
-    left: _Column,
-    room: _Column,
-    before: _Column,
-    seen: _Column,
-    tried: _Column,
-    farthest: _Column,
-    done: _Column,
+    urgent: Ints,
+    begins: Ints,
+    ends: Ints,
+    there: Ints,
+    call: Ints,
+    ret: Ints,
+    read_start: Ints,
+    reads: Ints,
+    write_start: Ints,
+    writes: Ints,
+    of: Ints,
+    place: Ints,
+    row_start: Ints,
+    current: Ints,
+    left: Ints,
+    room: Ints,
+    before: Ints,
+    seen: Ints,
+    tried: Ints,
+    farthest: Ints,
+    done: Ints,
 ) -> int:
     """Puts all transactions into an order in which, if possible, each reads what is there; see the module.
 
@@ -541,20 +537,19 @@ def serial(
 
 
 def replay(
-    done: _Column,
-    call: _Column,
-    ret: _Column,
-    read_start: _Column,
-    reads: _Column,
-    write_start: _Column,
-    writes: _Column,
-    of: _Column,
-    by: _Column,
-    place: _Column,
-    row_start: _Column,
-    current: _Column,
-    rank: _Column,
-    wrong: _Column,
+    done: Ints,
+    call: Ints,
+    ret: Ints,
+    read_start: Ints,
+    reads: Ints,
+    write_start: Ints,
+    writes: Ints,
+    of: Ints,
+    place: Ints,
+    row_start: Ints,
+    current: Ints,
+    rank: Ints,
+    wrong: Ints,
 ) -> Any:
     """Performs transactions in an order, and counts those that cannot be where they are, and those that are too late.
 
@@ -591,110 +586,4 @@ def replay(
     return misplaced, late
 
 
-def follow(
-    kind: int,
-    there: _Column,
-    read_start: _Column,
-    reads: _Column,
-    seq_start: _Column,
-    seq: _Column,
-    spot: _Column,
-    of: _Column,
-    by: _Column,
-    first: _Column,
-    second: _Column,
-) -> int:
-    """The dependencies in an order of versions, as edges; how many there are.
-
-    Args:
-        kind: 0 for ww alone, 1 with wr, 2 with rw; 3 the same in a graph where transaction t is the two nodes 2t, where
-            it begins, and 2t + 1, where it commits.
-        there, read_start, reads, of, by: as elsewhere.
-        seq_start, seq, spot: for each key all its versions in their order, and where each version stands in it.
-        first, second: what comes out.
-    """
-    count = 0
-    for key in range(len(seq_start) - 1):
-        for at in range(seq_start[key] + 1, seq_start[key + 1]):
-            one, other = by[seq[at - 1]], by[seq[at]]
-            if one >= 0 and one != other:
-                first[count] = 2 * one + 1 if kind == 3 else one
-                second[count] = 2 * other if kind == 3 else other
-                count += 1
-    if kind == 0:
-        return count
-    for t in range(len(there)):
-        if there[t] == 0:
-            continue
-        for n in range(read_start[t], read_start[t + 1]):
-            version = reads[n]
-            writer = by[version]
-            if writer >= 0:
-                first[count] = 2 * writer + 1 if kind == 3 else writer
-                second[count] = 2 * t if kind == 3 else t
-                count += 1
-            if kind == 1:
-                continue
-            end = seq_start[of[version] + 1]
-            at = spot[version] + 1
-            while at < end and by[seq[at]] == t:
-                at += 1
-            if at < end:
-                later = by[seq[at]]
-                first[count] = 2 * t if kind == 3 else t
-                second[count] = 2 * later + 1 if kind == 3 else later
-                count += 1
-    return count
-
-
-def components(
-    start: _Column, out: _Column, number: _Column, low: _Column, stack: _Column, work: _Column, at: _Column
-) -> int:
-    """Tarjan's algorithm: ``low`` becomes the number of each node's strongly connected component, from 0 on.
-
-    The other columns are room for a number for each node, ``number`` and ``low`` of zeros. Without recursion, since
-    histories are longer than stacks.
-    """
-    nodes = len(start) - 1
-    found = depth = seen = height = 0
-    done = nodes + 1
-    for root in range(nodes):
-        if number[root] != 0:
-            continue
-        seen += 1
-        number[root] = low[root] = seen
-        stack[height] = root
-        height += 1
-        work[0] = root
-        at[root] = start[root]
-        depth = 1
-        while depth > 0:
-            node = work[depth - 1]
-            if at[node] < start[node + 1]:
-                other = out[at[node]]
-                at[node] += 1
-                if number[other] == 0:
-                    seen += 1
-                    number[other] = low[other] = seen
-                    stack[height] = other
-                    height += 1
-                    work[depth] = other
-                    at[other] = start[other]
-                    depth += 1
-                elif low[other] < done and low[other] < low[node]:
-                    low[node] = low[other]
-                continue
-            depth -= 1
-            if depth > 0 and low[node] < low[work[depth - 1]]:
-                low[work[depth - 1]] = low[node]
-            if low[node] == number[node]:
-                while True:
-                    height -= 1
-                    other = stack[height]
-                    low[other] = done + found
-                    if other == node:
-                        break
-                found += 1
-    for node in range(nodes):
-        low[node] -= done
-    return found
+use_compiled(globals())

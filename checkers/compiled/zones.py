@@ -3,9 +3,8 @@
 Rules of this module
     1. Input: reads, writes and compare-and-sets, where no two operations of a key write the same value and
        nobody writes the initial one. A key that does not fit is `NOT_UNIQUE`, for the general search.
-    2. The kernels are plain loops over sequences of integers. They run as they are on lists, and compiled
-       by numba on arrays (`checkers.compiled.jit`); so they use nothing but arithmetic, indexing and loops.
-    3. A yes comes with an order that `check_order` verifies; a no names the operations that clash.
+    2. A linearizable key comes with an order that `check_order` verifies, and any other with the values that clash.
+    3. `checkers.linear.registers` runs the steps.
 
 Theory of operation (Gibbons and Korach 1997, with compare-and-set and info operations)
     1. Info operations whose value nobody saw are dropped (the argument is in `checkers.linear.problem`). The other
@@ -13,7 +12,7 @@ Theory of operation (Gibbons and Korach 1997, with compare-and-set and info oper
     2. A *block* is a write, the reads of its value, the cas from that value, the reads of the new value,
        and so on. The value is written once, so whoever saw it comes before the next write: in every
        linearization a block is contiguous, and its inner order is forced but for reads of one value,
-       which go by their calls. Two cas from one value, a circle of cas, or a value that nobody wrote
+       which go by their calls. Two cas from one value, a cycle of cas, or a value that nobody wrote
        are violations. The initial value is a write before everything.
     3. Inside a block let M be the latest call so far; everything later in the block must return after M.
     4. Block A must come before block B iff something in A returns before something in B is called: iff
@@ -30,41 +29,33 @@ Theory of operation (Gibbons and Korach 1997, with compare-and-set and info oper
        general search.
 """
 
-# Kernels take flat columns one by one, since that is what numba compiles.
-# ruff: noqa: C901, PLR0912, PLR0913, PLR0915, PLR0917
-
 from __future__ import annotations
 
-from typing import Any
-
-READ, WRITE, CAS, DIFFERS = 0, 1, 2, 3
-#: Of a counter; only `check_order` knows it.
-ADD = 4
-NEVER = 1 << 62
+from splitbrain.checkers.compiled import use_compiled
+from splitbrain.checkers.compiled.arrays import Ints
+from splitbrain.checkers.compiled.pairing import ADD, CAS, DIFFERS, NEVER, READ, WRITE
 
 #: What is found for a key.
 FITS, NOT_UNIQUE, VIOLATION, UNPLACED = 0, 1, 2, 3
 
 #: Why a key is a VIOLATION.
-UNWRITTEN, BEFORE_CALL, TWO_CAS, CAS_CIRCLE, OVERLAP, INSIDE = 1, 2, 3, 4, 5, 6
-
-_Ints = Any
+UNWRITTEN, BEFORE_CALL, TWO_CAS, CAS_CYCLE, OVERLAP, INSIDE = 1, 2, 3, 4, 5, 6
 
 
 def gather(
-    f: _Ints,
-    a: _Ints,
-    b: _Ints,
-    call: _Ints,
-    ret: _Ints,
-    value_key: _Ints,
-    initial: _Ints,
-    status: _Ints,
-    writer: _Ints,
-    reads: _Ints,
-    first_ret: _Ints,
-    last_call: _Ints,
-    observed: _Ints,
+    f: Ints,
+    a: Ints,
+    b: Ints,
+    call: Ints,
+    ret: Ints,
+    value_key: Ints,
+    initial: Ints,
+    status: Ints,
+    writer: Ints,
+    reads: Ints,
+    first_ret: Ints,
+    last_call: Ints,
+    observed: Ints,
 ) -> int:
     """Step 1: writers, readers and observed values; marks keys `NOT_UNIQUE`. Returns 0."""
     for i in range(len(f)):
@@ -96,17 +87,17 @@ def gather(
 
 
 def chain(
-    f: _Ints,
-    a: _Ints,
-    b: _Ints,
-    ret: _Ints,
-    value_key: _Ints,
-    initial: _Ints,
-    status: _Ints,
-    writer: _Ints,
-    observed: _Ints,
-    successor: _Ints,
-    clash: _Ints,
+    f: Ints,
+    a: Ints,
+    b: Ints,
+    ret: Ints,
+    value_key: Ints,
+    initial: Ints,
+    status: Ints,
+    writer: Ints,
+    observed: Ints,
+    successor: Ints,
+    clash: Ints,
 ) -> int:
     """Step 2: the cas from each value; marks violations in ``clash[3 * key:] = reason, value, value``.
 
@@ -134,24 +125,24 @@ def chain(
 
 
 def blocks(
-    f: _Ints,
-    b: _Ints,
-    call: _Ints,
-    ret: _Ints,
-    value_key: _Ints,
-    initial: _Ints,
-    status: _Ints,
-    writer: _Ints,
-    reads: _Ints,
-    first_ret: _Ints,
-    last_call: _Ints,
-    observed: _Ints,
-    successor: _Ints,
-    seen: _Ints,
-    zone_f: _Ints,
-    zone_s: _Ints,
-    zone_root: _Ints,
-    clash: _Ints,
+    f: Ints,
+    b: Ints,
+    call: Ints,
+    ret: Ints,
+    value_key: Ints,
+    initial: Ints,
+    status: Ints,
+    writer: Ints,
+    reads: Ints,
+    first_ret: Ints,
+    last_call: Ints,
+    observed: Ints,
+    successor: Ints,
+    seen: Ints,
+    zone_f: Ints,
+    zone_s: Ints,
+    zone_root: Ints,
+    clash: Ints,
 ) -> int:
     """Steps 2 and 3: one zone for each block. Returns their number.
 
@@ -212,21 +203,21 @@ def blocks(
         key = value_key[v]
         if status[key] == FITS and not seen[v]:
             status[key] = VIOLATION
-            clash[3 * key] = CAS_CIRCLE
+            clash[3 * key] = CAS_CYCLE
             clash[3 * key + 1] = v
             clash[3 * key + 2] = -1
     return count
 
 
 def sweep(
-    order: _Ints,
-    zone_f: _Ints,
-    zone_s: _Ints,
-    zone_root: _Ints,
-    value_key: _Ints,
-    status: _Ints,
-    reach: _Ints,
-    clash: _Ints,
+    order: Ints,
+    zone_f: Ints,
+    zone_s: Ints,
+    zone_root: Ints,
+    value_key: Ints,
+    status: Ints,
+    reach: Ints,
+    clash: Ints,
 ) -> int:
     """Step 5: over the zones of all keys by min(f, s). ``reach[key]`` is the last forward zone or -1.
 
@@ -248,17 +239,17 @@ def sweep(
     return 0
 
 
-def lay_out(
-    order: _Ints,
-    zone_root: _Ints,
-    b: _Ints,
-    value_key: _Ints,
-    status: _Ints,
-    writer: _Ints,
-    successor: _Ints,
-    read_start: _Ints,
-    read_list: _Ints,
-    out: _Ints,
+def order_blocks(
+    order: Ints,
+    zone_root: Ints,
+    b: Ints,
+    value_key: Ints,
+    status: Ints,
+    writer: Ints,
+    successor: Ints,
+    read_start: Ints,
+    read_list: Ints,
+    out: Ints,
 ) -> int:
     """The order of step 5: places of operations, block after block, into ``out``. Returns their number.
 
@@ -286,19 +277,19 @@ def lay_out(
 
 
 def check_order(
-    out: _Ints,
-    f: _Ints,
-    a: _Ints,
-    b: _Ints,
-    call: _Ints,
-    ret: _Ints,
-    key: _Ints,
-    status: _Ints,
-    value: _Ints,
-    latest: _Ints,
-    used: _Ints,
+    out: Ints,
+    f: Ints,
+    a: Ints,
+    b: Ints,
+    call: Ints,
+    ret: Ints,
+    key: Ints,
+    status: Ints,
+    value: Ints,
+    latest: Ints,
+    used: Ints,
 ) -> int:
-    """Rule 3: verifies the order from nothing but the operations; 0 if it holds, else -1 - place.
+    """Rule 2: verifies the order from nothing but the operations; 0 if it holds, else -1 - place.
 
     ``value[key]`` starts as the initial value of the key, ``latest[key]`` as -1, ``used`` as zeros.
     """
@@ -308,14 +299,14 @@ def check_order(
         if status[k] != FITS:
             continue
         if used[i] or ret[i] < latest[k]:
-            return -1 - int(i)
+            return -1 - i
         used[i] = 1
         latest[k] = max(latest[k], call[i])
         if f[i] == ADD:
             value[k] += a[i]
             continue
         if f[i] != WRITE and (value[k] != a[i]) != (f[i] == DIFFERS):
-            return -1 - int(i)
+            return -1 - i
         if f[i] == WRITE:
             value[k] = a[i]
         elif f[i] == CAS:
@@ -327,7 +318,7 @@ def check_order(
     return 0
 
 
-def index_reads(f: _Ints, a: _Ints, ret: _Ints, at: _Ints, read_list: _Ints) -> int:
+def index_reads(f: Ints, a: Ints, ret: Ints, at: Ints, read_list: Ints) -> int:
     """Fills ``read_list`` by values; ``at[v]`` starts as the start of value v's part. Returns 0."""
     for i in range(len(f)):
         if f[i] == READ and a[i] >= 0 and ret[i] < NEVER:
@@ -336,7 +327,7 @@ def index_reads(f: _Ints, a: _Ints, ret: _Ints, at: _Ints, read_list: _Ints) -> 
     return 0
 
 
-def locate(out: _Ints, key: _Ints, key_start: _Ints, position: _Ints) -> int:
+def locate(out: Ints, key: Ints, key_start: Ints, position: Ints) -> int:
     """Where each operation stands in the order of its key. Returns 0."""
     for at in range(len(out)):
         position[out[at]] = at - key_start[key[out[at]]]
@@ -344,14 +335,14 @@ def locate(out: _Ints, key: _Ints, key_start: _Ints, position: _Ints) -> int:
 
 
 def bounds(
-    refused: _Ints,
-    by_ret: _Ints,
-    position: _Ints,
-    call: _Ints,
-    ret: _Ints,
-    key: _Ints,
-    so_far: _Ints,
-    after: _Ints,
+    refused: Ints,
+    by_ret: Ints,
+    position: Ints,
+    call: Ints,
+    ret: Ints,
+    key: Ints,
+    so_far: Ints,
+    after: Ints,
 ) -> int:
     """Step 6: ``after[r]``, how many of its key's operations must come before the r-th refused cas.
 
@@ -370,14 +361,14 @@ def bounds(
 
 
 def bounds_above(
-    refused: _Ints,
-    by_call: _Ints,
-    position: _Ints,
-    call: _Ints,
-    ret: _Ints,
-    key: _Ints,
-    so_far: _Ints,
-    before: _Ints,
+    refused: Ints,
+    by_call: Ints,
+    position: Ints,
+    call: Ints,
+    ret: Ints,
+    key: Ints,
+    so_far: Ints,
+    before: Ints,
 ) -> int:
     """Step 6: ``before[r]``, how many of its key's operations may come before the r-th refused cas.
 
@@ -397,22 +388,22 @@ def bounds_above(
 
 
 def place_refused(
-    refused: _Ints,
-    by_ret: _Ints,
-    out: _Ints,
-    key_start: _Ints,
-    f: _Ints,
-    a: _Ints,
-    b: _Ints,
-    call: _Ints,
-    ret: _Ints,
-    key: _Ints,
-    status: _Ints,
-    after: _Ints,
-    before: _Ints,
-    initial_value: _Ints,
-    floor: _Ints,
-    gap: _Ints,
+    refused: Ints,
+    by_ret: Ints,
+    out: Ints,
+    key_start: Ints,
+    f: Ints,
+    a: Ints,
+    b: Ints,
+    call: Ints,
+    ret: Ints,
+    key: Ints,
+    status: Ints,
+    after: Ints,
+    before: Ints,
+    initial_value: Ints,
+    floor: Ints,
+    gap: Ints,
 ) -> int:
     """Step 6: ``gap[r]`` is how many of the key's ordered operations come before the r-th refused cas.
 
@@ -444,3 +435,6 @@ def place_refused(
             status[k] = UNPLACED
         gap[r] = found
     return 0
+
+
+use_compiled(globals())

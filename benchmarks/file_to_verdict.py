@@ -1,0 +1,283 @@
+"""CPU time and peak memory of `splitbrain check` as a whole process, beside other checkers on the same files.
+
+    python benchmarks/file_to_verdict.py                                   splitbrain alone, 100,000 operations
+    python benchmarks/file_to_verdict.py --porcupine BINARY --awdit BINARY --sizes 100000 1000000
+    python benchmarks/file_to_verdict.py --earlier VENV/bin/splitbrain     also another installation of splitbrain
+
+Peers are ready binaries: AWDIT's own, and for Porcupine, which is a library, `porcupine.go` compiled against it. The
+files are made from a seed, each valid and with one violation; `--folder` keeps them. The programs take turns, and each
+figure is the median of its rounds. A peer that does not decide within `--seconds` or 10 GiB is run once, and its ratio
+is a lower bound. Ratios leave out the graph checker's confirmation of a counterexample, which has its own column.
+The exit code is 1 if any program gives a wrong verdict.
+"""
+
+from __future__ import annotations
+
+import argparse
+import hashlib
+import json
+import os
+import resource
+import statistics
+import subprocess
+import sys
+import tempfile
+from concurrent.futures import ProcessPoolExecutor
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from splitbrain.checkers import Op, encode_op, fast
+from splitbrain.checkers.own_code import module_from_file
+
+PEER_BYTES_MAX = 10 << 30
+SPLITBRAIN = [sys.executable, "-P", "-m", "splitbrain"]
+_WITHOUT_CONFIRMATION = """
+import sys, types
+stub = sys.modules["splitbrain.checkers.linear.confirmation"] = types.ModuleType("stub")
+stub.confirmed = lambda verdict, *_: verdict
+from splitbrain.harness.cli import main
+sys.exit(main())
+"""
+WITHOUT_CONFIRMATION = [sys.executable, "-P", "-c", _WITHOUT_CONFIRMATION]
+#: Each shape with its model and the formats of its files.
+SHAPES = {
+    "unique": ("etcd-register", ("jsonl", "edn")),  # one register, each value written once
+    "cas": (
+        "etcd-register",
+        ("jsonl", "edn"),
+    ),  # five values, a new key every 200 operations, 1 % indeterminate
+    "cas-one-key": ("cas-register", ("jsonl",)),
+    "cas-spread": ("cas-register", ("jsonl",)),  # all keys in use throughout, 20 operations each
+    "strings": ("string-kv", ("jsonl",)),  # a new key every 200 operations
+    "counters": ("counter", ("jsonl",)),  # the same
+    "transactions": ("strong-session-read-atomic", ("plume", "jsonl", "edn")),  # AWDIT's "read-atomic"
+}
+
+
+class Run(NamedTuple):
+    verdict: str
+    cpu_s: float
+    megabytes: float
+
+
+def generators(name):
+    return module_from_file(Path(__file__).with_name(f"{name}.py"))
+
+
+def key_after_key(make, size):
+    lines = []
+    for key in range(size // 200):
+        for op in make(key):
+            lines.append(
+                replace(op, index=len(lines), time_ns=len(lines) + 1, process=100 * key + op.process, key=key)
+            )
+    return lines
+
+
+def histories(shape, size):
+    """The valid and the invalid history."""
+    made = generators("linearizability")
+    if shape == "transactions":
+        lines = generators("transactions").make(size, lists=False).lines
+        written, read = (
+            [["w", 1 << 30, 1], ["w", 1 + (1 << 30), 1]],
+            [["r", 1 << 30, None], ["r", 1 + (1 << 30), 1]],
+        )
+        rows = ((0, "invoke", written), (0, "ok", written), (1, "invoke", read), (1, "ok", read))
+        tail = [
+            Op(len(lines) + n, lines[-1].time_ns + n + 1, process, kind, "txn", value=value)
+            for n, (process, kind, value) in enumerate(rows)
+        ]
+        return lines, lines + tail
+    if shape == "unique":
+        lines = made.register_lines(size, 10)
+        return lines, made.with_stale_read(lines)
+    if shape == "strings":
+        lines = key_after_key(lambda key: made.string_lines(200, 5, seed=key), size)
+        return lines, made.with_swapped_parts(lines)
+    if shape == "counters":
+        lines = key_after_key(lambda key: made.counter_lines(200, 5, seed=key), size)
+    elif shape == "cas":
+        lines = key_after_key(
+            lambda key: made.register_lines(200, 10, seed=key, values=5, cas=0.3, info=0.01), size
+        )
+    else:
+        lines = made.register_lines(
+            size, 10, values=5, cas=0.3, keys=size // 20 if shape == "cas-spread" else 1
+        )
+    return lines, made.with_impossible_read(lines)
+
+
+def edn_line(op):
+    value = json.dumps(op.value if op.key is None else [op.key, op.value])
+    value = value.replace("null", "nil").replace('["', "[:").replace('"', "").replace(",", "")
+    fields = f":index {op.index}, :time {op.time_ns}, :type :{op.type}, :process {op.process}, :f :{op.f}"
+    return f"{{{fields}, :value {value}}}\n".encode()
+
+
+def plume_lines(op):
+    steps = op.value if op.type == "ok" else ()
+    return "".join(f"{f}({key},{value or 0},{op.process},{op.index})\n" for f, key, value in steps).encode()
+
+
+def path_of(folder, shape, size, verdict, form):
+    return folder / f"{shape}-{size}-{verdict}.{form}"
+
+
+def write_files(folder, shape, size):
+    writers = {"jsonl": encode_op, "edn": edn_line, "plume": plume_lines}
+    if path_of(folder, shape, size, "invalid", SHAPES[shape][1][-1]).exists():
+        return
+    for verdict, lines in zip(("valid", "invalid"), histories(shape, size), strict=True):
+        for form in SHAPES[shape][1]:
+            with path_of(folder, shape, size, verdict, form).open("wb") as file:
+                file.writelines(map(writers[form], lines))
+
+
+def run(command, verdict_of, *, stdin=os.devnull, seconds=None):
+    """Run a program; `verdict_of` gets its exit code and its output."""
+
+    def limit():
+        resource.setrlimit(resource.RLIMIT_AS, (PEER_BYTES_MAX,) * 2)
+        resource.setrlimit(resource.RLIMIT_CPU, (seconds,) * 2)
+
+    with Path(stdin).open("rb") as source, tempfile.TemporaryFile() as output:
+        process = subprocess.Popen(
+            command,
+            stdin=source,
+            stdout=output,
+            stderr=output,
+            preexec_fn=limit if seconds else None,  # noqa: PLW1509
+        )
+        _, status, usage = os.wait4(process.pid, 0)
+        process.returncode = os.waitstatus_to_exitcode(status)
+        output.seek(0)
+        verdict = verdict_of(process.returncode, output.read().decode(errors="replace"))
+    return Run(verdict, usage.ru_utime + usage.ru_stime, usage.ru_maxrss * 1024 / 1e6)
+
+
+def by_exit_code(code, _output):
+    return {0: "valid", 1: "invalid"}.get(code, "unknown")
+
+
+def programs(options, shape, path, expected):
+    """By name, a function that runs each program on the file."""
+    model, seconds = SHAPES[shape][0], options.seconds
+    initial = "0" if model.endswith("register") else "null"
+    named = ["--checker", f"rw-register:model={model}"] if shape == "transactions" else ["--model", model]
+    arguments = ["check", str(path), *named, *(["--initial", initial] if initial == "0" else [])]
+    found = {"ours": lambda: run([*SPLITBRAIN, *arguments], by_exit_code)}
+    if expected == "invalid" and shape != "transactions":
+        found = {
+            "ours": lambda: run([*WITHOUT_CONFIRMATION, *arguments], by_exit_code),
+            "confirmed": found["ours"],
+        }
+    if options.porcupine and path.suffix == ".jsonl" and shape != "transactions":
+        found["Porcupine"] = lambda: run(
+            [options.porcupine, model, initial],
+            lambda code, output: "unknown" if code else output.strip(),
+            stdin=path,
+            seconds=seconds,
+        )
+    if options.awdit and path.suffix == ".plume":
+        found["AWDIT"] = lambda: run(
+            [options.awdit, "check", "-i", "read-atomic", path],
+            lambda code, output: "unknown" if code else "valid" if "Consistent." in output else "invalid",
+            seconds=seconds,
+        )
+    if options.earlier and path.suffix != ".plume":
+        found["earlier"] = lambda: run([options.earlier, *arguments], by_exit_code)
+    return found
+
+
+def medians(runners, rounds):
+    runs = {name: [] for name in runners}
+    for _ in range(rounds):
+        for name, runner in runners.items():
+            if not runs[name] or runs[name][0].verdict != "unknown":
+                runs[name].append(runner())
+    return {name: sorted(some, key=lambda one: one.cpu_s)[len(some) // 2] for name, some in runs.items()}
+
+
+def row_of(path, found):
+    ours = found["ours"]
+    confirmation = f"{found['confirmed'].cpu_s - ours.cpu_s:.2f}" if "confirmed" in found else ""
+    others = [
+        f"{name} {'over ' * (one.verdict == 'unknown')}{one.cpu_s:.2f} s, {one.megabytes:.0f} MB, "
+        f"ratio {one.cpu_s / ours.cpu_s:.1f}"
+        for name, one in found.items()
+        if name not in {"ours", "confirmed"}
+    ]
+    figures = f"{ours.cpu_s:6.2f} {ours.megabytes:6.0f} {confirmation:>12}"
+    return f"{path.name:36} {ours.verdict:8} {figures}  {'; '.join(others)}"
+
+
+def version_of(binary):
+    """What the program says, else the commit of the checkout that it lies in, else its digest."""
+    commit = ["git", "-C", Path(binary).parent, "log", "-1", "--format=commit %h of %as"]
+    for command in ([binary, "--version"], commit):
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+        if done.returncode == 0:
+            return done.stdout.strip()
+    return f"sha256 {hashlib.sha256(Path(binary).read_bytes()).hexdigest()[:12]}"
+
+
+def start_up(folder):
+    """Print the CPU time of a small valid file above that of an idle Python."""
+    path = folder / "small.jsonl"
+    path.write_bytes(
+        b"".join(map(encode_op, generators("linearizability").register_lines(200, 5, values=5, cas=0.3)))
+    )
+    commands = ([*SPLITBRAIN, "check", path, "--initial", "0"], [sys.executable, "-c", "pass"])
+    pairs = [[run(command, by_exit_code) for command in commands] for _ in range(15)]
+    above_s = statistics.median(ours.cpu_s - idle.cpu_s for ours, idle in pairs)
+    print(f"200 operations, {pairs[0][0].verdict}: {above_s:.3f} s above `python -c pass`")
+
+
+def measure(options, folder):
+    cases = [(shape, size) for size in options.sizes for shape in options.shapes]
+    for case in cases:
+        with ProcessPoolExecutor(1) as pool:  # a child's peak memory starts at that of its parent
+            pool.submit(write_files, folder, *case).result()
+    if not options.rounds:
+        return 0
+    print(fast.slowness() or "the kernels are compiled")
+    for name in ("porcupine", "awdit", "earlier"):
+        if getattr(options, name):
+            print(f"{name}: {version_of(getattr(options, name))}")
+    start_up(folder)
+    print(f"{'file':36} {'verdict':8} {'CPU s':>6} {'MB':>6} {'confirmation':>12}")
+    is_wrong = False
+    for shape, size in cases:
+        for form in (form for form in SHAPES[shape][1] if form in options.formats):
+            for expected in ("valid", "invalid"):
+                path = path_of(folder, shape, size, expected, form)
+                found = medians(programs(options, shape, path, expected), options.rounds)
+                wrong = [name for name, one in found.items() if one.verdict not in {expected, "unknown"}]
+                is_wrong |= bool(wrong)
+                print(row_of(path, found) + "".join(f"  WRONG: {name}" for name in wrong), flush=True)
+    return int(is_wrong)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--porcupine", metavar="BINARY")
+    parser.add_argument("--awdit", metavar="BINARY")
+    parser.add_argument("--earlier", metavar="COMMAND", help="the command splitbrain of another installation")
+    parser.add_argument("--sizes", type=int, nargs="+", default=[100_000], help="in operations")
+    parser.add_argument("--shapes", nargs="+", choices=SHAPES, default=list(SHAPES))
+    parser.add_argument("--formats", nargs="+", default=["jsonl", "edn", "plume"])
+    parser.add_argument("--rounds", type=int, default=3, help="0 only writes the files")
+    parser.add_argument("--seconds", type=int, default=30, help="the CPU time after which a peer is stopped")
+    parser.add_argument("--folder", type=Path, help="keep the files here, and use those that are there")
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory() as scratch:
+        folder = options.folder or Path(scratch)
+        folder.mkdir(parents=True, exist_ok=True)
+        return measure(options, folder)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

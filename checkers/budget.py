@@ -1,0 +1,160 @@
+"""The time and memory that a check may use, and the guard that holds every checker to them.
+
+Searches count their own steps and stop in good order, with a message that says how far they got. The guard covers all
+other code: a CPU timer interrupts the check, which then answers ``unknown``. Python handles signals only on the main
+thread, and Windows has no such timer; there only the searches are bounded.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from types import FrameType
+
+OUT_OF_MEMORY = "the check ran out of memory; free some, raise ulimit -v, or check the history in parts"
+#: The default limit on memory grows by so much for each event of the history.
+BYTES_PER_EVENT = 1 << 10
+
+#: The guard leaves this margin to a search, whose own message says more.
+_MARGIN_S, _MARGIN_BYTES = 0.2, 8 << 20
+_POLL_S = 0.01
+_TIMERS = (("SIGPROF", "ITIMER_PROF"), ("SIGVTALRM", "ITIMER_VIRTUAL"))
+
+# Bound now: in a simulated world, the attributes of these modules belong to the simulated programs.
+_set_handler, _handler_of = signal.signal, signal.getsignal
+_set_timer, _timer_of = getattr(signal, "setitimer", None), getattr(signal, "getitimer", None)
+_main_thread, _current_thread = threading.main_thread, threading.current_thread
+_open, _read, _close = os.open, os.read, os.close
+
+
+class _DefaultBytes(int):
+    """Marks the limit on memory that the user did not set."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Budget:
+    """What a check may use, once the history is read, before it answers ``unknown``.
+
+    Attributes:
+        configurations: how many configurations a search may expand, over all keys.
+        bytes_max: how much memory it may take. The default is 512 MiB, and 1 KiB more for each event.
+        seconds: how much CPU time it may take.
+        started_s: the `now_s` from which the seconds count, if several checks share them.
+    """
+
+    configurations: int = 5_000_000
+    bytes_max: int = _DefaultBytes(1 << 29)
+    seconds: float = 60.0
+    started_s: float | None = field(default=None, repr=False, compare=False)
+
+    def __post_init__(self) -> None:
+        for name in ("configurations", "bytes_max", "seconds"):
+            if not getattr(self, name) > 0:
+                raise ValueError(f"budget {name} is {getattr(self, name)}: give a number above 0")
+
+    def started(self) -> Budget:
+        """Return the budget with its clock running."""
+        return self if self.started_s is not None else replace(self, started_s=now_s())
+
+    def seconds_left(self) -> float:
+        """Return the CPU time that is left, which may be negative."""
+        return self.seconds - (0 if self.started_s is None else now_s() - self.started_s)
+
+
+def now_s() -> float:
+    """Return the CPU time of this process, so that a busy machine makes no valid history unknown."""
+    return time.process_time()
+
+
+class OverBudget(BaseException):
+    """Raised by `guarded` wherever the check is; no ``except Exception`` catches it. The message is for the verdict."""
+
+
+@contextmanager
+def guarded(budget: Budget, events: int, patience_s: float = 0.0) -> Iterator[None]:
+    """Interrupt the block when it exceeds the budget of a history of so many events.
+
+    Raises:
+        OverBudget: it did, in time by more than `patience_s`.
+    """
+    deadline_s = now_s() + max(0.0, budget.seconds_left()) + _MARGIN_S + patience_s
+    bytes_max = budget.bytes_max + (
+        BYTES_PER_EVENT * events if isinstance(budget.bytes_max, _DefaultBytes) else 0
+    )
+    resident_max = _resident_bytes() + bytes_max + _MARGIN_BYTES
+
+    def poll(_frame: FrameType | None) -> None:
+        if now_s() > deadline_s:
+            raise OverBudget(f"ran out of its budget of {budget.seconds:g} s: raise it with --seconds")
+        if _resident_bytes() > resident_max:
+            raise OverBudget(f"ran out of its budget of {bytes_max >> 20} MiB: raise it with --mib")
+
+    with cpu_timer(poll, _POLL_S, _POLL_S):
+        yield
+
+
+@contextmanager
+def cpu_timer(
+    callback: Callable[[FrameType | None], None], first_s: float, interval_s: float
+) -> Iterator[None]:
+    """Call back with the running frame after `first_s` of CPU time, then at each interval, until the callback raises.
+
+    Does nothing outside the main thread, or if other code uses both CPU timers.
+    """
+    free = _free_timer()
+    if free is None or _set_timer is None:
+        yield
+        return
+    signum, timer = free
+    is_active = True
+
+    def handle(_number: int, frame: FrameType | None) -> None:
+        nonlocal is_active
+        if is_active:
+            is_active = False  # stays so if the callback raises, so that cleanup is not interrupted
+            callback(frame)
+            is_active = True
+
+    previous = _set_handler(signum, handle)
+    try:
+        try:
+            _set_timer(timer, first_s, interval_s)
+            yield
+        finally:
+            is_active = False
+    finally:
+        _set_timer(timer, 0)
+        _set_handler(signum, previous)
+
+
+def _free_timer() -> tuple[int, int] | None:
+    """Find a signal without a handler whose timer is not set."""
+    if _set_timer is None or _timer_of is None or _current_thread() is not _main_thread():
+        return None
+    for name, timer in _TIMERS:
+        signum, which = getattr(signal, name), getattr(signal, timer)
+        if _handler_of(signum) is signal.SIG_DFL and not any(_timer_of(which)):
+            return signum, which
+    return None
+
+
+def _resident_bytes() -> int:
+    """Return the memory of this process; without Linux's /proc, its peak so far."""
+    if _set_timer is None:
+        return 0
+    try:
+        descriptor = _open("/proc/self/statm", os.O_RDONLY)
+    except OSError:
+        import resource  # noqa: PLC0415 - Windows has none
+
+        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
+    try:
+        return int(_read(descriptor, 128).split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    finally:
+        _close(descriptor)

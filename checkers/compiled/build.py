@@ -1,0 +1,179 @@
+"""The build of the extension: the kernels are translated into Cython's pure-Python mode, and compiled.
+
+The translation only adds types and inlines constants, by the rules in `checkers.compiled`. So the kernels need no
+import of Cython, and pass the type checker as they are. This file runs in a build environment, where splitbrain cannot
+be imported: ``python build.py DIRECTORY [COMPILER FLAG ...]`` leaves the extension in the directory.
+"""
+
+from __future__ import annotations
+
+import ast
+import os
+import runpy
+import sys
+import sysconfig
+import tempfile
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+_PACKAGE = "splitbrain.checkers.compiled"
+_C_TYPES = {
+    "int": "cython.longlong",
+    "bool": "cython.bint",
+    "Ints": "cython.longlong[::1]",
+    "Bytes": "cython.const[cython.uchar][::1]",
+}
+_DIRECTIVES = {
+    "language_level": 3,
+    "boundscheck": True,
+    "wraparound": False,
+    "initializedcheck": False,  # a buffer that was never set has the length 0, so the bounds check covers it
+    "infer_types": False,
+    "auto_pickle": False,
+    "binding": False,
+}
+#: One build serves this Python and all later ones, except those without the global interpreter lock.
+HAS_STABLE_ABI = sys.implementation.name == "cpython" and not sysconfig.get_config_var("Py_GIL_DISABLED")
+
+
+def _expression(text: str) -> ast.expr:
+    return ast.parse(text, mode="eval").body
+
+
+def _wide(value: int) -> ast.expr:
+    """A 64-bit literal; Cython would make a Python object of a large number."""
+    return _expression(f"cython.cast(cython.longlong, {value})")
+
+
+class _Translator(ast.NodeTransformer):
+    """Adds Cython's declarations to the definitions of one kernel module."""
+
+    def __init__(self, constants: dict[str, int], classes: set[str]) -> None:
+        self.constants = constants
+        self.classes = classes
+
+    def c_type(self, annotation: ast.expr | None) -> ast.expr:
+        name = "object" if annotation is None else ast.unparse(annotation)
+        return _expression(name if name in self.classes else _C_TYPES.get(name, "object"))
+
+    def visit_Name(self, node: ast.Name) -> ast.expr:
+        if node.id == "_handle_signals":
+            return _expression("PyErr_CheckSignals")
+        if node.id not in self.constants:
+            return node
+        value = self.constants[node.id]
+        return _expression(str(value)) if abs(value) < 1 << 31 else _wide(value)
+
+    def visit_BinOp(self, node: ast.BinOp) -> ast.expr:
+        self.generic_visit(node)
+        if isinstance(node.op, ast.LShift):  # in C, the result has the type of the left operand
+            node.left = _expression(f"cython.cast(cython.longlong, {ast.unparse(node.left)})")
+        return node
+
+    def visit_AnnAssign(self, node: ast.AnnAssign) -> ast.stmt:
+        self.generic_visit(node)
+        node.annotation = self.c_type(node.annotation)
+        return node
+
+    def visit_ClassDef(self, node: ast.ClassDef) -> ast.stmt:
+        self.generic_visit(node)
+        for place, member in enumerate(node.body):
+            if isinstance(member, ast.AnnAssign):
+                name, c_type = ast.unparse(member.target), ast.unparse(member.annotation)
+                if not name.startswith("_") and "[" not in c_type:
+                    node.body[place] = ast.parse(
+                        f"{name} = cython.declare({c_type}, visibility='public')"
+                    ).body[0]
+        node.decorator_list = [_expression("cython.final"), _expression("cython.cclass")]
+        return node
+
+    def visit_FunctionDef(self, node: ast.FunctionDef) -> ast.stmt:
+        declared = {argument.arg for argument in node.args.args}
+        declared |= {ast.unparse(one.target) for one in ast.walk(node) if isinstance(one, ast.AnnAssign)}
+        assigned = {
+            one.id for one in ast.walk(node) if isinstance(one, ast.Name) and isinstance(one.ctx, ast.Store)
+        }
+        body = [self.visit(statement) for statement in node.body[ast.get_docstring(node) is not None :]]
+        integers = [ast.parse(f"{name}: cython.longlong").body[0] for name in sorted(assigned - declared)]
+        node.body = integers + body
+        for argument in node.args.args:
+            argument.annotation = None if argument.arg == "self" else self.c_type(argument.annotation)
+        returns_nothing = isinstance(node.returns, ast.Constant)
+        if node.name == "__init__":
+            node.returns = None
+            return node
+        # An integer reports an exception for the price of a comparison; `void` would need a call.
+        node.returns = _expression("cython.int") if returns_nothing else self.c_type(node.returns)
+        if returns_nothing:
+            for one in ast.walk(node):
+                if isinstance(one, ast.Return):
+                    one.value = ast.Constant(0)
+        node.decorator_list = [_expression("cython.cfunc" if node.name.startswith("_") else "cython.ccall")]
+        if ast.unparse(node.returns) == "cython.longlong":  # -1, the default, is a common result
+            node.decorator_list.append(_expression("cython.exceptval(-2147483647, check=True)"))
+        return node
+
+
+def translate(folder: Path, modules: Sequence[str]) -> Iterator[str]:
+    """Yield the top-level statements of the extension.
+
+    Raises:
+        ValueError: two kernel modules define the same name.
+    """
+    constants: dict[str, dict[str, int]] = {}
+    classes: set[str] = set()
+    defined: set[str] = set()
+    yield "import cython"
+    yield "from cython.cimports.cpython.exc import PyErr_CheckSignals"
+    for module in modules:
+        known = constants[f"{_PACKAGE}.{module}"] = {}
+        statements = ast.parse((folder / f"{module}.py").read_text(encoding="utf-8")).body
+        classes |= {node.name for node in statements if isinstance(node, ast.ClassDef)}
+        for node in statements:
+            if isinstance(node, ast.ImportFrom) and node.module in constants:
+                theirs = constants[node.module]
+                known |= {
+                    name.asname or name.name: theirs[name.name] for name in node.names if name.name in theirs
+                }
+            elif isinstance(node, ast.ImportFrom) and node.module not in {_PACKAGE, "__future__", "typing"}:
+                yield ast.unparse(node)
+            elif isinstance(node, ast.Assign) and ast.unparse(node.targets[0]).isupper():
+                exec(ast.unparse(node), {}, known)  # noqa: S102 - a constant of our own source
+            elif isinstance(node, ast.FunctionDef | ast.ClassDef) and node.name != "_handle_signals":
+                if node.name in defined:
+                    raise ValueError(
+                        f"{module}.py defines {node.name}, as another kernel module does: rename it"
+                    )
+                defined.add(node.name)
+                yield ast.unparse(ast.fix_missing_locations(_Translator(known, classes).visit(node)))
+
+
+def build(target: Path, flags: Sequence[str] = ()) -> None:
+    """Compile the kernels beside this file into an extension module in the target directory."""
+    from Cython.Build import cythonize  # noqa: PLC0415 - only a build environment has these
+    from setuptools import Distribution, Extension  # noqa: PLC0415
+
+    folder = Path(__file__).parent
+    package = runpy.run_path(str(folder / "__init__.py"))
+    name, digest = package["EXTENSION"], package["source_digest"](folder)
+    with tempfile.TemporaryDirectory() as scratch:
+        source = Path(scratch) / f"{name}.py"
+        statements = [*translate(folder, package["MODULES"]), f"SOURCE_DIGEST = {digest!r}"]
+        source.write_text("\n\n".join(statements) + "\n", encoding="utf-8")
+        extension = Extension(
+            name,
+            [str(source)],
+            define_macros=[("Py_LIMITED_API", "0x030B0000")] if HAS_STABLE_ABI else [],
+            py_limited_api=HAS_STABLE_ABI,
+            extra_compile_args=[*(() if os.name == "nt" else ("-O2", "-g0", "-fwrapv")), *flags],
+            extra_link_args=list(flags),
+        )
+        modules = cythonize([extension], compiler_directives=_DIRECTIVES, quiet=True)  # type: ignore[no-untyped-call]
+        arguments = ["--quiet", "build_ext", "--build-lib", str(target), "--build-temp", scratch]
+        distribution = Distribution({"ext_modules": modules, "script_args": arguments})
+        distribution.parse_command_line()
+        distribution.run_commands()
+
+
+if __name__ == "__main__":
+    build(Path(sys.argv[1]), sys.argv[2:])

@@ -1,0 +1,241 @@
+"""The data of `checkers.compiled.level_search`: a problem on integers, and sets of its configurations.
+
+A configuration is a row of words: the state; the masks of the operations that are linearized, and of those that are
+optional, with 63 slots in a word; the counts of linearized indeterminate operations, four in a word, so that one
+subtraction compares all four; and last its entry in the trail, which is no part of its identity.
+"""
+
+from __future__ import annotations
+
+from splitbrain.checkers.compiled import use_compiled
+from splitbrain.checkers.compiled.arrays import Ints, Vector, full, mix, sort_order
+from splitbrain.checkers.compiled.pairing import CAS, DIFFERS, NEVER, WRITE
+from splitbrain.checkers.compiled.quick_search import SLOTS
+
+#: The form of a kind whose transitions are in the table.
+BY_TABLE = -1
+COUNT_BITS = 15
+COUNT_MAX = (1 << (COUNT_BITS - 1)) - 1
+_SIGNS = (COUNT_MAX + 1) * (1 + (1 << COUNT_BITS) + (1 << 2 * COUNT_BITS) + (1 << 3 * COUNT_BITS))
+#: A configuration is compared by R6 with so many others of its level.
+_DOMINANCE_MAX = 256
+
+
+class SearchTask:
+    """One object's operations, in the order of their invocations, and their levels; see `checkers.linear.problem`.
+
+    The caller sets the transitions and the indeterminate operations after construction.
+    """
+
+    call: Ints
+    ret: Ints
+    kind: Ints
+    effect: Ints  # by kind
+    code: Ints  # by kind: a register's form and its two values, or `BY_TABLE`
+    table: Ints  # the next state, at kind * states + state; -1 where the kind is illegal
+    states: int
+    info_kind: Ints  # the kinds that indeterminate operations have
+    info_start: Ints  # where those of each are in `info_operation`
+    info_operation: Ints
+    levels: int
+    returning: Ints
+    start: Ints  # where the open operations of each level are in `pending`
+    pending: Vector
+    word: Ints
+    bit: Ints
+    words: int  # of one mask
+    core: int  # words before the counts
+    width: int  # words before the trail
+
+    def __init__(self, call: Ints, ret: Ints, kind: Ints, effect: Ints) -> None:
+        self.call, self.ret, self.kind, self.effect = call, ret, kind, effect
+        self.returning = sort_order(ret)
+        self.levels = 0
+        while self.levels < len(ret) and ret[self.returning[self.levels]] < NEVER:
+            self.levels += 1
+        self.start, self.word, self.bit = full(self.levels + 1, 0), full(len(ret), 0), full(len(ret), 0)
+        self.pending = Vector()
+        self._assign_slots()
+
+    def _assign_slots(self) -> None:
+        slot_of: Ints = full(len(self.ret), 0)
+        free: Vector = Vector()
+        window: Vector = Vector()
+        slots = upcoming = 0
+        for level in range(self.levels):
+            returning = self.returning[level]
+            while upcoming < len(self.call) and self.call[upcoming] < self.ret[returning]:
+                if self.ret[upcoming] < NEVER:
+                    if free.size == 0:
+                        free.append(slots)
+                        slots += 1
+                    free.size -= 1
+                    slot = slot_of[upcoming] = free.items[free.size]
+                    self.word[upcoming], self.bit[upcoming] = slot // SLOTS, 1 << (slot % SLOTS)
+                    window.append(upcoming)
+                upcoming += 1
+            kept = 0
+            for w in range(window.size):
+                self.pending.append(window.items[w])
+                if window.items[w] != returning:
+                    window.items[kept] = window.items[w]
+                    kept += 1
+            window.size = kept
+            self.start[level + 1] = self.pending.size
+            free.append(slot_of[returning])
+        self.words = max(1, (slots + SLOTS - 1) // SLOTS)
+        self.core = 1 + 2 * self.words
+
+    def set_transitions(self, code: Ints, table: Ints, states: int) -> None:
+        """Say what each kind does."""
+        self.code, self.table, self.states = code, table, states
+
+    def set_indeterminate(self, kinds: Ints, starts: Ints, operations: Ints) -> None:
+        """Name the indeterminate operations, kind by kind."""
+        self.info_kind, self.info_start, self.info_operation = kinds, starts, operations
+        self.width = self.core + (len(kinds) + 3) // 4
+
+    def after(self, kind: int, state: int) -> int:
+        """Return the state after an operation of a kind, or -1 if it is illegal."""
+        form = self.code[3 * kind]
+        if form == BY_TABLE:
+            return self.table[kind * self.states + state]
+        if form == WRITE:
+            return self.code[3 * kind + 1]
+        if form == CAS:
+            return self.code[3 * kind + 2] if state == self.code[3 * kind + 1] else -1
+        return state if (state == self.code[3 * kind + 1]) != (form == DIFFERS) else -1
+
+
+class ConfigurationSet:
+    """Rows one after another. A new row is prepared at `size`, and counts once `insert` or the caller accepts it."""
+
+    rows: Vector
+    size: int
+    stride: int
+    is_dead: Vector  # dominated by a later row
+    flags: Vector
+    _words: int
+    _core: int
+    _next: Vector  # the next row with the same core, or -1
+    _slots: Ints  # the generation above the first row of a chain
+    _generation: int
+    _chains: int
+
+    def __init__(self, task: SearchTask) -> None:
+        self.rows, self.is_dead, self.flags, self._next = Vector(), Vector(), Vector(), Vector()
+        self.stride, self._words, self._core = task.width + 1, task.words, task.core
+        self._slots = full(64, 0)
+        self._generation = 0
+        self.clear()
+
+    def clear(self) -> None:
+        """Remove all rows in constant time."""
+        self.size = self._chains = 0
+        self._generation += 1
+
+    def held_bytes(self) -> int:
+        """Return the memory in use."""
+        return 8 * (len(self.rows.items) + 3 * len(self.flags.items) + len(self._slots))
+
+    def prepare(self, source: ConfigurationSet, row: int) -> int:
+        """Make a copy of a row, or zeros for row -1, the new row; return its offset in `rows`."""
+        at = self.size * self.stride
+        if self.size >= len(self.flags.items) or at + self.stride > len(self.rows.items):
+            self.rows.reserve(at + self.stride)
+            self.is_dead.reserve(self.size + 1)
+            self.flags.reserve(self.size + 1)
+            self._next.reserve(self.size + 1)
+        for w in range(self.stride):
+            self.rows.items[at + w] = 0 if row < 0 else source.rows.items[row * self.stride + w]
+        self.is_dead.items[self.size] = 0
+        return at
+
+    def _has_fewer_counts(self, one: int, other: int) -> bool:
+        """Whether no count of one row is above that of the other."""
+        for w in range(self._core, self.stride - 1):
+            difference = (self.rows.items[other * self.stride + w] | _SIGNS) - self.rows.items[
+                one * self.stride + w
+            ]
+            if difference & _SIGNS != _SIGNS:
+                return False
+        return True
+
+    def _chain_slot(self, row: int) -> int:
+        """Return the slot of the rows with the same state and masks, or the free one for them."""
+        at, h = row * self.stride, 0
+        for w in range(self._core):
+            h = mix(h, self.rows.items[at + w])
+        mask = len(self._slots) - 1
+        slot = h & mask
+        while self._slots[slot] >> 32 == self._generation:
+            other, w = (self._slots[slot] & ((1 << 32) - 1)) * self.stride, 0
+            while w < self._core and self.rows.items[other + w] == self.rows.items[at + w]:
+                w += 1
+            if w == self._core:
+                break
+            slot = (slot + 1) & mask
+        return slot
+
+    def insert(self) -> bool:
+        """R6 for equal masks: accept the new row unless another one dominates it; those that it dominates die."""
+        row = self.size
+        slot = self._chain_slot(row)
+        if self._slots[slot] >> 32 != self._generation:
+            self._slots[slot] = (self._generation << 32) | row
+            self._next.items[row] = -1
+            self._chains += 1
+            if 2 * self._chains > len(self._slots):
+                self._rehash()
+        else:
+            first = other = self._slots[slot] & ((1 << 32) - 1)
+            while other >= 0:
+                if self._has_fewer_counts(other, row):
+                    return False
+                other = self._next.items[other]
+            other = first
+            while other >= 0:
+                if self._has_fewer_counts(row, other):
+                    self.is_dead.items[other] = 1
+                other = self._next.items[other]
+            self._next.items[row] = self._next.items[first]
+            self._next.items[first] = row
+        self.size += 1
+        return True
+
+    def _rehash(self) -> None:
+        old: Ints = self._slots
+        self._slots = full(2 * len(old), 0)
+        for n in range(len(old)):
+            if old[n] >> 32 == self._generation:
+                self._slots[self._chain_slot(old[n] & ((1 << 32) - 1))] = old[n]
+
+    def is_dominated(self, first: int, pure: Vector, marks: bool) -> bool:
+        """R6 across masks, against the last rows from `first` on; with `marks`, rows that it dominates die."""
+        at, words = self.size * self.stride, self._words
+        for other in range(max(first, self.size - _DOMINANCE_MAX), self.size):
+            there = other * self.stride
+            if self.rows.items[there] != self.rows.items[at] or (marks and self.is_dead.items[other]):
+                continue
+            is_below = is_above = True
+            for w in range(1, 1 + words):
+                used, optional = self.rows.items[at + w], self.rows.items[at + words + w]
+                other_used, other_optional = self.rows.items[there + w], self.rows.items[there + words + w]
+                differs = (used ^ other_used) | (optional ^ other_optional)
+                is_below = is_below and differs & ~(other_optional | (other_used & pure.items[w - 1])) == 0
+                is_above = is_above and differs & ~(optional | (used & pure.items[w - 1])) == 0
+            if is_below and self._has_fewer_counts(other, self.size):
+                return True
+            if marks and is_above and self._has_fewer_counts(self.size, other):
+                self.is_dead.items[other] = 1
+        return False
+
+    def swap(self, one: int, other: int) -> None:
+        """Exchange two rows of a set that does not use `insert`."""
+        for w in range(self.stride):
+            word = self.rows.items[one * self.stride + w]
+            self.rows.items[one * self.stride + w] = self.rows.items[other * self.stride + w]
+            self.rows.items[other * self.stride + w] = word
+
+
+use_compiled(globals())

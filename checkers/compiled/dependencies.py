@@ -1,0 +1,324 @@
+"""The dependency graph of transactions for one order of versions, and the places where it may break a model.
+
+`checkers.transactions.decide` says how these are used; the columns are those of `checkers.compiled.passes`.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from splitbrain.checkers.compiled import use_compiled
+from splitbrain.checkers.compiled.arrays import (
+    Column,
+    Ints,
+    Numbering,
+    Vector,
+    column_of,
+    full,
+    group_order,
+    group_starts,
+    sort_order,
+    take,
+)
+from splitbrain.checkers.compiled.passes import OK
+
+#: The dependencies that are drawn. In a split graph, transaction t is the nodes 2t (it begins) and 2t + 1 (it commits).
+WW_ONLY, WW_AND_WR, ALL_DEPENDENCIES, SPLIT = 0, 1, 2, 3
+#: The anomalies of two transactions that `VersionOrder.suspect_pairs` looks for.
+LOST_UPDATE, FRACTURED_READ, VANISHED_TRANSACTION = 0, 1, 2
+
+
+class Digraph:
+    """A graph whose edges are added first; after `close`, the successors of n are ``out[start[n]:start[n + 1]]``."""
+
+    start: Column
+    out: Column
+    _sources: Vector
+    _targets: Vector
+
+    def __init__(self) -> None:
+        self._sources, self._targets = Vector(), Vector()
+
+    def add_edge(self, source: int, target: int) -> None:
+        """Add an edge."""
+        self._sources.append(source)
+        self._targets.append(target)
+
+    def close(self, nodes: int) -> None:
+        """Index the edges so far."""
+        self.start = group_starts(self._sources.column(), nodes)
+        self.out = take(self._targets.column(), group_order(self._sources.column(), self.start))
+
+    def topological_order(self) -> Column:
+        """Return the nodes, each after its predecessors, without those on and behind cycles."""
+        start: Ints = self.start
+        out: Ints = self.out
+        waiting: Ints = full(len(start) - 1, 0)
+        for n in range(len(out)):
+            waiting[out[n]] += 1
+        order: Vector = Vector()
+        for node in range(len(waiting)):
+            if waiting[node] == 0:
+                order.append(node)
+        at = 0
+        while at < order.size:
+            node = order.items[at]
+            at += 1
+            for n in range(start[node], start[node + 1]):
+                waiting[out[n]] -= 1
+                if waiting[out[n]] == 0:
+                    order.append(out[n])
+        return order.column()
+
+    def cyclic_components(self) -> Any:
+        """Return the strongly connected components of more than one node, as lists."""
+        nodes = len(self.start) - 1
+        component: Ints = full(nodes, 0)
+        sizes: Ints = full(_tarjan(self.start, self.out, component), 0)
+        for node in range(nodes):
+            sizes[component[node]] += 1
+        members: Any = {}
+        for node in range(nodes):
+            if sizes[component[node]] > 1:
+                members.setdefault(component[node], []).append(node)
+        return list(members.values())
+
+
+def _tarjan(start: Ints, out: Ints, low: Ints) -> int:
+    """Number the strongly connected components in `low`, and return their count. Histories are too long to recurse."""
+    nodes = len(start) - 1
+    number: Ints = full(nodes, 0)
+    stack: Ints = full(nodes, 0)
+    work: Ints = full(nodes, 0)
+    at: Ints = full(nodes, 0)
+    found = depth = seen = height = 0
+    done = nodes + 1
+    for root in range(nodes):
+        if number[root] != 0:
+            continue
+        seen += 1
+        number[root] = low[root] = seen
+        stack[height] = root
+        height += 1
+        work[0] = root
+        at[root] = start[root]
+        depth = 1
+        while depth > 0:
+            node = work[depth - 1]
+            if at[node] < start[node + 1]:
+                other = out[at[node]]
+                at[node] += 1
+                if number[other] == 0:
+                    seen += 1
+                    number[other] = low[other] = seen
+                    stack[height] = other
+                    height += 1
+                    work[depth] = other
+                    at[other] = start[other]
+                    depth += 1
+                elif low[other] < done and low[other] < low[node]:
+                    low[node] = low[other]
+                continue
+            depth -= 1
+            if depth > 0 and low[node] < low[work[depth - 1]]:
+                low[work[depth - 1]] = low[node]
+            if low[node] == number[node]:
+                while True:
+                    height -= 1
+                    other = stack[height]
+                    low[other] = done + found
+                    if other == node:
+                        break
+                found += 1
+    for node in range(nodes):
+        low[node] -= done
+    return found
+
+
+class VersionOrder:
+    """All versions of each key in one order: the initial one, the known row, and the free ones by their writers' rank.
+
+    Attributes:
+        start: where each key begins in `sequence`.
+        spot: the place of each version in `sequence`.
+    """
+
+    start: Column
+    sequence: Column
+    spot: Column
+    _start: Ints
+    _sequence: Ints
+    _spot: Ints
+    _there: Ints
+    _of: Ints
+    _by: Ints
+    _read_start: Ints
+    _reads: Ints
+    _write_start: Ints
+    _writes: Ints
+    _status: Ints
+    _process: Ints
+    _call: Ints
+    _ret: Ints
+
+    def __init__(self, versions: Any) -> None:
+        """Order a `checkers.transactions.versions.Versions`."""
+        self._there, self._of, self._by = versions.there, versions.of, versions.by
+        self._read_start, self._reads = versions.read_start, versions.reads
+        self._write_start, self._writes = versions.write_start, versions.writes
+        self._status, self._process = versions.columns.status, versions.columns.process
+        self._call, self._ret = versions.columns.call, versions.columns.ret
+        self._arrange(versions.row_start, versions.row, versions.free_start, versions.free, versions.rank)
+        self.start, self.sequence = column_of(self._start), column_of(self._sequence)
+        self.spot = column_of(self._spot)
+
+    def _arrange(self, row_start: Ints, row: Ints, free_start: Ints, free: Ints, rank: Ints) -> None:
+        keys = len(row_start) - 1
+        self._start, self._spot = full(keys + 1, 0), full(len(self._of), 0)
+        self._sequence = full(keys + row_start[keys] + len(free), 0)
+        next_free: Ints = full(keys, 0)
+        for key in range(keys):
+            at = self._start[key]
+            self._sequence[at] = len(self._of) - keys + key
+            for n in range(row_start[key], row_start[key + 1]):
+                at += 1
+                self._sequence[at] = row[n]
+            next_free[key] = at + 1
+            self._start[key + 1] = at + 1 + free_start[key + 1] - free_start[key]
+        by_rank: Ints = sort_order(take(rank, take(self._by, free)))
+        for n in range(len(free)):
+            key = self._of[free[by_rank[n]]]
+            self._sequence[next_free[key]] = free[by_rank[n]]
+            next_free[key] += 1
+        for at in range(len(self._sequence)):
+            self._spot[self._sequence[at]] = at
+
+    def graph(self, kind: int, extra: int) -> Digraph:
+        """Draw the dependencies of a kind, with the order of processes if `extra` is 1, and of real time if it is 2."""
+        graph: Digraph = Digraph()
+        size = 2 if kind == SPLIT else 1  # nodes for each transaction; the last one is its commit
+        for key in range(len(self._start) - 1):
+            for at in range(self._start[key] + 1, self._start[key + 1]):
+                one, other = self._by[self._sequence[at - 1]], self._by[self._sequence[at]]
+                if one >= 0 and one != other:
+                    graph.add_edge(size * one + size - 1, size * other)
+        for t in range(len(self._there) if kind != WW_ONLY else 0):
+            for n in range(self._read_start[t], self._read_start[t + 1]):
+                version = self._reads[n]
+                if self._by[version] >= 0:
+                    graph.add_edge(size * self._by[version] + size - 1, size * t)
+                if kind == WW_AND_WR:
+                    continue
+                at, end = self._spot[version] + 1, self._start[self._of[version] + 1]
+                while at < end and self._by[self._sequence[at]] == t:
+                    at += 1
+                if at < end:
+                    graph.add_edge(size * t, size * self._by[self._sequence[at]] + size - 1)
+        for t in range(len(self._there) if kind == SPLIT else 0):
+            graph.add_edge(2 * t, 2 * t + 1)
+        if extra == 1:
+            self._add_process_order(graph, size)
+        graph.close(size * len(self._there) + (self._add_real_time(graph, size) if extra == 2 else 0))
+        return graph
+
+    def _add_process_order(self, graph: Digraph, size: int) -> None:
+        last: Ints = full(len(self._there), -1)
+        for t in range(len(self._there)):
+            if self._there[t]:
+                if last[self._process[t]] >= 0:
+                    graph.add_edge(size * last[self._process[t]] + size - 1, size * t)
+                if self._status[t] == OK:
+                    last[self._process[t]] = t
+
+    def _add_real_time(self, graph: Digraph, size: int) -> int:
+        """Add a chain of auxiliary nodes, one for each completion, and return their number."""
+        first = size * len(self._there)
+        by_ret: Ints = sort_order(self._ret)
+        ends: Vector = Vector()
+        for n in range(len(by_ret)):
+            t = by_ret[n]
+            if self._there[t] and self._status[t] == OK:
+                graph.add_edge(size * t + size - 1, first + ends.size)
+                if ends.size > 0:
+                    graph.add_edge(first + ends.size - 1, first + ends.size)
+                ends.append(self._ret[t])
+        ended = 0
+        for t in range(len(self._there)):
+            while ended < ends.size and ends.items[ended] < self._call[t]:
+                ended += 1
+            if ended > 0 and self._there[t]:
+                graph.add_edge(first + ended - 1, size * t)
+        return ends.size
+
+    def suspect_pairs(self, anomaly: int, extra: int) -> Column:
+        """Return triples of a reader, a transaction whose write it missed, and the writer of what it read, or -1."""
+        found: Vector = Vector()
+        first_ended: Ints = self._first_ended() if extra == 2 else full(0, 0)
+        written: Numbering = Numbering()  # processes and keys
+        latest: Vector = Vector()  # for each of those, the spot of the last version that the process wrote
+        for t in range(len(self._there)):
+            for n in range(self._read_start[t], self._read_start[t + 1]):
+                had = self._reads[n]
+                if anomaly == LOST_UPDATE:
+                    other = self._overwritten_writer(t, had)
+                else:
+                    other = self._missed_writer(
+                        t, had, n if anomaly == VANISHED_TRANSACTION else self._read_start[t + 1]
+                    )
+                    own = (
+                        written.find(self._process[t], 4 * self._of[had]) if other < 0 and extra == 1 else -1
+                    )
+                    if own >= 0 and latest.items[own] > self._spot[had]:
+                        other = self._by[self._sequence[latest.items[own]]]
+                    first = first_ended[self._spot[had] + 1] if other < 0 and extra == 2 else -1
+                    if first >= 0 and self._ret[first] < self._call[t]:
+                        other = first
+                if other >= 0:
+                    found.append(t)
+                    found.append(other)
+                    found.append(self._by[had])
+            if extra == 1 and self._status[t] == OK:
+                for n in range(self._write_start[t], self._write_start[t + 1]):
+                    own = written.number(self._process[t], 4 * self._of[self._writes[n]])
+                    latest.reserve(own + 1)
+                    latest.items[own] = max(latest.items[own], self._spot[self._writes[n]])
+        return found.column()
+
+    def _overwritten_writer(self, t: int, had: int) -> int:
+        """Return another transaction that wrote between the version that `t` read and the last that it wrote, or -1."""
+        last = 0
+        for n in range(self._write_start[t], self._write_start[t + 1]):
+            if self._of[self._writes[n]] == self._of[had]:
+                last = max(last, self._spot[self._writes[n]])
+        for at in range(self._spot[had] + 1, last):
+            if self._by[self._sequence[at]] != t:
+                return self._by[self._sequence[at]]
+        return -1
+
+    def _missed_writer(self, t: int, had: int, reads_end: int) -> int:
+        """Return a transaction that `t` read from, and that wrote a later version of the key than `had`, or -1."""
+        for n in range(self._read_start[t], reads_end):
+            writer = self._by[self._reads[n]]
+            if writer >= 0 and writer != self._by[had]:
+                for m in range(self._write_start[writer], self._write_start[writer + 1]):
+                    if (
+                        self._of[self._writes[m]] == self._of[had]
+                        and self._spot[self._writes[m]] > self._spot[had]
+                    ):
+                        return writer
+        return -1
+
+    def _first_ended(self) -> Column:
+        """For each spot but a key's first, the committed writer there or later in the key that ended first, or -1."""
+        first: Ints = full(len(self._sequence) + 1, -1)
+        for key in range(len(self._start) - 1):
+            best = -1
+            for at in range(self._start[key + 1] - 1, self._start[key], -1):
+                writer = self._by[self._sequence[at]]
+                if self._status[writer] == OK and (best < 0 or self._ret[writer] < self._ret[best]):
+                    best = writer
+                first[at] = best
+        return column_of(first)
+
+
+use_compiled(globals())

@@ -1,0 +1,333 @@
+"""The events of a history as columns of integers, without a Python object for each.
+
+A value is one integer, its *code*. The two lowest bits say what the rest is:
+
+    0   a constant: `NIL`, `FALSE`, `TRUE`, or `OPAQUE` for a value that has no code (a float, a map, a huge integer)
+    1   an integer
+    2   the number of a text
+    3   the offset of a list among the cells: its length, and then the code of each element
+
+Scalars are equal exactly if their codes are. An event's *label* packs its type, its flags, and the numbers of the words
+for its f, error and node.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from splitbrain.checkers.compiled import use_compiled
+from splitbrain.checkers.compiled.arrays import HASH_MASK, Bytes, Column, Ints, Numbering, Vector, full, mix
+
+NIL, FALSE, TRUE, OPAQUE = 0, 4, 8, 12
+INTEGER, TEXT, LIST = 1, 2, 3
+INTEGER_MAX = (1 << 61) - 1
+DEPTH_MAX = 8
+
+INVOKE, OK, FAIL, INFO = 0, 1, 2, 3
+TYPE_MASK = 3
+#: Flags of a label. A note is an event of no client; an `ENCODED` event came from an object, which its owner keeps.
+FINAL, HAS_REVISION, NOTE, ENCODED = 4, 8, 16, 32
+F_SHIFT, ERROR_SHIFT, NODE_SHIFT = 6, 25, 44
+WORD_MASK = (1 << 19) - 1
+#: The words that every table starts with.
+NO_WORD, MISMATCH, OTHER_ERROR = 0, 1, 2
+#: Every table of texts starts with the names of micro-operations, each without and with a colon, and the empty text.
+STEP_READ, STEP_WRITE, STEP_APPEND, EMPTY_TEXT = 0, 1, 2, 10
+
+
+class TextTable:
+    """Numbers distinct byte strings. Text n is ``data[starts[n]:starts[n + 1]]``."""
+
+    data: Bytes
+    starts: Vector
+    _buffer: Any
+    _hashes: Vector
+    _slots: Ints
+    _decoded: Any
+
+    def __init__(self, first_texts: Any) -> None:
+        self._buffer = bytearray()
+        self.data = self._buffer
+        self.starts = Vector()
+        self.starts.append(0)
+        self._hashes = Vector()
+        self._slots = full(64, 0)
+        self._decoded = {}
+        for n in range(len(first_texts)):
+            self.number(first_texts[n], 0, len(first_texts[n]))
+
+    def number(self, source: Bytes, start: int, end: int) -> int:
+        """Return the number of ``source[start:end]``, which is added if it is new."""
+        h = 0
+        for at in range(start, end):
+            h = (h * 1000003 + source[at] + 1) & HASH_MASK
+        h = mix(h, 0)
+        mask = len(self._slots) - 1
+        slot = h & mask
+        while self._slots[slot] != 0:
+            number = self._slots[slot] - 1
+            offset = self.starts.items[number] - start
+            if self._hashes.items[number] == h and self.starts.items[number + 1] - offset == end:
+                at = start
+                while at < end and self.data[offset + at] == source[at]:
+                    at += 1
+                if at == end:
+                    return number
+            slot = (slot + 1) & mask
+        self._slots[slot] = self._hashes.size + 1
+        self._add(source, start, end, h)
+        return self._hashes.size - 1
+
+    def _add(self, source: Bytes, start: int, end: int, h: int) -> None:
+        self.data = b""  # a bytearray cannot grow while a view of it exists
+        self._buffer += source[start:end]
+        self.data = self._buffer
+        self.starts.append(len(self.data))
+        self._hashes.append(h)
+        if 2 * self._hashes.size > len(self._slots):
+            self._slots = full(4 * len(self._slots), 0)
+            mask = len(self._slots) - 1
+            for number in range(self._hashes.size):
+                slot = self._hashes.items[number] & mask
+                while self._slots[slot] != 0:
+                    slot = (slot + 1) & mask
+                self._slots[slot] = number + 1
+
+    def number_of(self, text: str) -> int:
+        """Return the number of a string, which is added if it is new."""
+        encoded: Any = text.encode("utf-8", "surrogatepass")
+        return self.number(encoded, 0, len(encoded))
+
+    def text(self, number: int) -> str:
+        """Return a text as a string."""
+        text: Any = self._decoded.get(number)
+        if text is None:
+            encoded: Any = self._buffer[self.starts.items[number] : self.starts.items[number + 1]]
+            text = self._decoded[number] = encoded.decode("utf-8", "surrogatepass")
+        return text  # type: ignore[no-any-return]
+
+
+class EventTable:
+    """The columns. `revision` is only as long as its last event with `HAS_REVISION` needs."""
+
+    index: Vector
+    time: Vector
+    process: Vector
+    label: Vector
+    key: Vector
+    value: Vector
+    revision: Vector
+    cells: Vector
+    texts: TextTable
+    words: TextTable
+    _types: Any
+    _word_numbers: Any
+    _text_codes: Any
+
+    def __init__(self) -> None:
+        self.index, self.time, self.process, self.label = Vector(), Vector(), Vector(), Vector()
+        self.key, self.value, self.revision, self.cells = Vector(), Vector(), Vector(), Vector()
+        self.texts = TextTable(b"r :r w :w append :append read :read write :write ".split(b" "))
+        self.words = TextTable((b"\0", b"mismatch", b"\0error"))
+        self._types = ("invoke", "ok", "fail", "info")
+        self._word_numbers = {}
+        self._text_codes = {}
+
+    def add(self, index: int, time: int, process: int, label: int, key: int, value: int) -> None:
+        """Append an event."""
+        self.index.append(index)
+        self.time.append(time)
+        self.process.append(process)
+        self.label.append(label)
+        self.key.append(key)
+        self.value.append(value)
+
+    def encode(self, op: Any) -> bool:
+        """Append an `Op`, as far as checks look at it; False if a field does not fit its column."""
+        if type(op.index) is not int or type(op.time_ns) is not int or op.type not in self._types:
+            return False
+        if type(op.f) is not str or (abs(op.index) | abs(op.time_ns)) >> 63:
+            return False
+        label = ENCODED | self._types.index(op.type)
+        if type(op.process) is not int:
+            self.add(op.index, op.time_ns, 0, label | NOTE, NIL, NIL)
+            return True
+        if op.f not in self._word_numbers:
+            self._word_numbers[op.f] = self.words.number_of(op.f)
+        word = self._word_numbers[op.f]
+        if word > WORD_MASK or abs(op.process) >> 63:
+            return False
+        label |= word << F_SHIFT
+        if op.error is not None:
+            label |= (MISMATCH if op.error == "mismatch" else OTHER_ERROR) << ERROR_SHIFT
+        self.add(op.index, op.time_ns, op.process, label, self.code(op.key, 0), self.code(op.value, 0))
+        return True
+
+    def code(self, value: Any, depth: int) -> int:
+        """Return the code of a value that lies so deep in lists."""
+        if value is None:
+            return NIL
+        kind: Any = type(value)
+        if kind is int:
+            if abs(value) > INTEGER_MAX:
+                return OPAQUE
+            number = value
+            return 4 * number + INTEGER  # type: ignore[no-any-return]
+        if kind is str:
+            if value not in self._text_codes:
+                self._text_codes[value] = 4 * self.texts.number_of(value) + TEXT
+            return self._text_codes[value]  # type: ignore[no-any-return]
+        if kind is bool:
+            return TRUE if value else FALSE
+        if (kind is not list and kind is not tuple) or depth == DEPTH_MAX:
+            return OPAQUE
+        offset = self.new_list(len(value))
+        for n in range(len(value)):
+            element = self.code(value[n], depth + 1)
+            self.cells.items[offset + 1 + n] = element
+        return 4 * offset + LIST
+
+    def new_list(self, length: int) -> int:
+        """Allocate the cells of a list and return their offset."""
+        offset = self.cells.size
+        self.cells.size += 1 + length
+        self.cells.reserve(self.cells.size)
+        self.cells.items[offset] = length
+        return offset
+
+    def length(self, code: int) -> int:
+        """Return the length of a list, or -1 for any other value."""
+        return self.cells.items[code >> 2] if code & 3 == LIST else -1
+
+    def element(self, code: int, n: int) -> int:
+        """Return the code of a list's element."""
+        return self.cells.items[(code >> 2) + 1 + n]
+
+    def decode_value(self, code: int) -> Any:
+        """Return the value of a code other than `OPAQUE`."""
+        if code & 3 == INTEGER:
+            return code >> 2
+        if code & 3 == TEXT:
+            return self.texts.text(code >> 2)
+        if code & 3 == LIST:
+            elements: Any = []
+            for n in range(self.length(code)):
+                elements.append(self.decode_value(self.element(code, n)))
+            return elements
+        return None if code == NIL else code == TRUE
+
+    def decode(self, place: int, make_op: Any) -> Any:
+        """Return an event that is not `ENCODED` as an `Op`."""
+        label = self.label.items[place]
+        error, node = (label >> ERROR_SHIFT) & WORD_MASK, (label >> NODE_SHIFT) & WORD_MASK
+        return make_op(
+            self.index.items[place],
+            self.time.items[place],
+            self.process.items[place],
+            self._types[label & TYPE_MASK],
+            self.words.text((label >> F_SHIFT) & WORD_MASK),
+            self.decode_value(self.key.items[place]),
+            self.decode_value(self.value.items[place]),
+            None if error == NO_WORD else self.words.text(error),
+            None if node == NO_WORD else self.words.text(node),
+            self.revision.items[place] if label & HAS_REVISION != 0 else None,
+            label & FINAL != 0,
+        )
+
+    def step_kind(self, code: int) -> int:
+        """Return `STEP_READ`, `STEP_WRITE` or `STEP_APPEND` for the name of a micro-operation, else -1."""
+        if code & 3 != TEXT or code >> 2 >= EMPTY_TEXT:
+            return -1
+        name = code >> 3
+        return name if name <= STEP_APPEND else name - 3
+
+    def sample_places(self) -> Column:
+        """Return the first event of each kind, and all that are `ENCODED`; see `checkers.history.History.samples`."""
+        kinds: Numbering = Numbering()
+        places: Vector = Vector()
+        for place in range(self.label.size):
+            label = self.label.items[place]
+            error = min((label >> ERROR_SHIFT) & WORD_MASK, OTHER_ERROR)
+            kind = (label & ((1 << ERROR_SHIFT) - 1)) | (error << ERROR_SHIFT)
+            shape = 2 * self._shape(self.value.items[place]) + (1 if self.key.items[place] == NIL else 0)
+            known = kinds.first.size
+            if label & ENCODED != 0 or kinds.number(kind, 4 * shape) == known:
+                places.append(place)
+        return places.column()
+
+    def _shape(self, code: int) -> int:
+        """Classify a value; of a list the length up to 4, the second element, and whether it is a transaction count."""
+        length = self.length(code)
+        if length < 0:
+            return code if code & 3 == 0 or code == 4 * EMPTY_TEXT + TEXT else code & 3
+        second = self.element(code, 1) if length == 2 else TRUE
+        shape = 64 + min(length, 4) + (8 if second == NIL else 16 if self.length(second) == 2 else 0)
+        appends = 0
+        for n in range(length):
+            step = self.element(code, n)
+            size = self.length(step)
+            kind = self.step_kind(self.element(step, 0)) if size in (2, 3) else -1
+            if kind < 0:
+                return shape
+            if kind == STEP_APPEND:
+                appends = 128
+        return shape + 32 + appends
+
+    def split_keys(self) -> None:
+        """Move keys out of values, as `checkers.formats.keyed` does."""
+        cas = self.words.number_of("cas")
+        for place in range(self.label.size):
+            code = self.value.items[place]
+            length = self.length(code)
+            if length == 2:
+                self.key.items[place] = self.element(code, 0)
+                self.value.items[place] = self.element(code, 1)
+            elif length == 3 and (self.label.items[place] >> F_SHIFT) & WORD_MASK == cas:
+                self.key.items[place] = self.element(code, 0)
+                self.cells.items[(code >> 2) + 1] = 2
+                self.value.items[place] = code + 4
+
+    def late_null_read(self, is_filled_at_first: bool) -> int:
+        """Return 1 if a read of null began after its key was known to hold a value, else 0; -1 for unusual keys."""
+        read, get = self.words.number_of("read"), self.words.number_of("get")
+        filled: Numbering = Numbering()
+        clients: Numbering = Numbering()
+        is_late: Vector = Vector()
+        for place in range(self.label.size):
+            label, key = self.label.items[place], self.key.items[place]
+            if key & 3 == LIST or key == OPAQUE or (label & NOTE != 0 and label & TYPE_MASK == OK):
+                return -1
+            if label & NOTE != 0:
+                continue
+            client = clients.number(0, self.process.items[place])
+            is_late.reserve(client + 1)
+            if label & TYPE_MASK == INVOKE:
+                is_late.items[client] = is_filled_at_first or filled.find(0, key) >= 0
+            elif label & TYPE_MASK == OK:
+                if (label >> F_SHIFT) & WORD_MASK not in (read, get) or self.value.items[place] != NIL:
+                    filled.number(0, key)
+                elif is_late.items[client]:
+                    return 1
+        return 0
+
+    def has_touching_operations(self) -> bool:
+        """Whether a client has a completion and then an invocation at the same time."""
+        clients: Numbering = Numbering()
+        completed_at: Vector = Vector()  # for each client, 1 + the place of its last completion in a tie
+        times: Ints = self.time.items
+        for place in range(self.label.size):
+            is_tied = place > 0 and times[place - 1] == times[place]
+            if not is_tied and (place + 1 == self.label.size or times[place + 1] != times[place]):
+                continue
+            if self.label.items[place] & NOTE != 0:
+                continue
+            client = clients.number(0, self.process.items[place])
+            completed_at.reserve(client + 1)
+            if self.label.items[place] & TYPE_MASK != INVOKE:
+                completed_at.items[client] = 1 + place
+            elif completed_at.items[client] > 0 and times[completed_at.items[client] - 1] == times[place]:
+                return True
+        return False
+
+
+use_compiled(globals())

@@ -1,0 +1,409 @@
+"""The search of `checkers.linear.search` on rows of machine words, for hard objects.
+
+That module is the one to read: it argues the reductions R1 to R6, which are only named here. A `LevelSearch` goes
+either depth first or breadth first, and can be resumed with a higher limit. Each linearized operation gets an entry in
+the trail, from which the caller rebuilds the order and verifies it.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from splitbrain.checkers.compiled import use_compiled
+from splitbrain.checkers.compiled.arrays import Column, Ints, Vector, full
+from splitbrain.checkers.compiled.configurations import COUNT_BITS, COUNT_MAX, ConfigurationSet, SearchTask
+from splitbrain.checkers.compiled.quick_search import (
+    CLOCK_MASK,
+    LINEARIZABLE,
+    NOT_LINEARIZABLE,
+    OVERWRITE,
+    PURE,
+)
+
+#: The other answers. Only a search that is out of configurations can be resumed.
+OUT_OF_CONFIGURATIONS, OUT_OF_BYTES, OUT_OF_SECONDS = -1, -2, -3
+RECENT_LEVELS, RECENT_STATES = 256, 8
+
+#: Flags of a row: an overwrite was linearized, and nothing has observed it; nothing was linearized at this level yet.
+_UNSEEN, _ROOT = 1, 2
+#: The powers of two in a word differ modulo this number, so the remainder indexes a slot.
+_MODULUS = 67
+
+
+class LevelSearch:
+    """One order of search over a task.
+
+    Attributes:
+        configurations: the number that it has expanded.
+        deepest: the highest level that it has reached.
+    """
+
+    configurations: int
+    deepest: int
+    _task: SearchTask
+    _is_depth_first: bool
+    _bytes_max: int
+    _is_late: Any
+    _failure: int  # 0, or the answer that ended the search in the middle of a level
+    _ticks: int
+    _level: int
+    _current: (
+        ConfigurationSet  # breadth first: the rows of the level; depth first: the stack, level after level
+    )
+    _other: ConfigurationSet  # breadth first: the rows of the next level; depth first: all that were visited
+    _nodes: ConfigurationSet  # the rows within a level
+    _first: Ints  # depth first: where the rows of each level start and end on the stack
+    _end: Ints
+    _observer: Ints  # the kind of the next returning operation that is no overwrite, by level
+    _recent: Ints  # breadth first: pairs of a level and a state
+    _trail_before: Vector
+    _trail_choice: Vector
+    _last_choice: int
+    # The open operations of the level: masks, and the operation in each slot.
+    _open: Vector
+    _pure: Vector
+    _overwrites: Vector
+    _holder: Ints
+    # The candidates of one row, by kind; an entry counts if it has the current mark.
+    _mark: int
+    _best: Ints  # of the operations that are not optional, and of those that are
+    _best_mark: Ints
+    _watched_mark: Ints
+    _watchers: Vector
+
+    def __init__(self, task: SearchTask, is_depth_first: bool, bytes_max: int, is_late: Any) -> None:
+        self._task, self._is_depth_first, self._bytes_max, self._is_late = (
+            task,
+            is_depth_first,
+            bytes_max,
+            is_late,
+        )
+        self.configurations = self.deepest = self._failure = self._ticks = self._level = self._mark = 0
+        self._current, self._other, self._nodes = (
+            ConfigurationSet(task),
+            ConfigurationSet(task),
+            ConfigurationSet(task),
+        )
+        self._trail_before, self._trail_choice, self._watchers = Vector(), Vector(), Vector()
+        self._trail_before.append(0)
+        self._trail_choice.append(0)
+        self._last_choice = 0
+        self._open, self._pure, self._overwrites = Vector(), Vector(), Vector()
+        self._open.reserve(task.words)
+        self._pure.reserve(task.words)
+        self._overwrites.reserve(task.words)
+        self._holder = full(_MODULUS * task.words, 0)
+        kinds = len(task.effect)
+        self._best, self._best_mark, self._watched_mark = full(2 * kinds, -1), full(kinds, 0), full(kinds, 0)
+        self._recent = full(2 * RECENT_LEVELS * RECENT_STATES, -1)
+        self._current.prepare(self._current, -1)  # the initial state is 0
+        self._current.size = 1
+        if is_depth_first:
+            self._first, self._end = full(task.levels + 1, 0), full(task.levels + 1, 1)
+            self._observer = full(task.levels + 1, -1)
+            for level in range(task.levels - 1, -1, -1):
+                kind = task.kind[task.returning[level]]
+                self._observer[level] = kind if task.effect[kind] != OVERWRITE else self._observer[level + 1]
+
+    def start_anywhere(self, level: int) -> None:
+        """Start a breadth-first search at a later level, in every way that the level could have been reached."""
+        task: SearchTask = self._task
+        self._level = self.deepest = level
+        self._current.clear()
+        for state in range(task.states):
+            at = self._current.prepare(self._current, -1)
+            self._current.rows.items[at] = state
+            for p in range(task.start[level], task.start[level + 1]):
+                x = task.pending.items[p]
+                if task.call[x] < task.ret[task.returning[level - 1]]:
+                    mask = 0 if task.effect[task.kind[x]] == PURE else task.words
+                    self._current.rows.items[at + 1 + mask + task.word[x]] |= task.bit[x]
+            self._current.size += 1
+
+    def run(self, configurations_max: int, levels: int) -> int:
+        """Search until `levels` are passed, nothing passes a level, or a limit is reached."""
+        if self._failure != 0:
+            return self._failure
+        if self._is_depth_first:
+            return self._depth_first(configurations_max, levels)
+        return self._breadth_first(configurations_max, levels)
+
+    def choices(self) -> Column:
+        """Return ``level * operations + operation`` for each choice of a successful search, the last one first."""
+        choices: Vector = Vector()
+        entry = self._last_choice
+        while entry > 0:
+            choices.append(self._trail_choice.items[entry])
+            entry = self._trail_before.items[entry]
+        return choices.column()
+
+    def recent_states(self) -> Column:
+        """Return pairs of a level and a state in which it was reached, for the last levels."""
+        pairs: Vector = Vector()
+        for n in range(self._other.size if self._is_depth_first else len(self._recent) // 2):
+            if self._is_depth_first:
+                word = self._other.rows.items[n * self._other.stride]
+                level, state = word // self._task.states, word % self._task.states
+            else:
+                level, state = self._recent[2 * n], self._recent[2 * n + 1]
+            if level >= 0 and level > self.deepest - RECENT_LEVELS:
+                pairs.append(level)
+                pairs.append(state)
+        return pairs.column()
+
+    # -- the two orders ------------------------------------------------------------------------------------------
+
+    def _breadth_first(self, configurations_max: int, levels: int) -> int:
+        while self._level < levels:
+            if self.configurations >= configurations_max:
+                return OUT_OF_CONFIGURATIONS
+            self._note_states()
+            self._other.clear()
+            if not self._expand(0, self._current.size, self._other):
+                return self._failure
+            if self._other.size == 0:
+                return NOT_LINEARIZABLE
+            self._current.clear()
+            for row in range(self._other.size):
+                if not self._other.is_dead.items[row]:
+                    self._current.prepare(self._other, row)
+                    self._current.size += 1
+            self._level += 1
+            self.deepest = self._level
+        self._last_choice = self._current.rows.items[self._task.width]
+        return LINEARIZABLE
+
+    def _note_states(self) -> None:
+        base, found = 2 * (self._level % RECENT_LEVELS) * RECENT_STATES, 0
+        for row in range(self._current.size):
+            state, n = self._current.rows.items[row * self._current.stride], 0
+            while n < found and self._recent[base + 2 * n + 1] != state:
+                n += 1
+            if n == found and found < RECENT_STATES:
+                self._recent[base + 2 * n], self._recent[base + 2 * n + 1] = self._level, state
+                found += 1
+        for n in range(found, RECENT_STATES):
+            self._recent[base + 2 * n] = -1
+
+    def _depth_first(self, configurations_max: int, levels: int) -> int:
+        stack: ConfigurationSet = self._current
+        while self._level >= 0:
+            level = self._level
+            row = self._end[level] - 1
+            if row < self._first[level]:
+                self._level -= 1
+                continue
+            if level == levels:
+                self._last_choice = stack.rows.items[self._first[level] * stack.stride + self._task.width]
+                return LINEARIZABLE
+            if self.configurations >= configurations_max:
+                return OUT_OF_CONFIGURATIONS
+            self._end[level] = row
+            at = self._other.prepare(stack, row)
+            self._other.rows.items[at] += level * self._task.states
+            if not self._other.insert():
+                continue
+            stack.size = row + 1
+            if not self._expand(row, row + 1, stack):
+                return self._failure
+            if stack.size > row + 1:
+                self._level += 1
+                self._first[level + 1], self._end[level + 1] = row + 1, stack.size
+                self.deepest = max(self.deepest, level + 1)
+                self._put_promising_last(self._observer[level + 1], row + 1)
+        return NOT_LINEARIZABLE
+
+    def _put_promising_last(self, observer: int, first: int) -> None:
+        """The last row is taken first; it should be one in which the next observer is possible."""
+        for row in range(first, self._current.size if observer >= 0 else first):
+            if self._task.after(observer, self._current.rows.items[row * self._current.stride]) >= 0:
+                self._current.swap(row, self._current.size - 1)
+                return
+
+    # -- one level -----------------------------------------------------------------------------------------------
+
+    def _expand(self, first: int, end: int, out: ConfigurationSet) -> bool:
+        """Add the successors of some current rows at the next level to `out`; False if time or memory ran out."""
+        task: SearchTask = self._task
+        nodes: ConfigurationSet = self._nodes
+        returning = task.returning[self._level]
+        used_at, bit, out_first = 1 + task.word[returning], task.bit[returning], out.size
+        self._find_open_operations()
+        nodes.clear()
+        for row in range(first, end):
+            at = nodes.prepare(self._current, row)
+            if nodes.rows.items[at + used_at] & bit == 0:
+                self._settle(at)
+            nodes.flags.items[nodes.size] = _ROOT
+            nodes.insert()
+        row = -1
+        while row + 1 < nodes.size:
+            row += 1
+            if not self._is_within_budget():
+                return False
+            if nodes.is_dead.items[row]:
+                continue
+            at = row * nodes.stride
+            is_linearized = nodes.rows.items[at + used_at] & bit != 0
+            if is_linearized or (
+                nodes.flags.items[row] == _ROOT and nodes.rows.items[at + used_at + task.words] & bit != 0
+            ):
+                at = out.prepare(nodes, row)
+                out.rows.items[at + used_at] &= ~bit
+                out.rows.items[at + used_at + task.words] &= ~bit
+                if not out.is_dominated(out_first, self._pure, not self._is_depth_first):
+                    if self._is_depth_first:
+                        out.size += 1
+                    else:
+                        out.insert()
+            if not is_linearized:
+                self.configurations += 1
+                self._add_moves(row)
+        return True
+
+    def _is_within_budget(self) -> bool:
+        self._ticks += 1
+        if self._ticks & 63 == 0:
+            held = self._current.held_bytes() + self._other.held_bytes() + self._nodes.held_bytes()
+            if held + 16 * self._trail_choice.size > self._bytes_max:
+                self._failure = OUT_OF_BYTES
+            elif self._ticks & (CLOCK_MASK >> 2) == 0 and self._is_late():
+                self._failure = OUT_OF_SECONDS
+        return self._failure == 0
+
+    def _find_open_operations(self) -> None:
+        task: SearchTask = self._task
+        for w in range(task.words):
+            self._open.items[w] = self._pure.items[w] = self._overwrites.items[w] = 0
+        for p in range(task.start[self._level], task.start[self._level + 1]):
+            x = task.pending.items[p]
+            w, bit, effect = task.word[x], task.bit[x], task.effect[task.kind[x]]
+            self._open.items[w] |= bit
+            if effect == PURE:
+                self._pure.items[w] |= bit
+            elif effect == OVERWRITE:
+                self._overwrites.items[w] |= bit
+            self._holder[_MODULUS * w + bit % _MODULUS] = x
+
+    def _settle(self, at: int) -> bool:
+        """R1 and R4, for the node at an offset; return whether a pure operation was linearized."""
+        task: SearchTask = self._task
+        rows: Vector = self._nodes.rows
+        state, is_observed = rows.items[at], False
+        for w in range(task.words):
+            left = self._open.items[w] & ~rows.items[at + 1 + w] & ~rows.items[at + 1 + task.words + w]
+            while left != 0:
+                bit = left & -left
+                left ^= bit
+                if task.after(task.kind[self._holder[_MODULUS * w + bit % _MODULUS]], state) != state:
+                    continue
+                if self._pure.items[w] & bit != 0:
+                    rows.items[at + 1 + w] |= bit
+                    is_observed = True
+                else:
+                    rows.items[at + 1 + task.words + w] |= bit
+        return is_observed
+
+    def _next_indeterminate(self, at: int, n: int) -> int:
+        """Return the first operation of the n-th indeterminate kind that is invoked and not linearized, or -1."""
+        task: SearchTask = self._task
+        count = (self._nodes.rows.items[at + task.core + (n >> 2)] >> (COUNT_BITS * (n & 3))) & COUNT_MAX
+        if task.info_start[n] + count == task.info_start[n + 1]:
+            return -1
+        x = task.info_operation[task.info_start[n] + count]
+        return x if task.call[x] < task.ret[task.returning[self._level]] else -1
+
+    def _find_candidates(self, at: int) -> None:
+        """R2 and R5: find the first operation of each kind, and the kinds that wait to observe a state."""
+        task: SearchTask = self._task
+        rows: Vector = self._nodes.rows
+        self._mark += 1
+        self._watchers.size = 0
+        for w in range(task.words):
+            left = self._open.items[w] & ~rows.items[at + 1 + w]
+            while left != 0:
+                bit = left & -left
+                left ^= bit
+                x = self._holder[_MODULUS * w + bit % _MODULUS]
+                kind = task.kind[x]
+                effect = task.effect[kind]
+                if effect != OVERWRITE and self._watched_mark[kind] != self._mark:
+                    self._watched_mark[kind] = self._mark
+                    self._watchers.append(kind)
+                if effect == PURE:
+                    continue
+                if self._best_mark[kind] != self._mark:
+                    self._best_mark[kind] = self._mark
+                    self._best[2 * kind] = self._best[2 * kind + 1] = -1
+                is_optional = effect != OVERWRITE and rows.items[at + 1 + task.words + w] & bit != 0
+                best = self._best[2 * kind + is_optional]
+                if best < 0 or task.ret[x] < task.ret[best]:
+                    self._best[2 * kind + is_optional] = x
+        for n in range(len(task.info_kind)):
+            if task.effect[task.info_kind[n]] != OVERWRITE and self._next_indeterminate(at, n) >= 0:
+                self._watchers.append(task.info_kind[n])
+
+    def _add_moves(self, row: int) -> None:
+        task: SearchTask = self._task
+        at = row * self._nodes.stride
+        self._find_candidates(at)
+        for p in range(task.start[self._level], task.start[self._level + 1]):
+            x = task.pending.items[p]
+            kind = task.kind[x]
+            if self._best_mark[kind] != self._mark:
+                continue
+            required = self._best[2 * kind]
+            if x == required or (
+                x == self._best[2 * kind + 1] and (required < 0 or task.ret[x] < task.ret[required])
+            ):
+                self._add_move(row, x, -1)
+        for n in range(len(task.info_kind)):
+            if self._best_mark[task.info_kind[n]] != self._mark:
+                x = self._next_indeterminate(at, n)
+                if x >= 0:
+                    self._add_move(row, x, n)
+
+    def _add_move(self, row: int, x: int, info: int) -> None:
+        """Add the node after linearizing `x`, which is of the indeterminate kind number `info`, or -1."""
+        task: SearchTask = self._task
+        nodes: ConfigurationSet = self._nodes
+        state, kind = nodes.rows.items[row * nodes.stride], task.kind[x]
+        overwrites, is_early = task.effect[kind] == OVERWRITE, x != task.returning[self._level]
+        then = task.after(kind, state)
+        if then < 0 or (overwrites and nodes.flags.items[row] == _UNSEEN):
+            return
+        must_be_seen = (overwrites and is_early) or info >= 0
+        if must_be_seen and not self._is_wanted(then):
+            return
+        at = nodes.prepare(nodes, row)
+        nodes.rows.items[at] = then
+        if info < 0:
+            nodes.rows.items[at + 1 + task.word[x]] |= task.bit[x]
+            nodes.rows.items[at + 1 + task.words + task.word[x]] &= ~task.bit[x]
+        else:
+            nodes.rows.items[at + task.core + (info >> 2)] += 1 << (COUNT_BITS * (info & 3))
+        absorbed = 0
+        for w in range(at + 1, at + 1 + (task.words if overwrites else 0)):  # R3
+            fresh = self._overwrites.items[w - at - 1] & ~(
+                nodes.rows.items[w] | nodes.rows.items[w + task.words]
+            )
+            nodes.rows.items[w + task.words] |= fresh
+            absorbed |= fresh
+        if must_be_seen and then == state and absorbed == 0:
+            return
+        is_observed = is_early and self._settle(at)
+        nodes.flags.items[nodes.size] = _UNSEEN if overwrites and not is_observed else 0
+        if nodes.insert():
+            self._trail_before.append(nodes.rows.items[at + task.width])
+            self._trail_choice.append(self._level * len(task.ret) + x)
+            nodes.rows.items[at + task.width] = self._trail_choice.size - 1
+
+    def _is_wanted(self, state: int) -> bool:
+        """R5."""
+        for n in range(self._watchers.size):
+            if self._task.after(self._watchers.items[n], state) >= 0:
+                return True
+        return False
+
+
+use_compiled(globals())

@@ -1,0 +1,244 @@
+"""Events paired into operations, on columns: the counterpart of `checkers.history.pair`.
+
+These kernels do not say what is wrong with a history. They return False for anything unusual, and the checker then
+works on objects, which handles it or reports it.
+"""
+
+from __future__ import annotations
+
+from splitbrain.checkers.compiled import use_compiled
+from splitbrain.checkers.compiled.arrays import Column, Ints, Numbering, Vector, column_of, full, is_rising
+from splitbrain.checkers.compiled.events import (
+    EMPTY_TEXT,
+    ERROR_SHIFT,
+    F_SHIFT,
+    FAIL,
+    INFO,
+    INTEGER,
+    INVOKE,
+    LIST,
+    MISMATCH,
+    NIL,
+    NO_WORD,
+    NOTE,
+    OK,
+    OPAQUE,
+    TEXT,
+    TYPE_MASK,
+    WORD_MASK,
+    EventTable,
+)
+
+#: The completion of an operation that never returns.
+NEVER = 1 << 62
+#: The forms of operations. `OperationColumns` turns the last two into `WRITE` and `ADD`.
+READ, WRITE, CAS, DIFFERS, ADD, APPEND, DELETE, SUBTRACT = 0, 1, 2, 3, 4, 5, 6, 7
+#: The kinds of objects.
+REGISTERS, COUNTERS, STRINGS = 0, 1, 2
+#: When a failed cas is `DIFFERS`: never, if its error is a mismatch, or also if it has no error.
+NO_MISMATCH, NAMED_MISMATCH, BARE_MISMATCH = 0, 1, 2
+#: The state of a counter that is 0, so that no state is negative.
+COUNTER_ZERO = 1 << 61
+_AMOUNTS_MAX = 1 << 60
+
+
+def is_scalar(code: int) -> bool:
+    """Whether values are equal exactly if their codes are."""
+    return code & 3 != LIST and code != OPAQUE
+
+
+class Pairs:
+    """The places of each operation's invocation and completion (-1 for none), in the order of invocations."""
+
+    invocation: Vector
+    completion: Vector
+    table: EventTable
+    _ranks: Ints  # empty where they equal the places
+
+    def __init__(self, table: EventTable) -> None:
+        self.invocation = Vector()
+        self.completion = Vector()
+        self.table = table
+        self._ranks = full(0, 0)
+
+    def pair(self, is_timed: bool) -> bool:
+        """Pair all events of clients; False unless indexes rise, times do not fall, and the events fit each other."""
+        table: EventTable = self.table
+        if not is_rising(table.index.column(), 1) or (is_timed and not is_rising(table.time.column(), 0)):
+            return False
+        if is_timed and not is_rising(table.time.column(), 1):
+            self._rank_ties()
+        labels: Ints = table.label.column()
+        keys: Ints = table.key.column()
+        clients: Numbering = Numbering()
+        pending: Vector = Vector()  # for each client, 1 + its open operation
+        for place in range(len(labels)):
+            if labels[place] & NOTE != 0:
+                continue
+            client = clients.number(0, table.process.items[place])
+            pending.reserve(client + 1)
+            operation = pending.items[client] - 1
+            if (labels[place] & TYPE_MASK == INVOKE) == (operation >= 0) or not is_scalar(keys[place]):
+                return False
+            if operation < 0:
+                self.invocation.append(place)
+                self.completion.append(-1)
+                pending.items[client] = self.invocation.size
+                continue
+            first = self.invocation.items[operation]
+            if ((labels[first] ^ labels[place]) >> F_SHIFT) & WORD_MASK != 0:
+                return False
+            if keys[place] != NIL and keys[place] != keys[first]:
+                return False
+            self.completion.items[operation] = place
+            pending.items[client] = 0
+        return True
+
+    def _rank_ties(self) -> None:
+        """Among events of one time, invocations come first."""
+        times: Ints = self.table.time.column()
+        self._ranks = full(len(times), 0)
+        first = rank = 0
+        while first < len(times):
+            end = first
+            while end < len(times) and times[end] == times[first]:
+                end += 1
+            for turn in range(2):
+                for place in range(first, end):
+                    if (self.table.label.items[place] & TYPE_MASK == INVOKE) == (turn == 0):
+                        self._ranks[place] = rank
+                        rank += 1
+            first = end
+
+    def rank(self, place: int) -> int:
+        """Return the order number of an event."""
+        return self._ranks[place] if len(self._ranks) > 0 else place
+
+    def outcome(self, operation: int) -> int:
+        """Return `OK`, `FAIL` or `INFO`."""
+        end = self.completion.items[operation]
+        return INFO if end < 0 else self.table.label.items[end] & TYPE_MASK
+
+
+class OperationColumns:
+    """The operations that count for a model of registers, counters or strings, in the order of their invocations.
+
+    Attributes:
+        form, call, ret, key: `ret` is `NEVER` for an indeterminate operation. Keys are numbered in `keys`.
+        a: the value that was read (-1 if the read says nothing), written, expected, added or appended. A register's
+            values are numbered together with their key in `values`, a string is the number of its text, and the read of
+            a counter is above `COUNTER_ZERO`.
+        b: the new value of a cas, else -1.
+        origin: the operation's number in `Pairs`.
+        initial: the initial value of each key.
+    """
+
+    form: Vector
+    a: Vector
+    b: Vector
+    call: Vector
+    ret: Vector
+    key: Vector
+    origin: Vector
+    initial: Vector
+    keys: Numbering
+    values: Numbering
+    _table: EventTable
+    _kind: int
+    _total: int  # of all amounts, without their signs
+
+    def __init__(self, table: EventTable, kind: int) -> None:
+        self.form, self.a, self.b, self.call = Vector(), Vector(), Vector(), Vector()
+        self.ret, self.key, self.origin, self.initial = Vector(), Vector(), Vector(), Vector()
+        self.keys, self.values = Numbering(), Numbering()
+        self._table = table
+        self._kind = kind
+        self._total = 0
+
+    def fill(self, pairs: Pairs, forms: Ints, initial: int, mismatches: int, is_nil_silent: bool) -> bool:
+        """Add all operations; `forms` has the form of each word, -1 if the model does not know it."""
+        table: EventTable = self._table
+        for operation in range(pairs.invocation.size):
+            first, last = pairs.invocation.items[operation], pairs.completion.items[operation]
+            form = forms[(table.label.items[first] >> F_SHIFT) & WORD_MASK]
+            outcome = pairs.outcome(operation)
+            if form < 0 or (outcome == FAIL and table.value.items[last] == OPAQUE):
+                return False
+            if outcome == FAIL and (form != CAS or not self._is_mismatch(last, mismatches)):
+                continue
+            key = self.keys.number(0, table.key.items[first])
+            if key == self.initial.size:
+                self.initial.append(self._state(key, initial))
+            code = table.value.items[last if form == READ and outcome == OK else first]
+            a = b = -1
+            if form == CAS:
+                if table.length(code) != 2:
+                    return False
+                a, b = self._state(key, table.element(code, 0)), self._state(key, table.element(code, 1))
+                if a < 0 or b < 0:
+                    return False
+                form = DIFFERS if outcome == FAIL else CAS
+            elif form in (ADD, SUBTRACT):
+                a = 1 if code == NIL else code >> 2
+                self._total += abs(a)
+                if (code != NIL and code & 3 != INTEGER) or self._total >= _AMOUNTS_MAX:
+                    return False
+                form, a = ADD, a if form == ADD else -a
+            elif form != READ or (outcome == OK and not (is_nil_silent and code == NIL)):
+                a = self._state(key, NIL if form == DELETE else code)
+                if a < 0 or (self._kind == STRINGS and form != READ and code == NIL):
+                    return False
+                form = WRITE if form == DELETE else form
+            self.form.append(form)
+            self.a.append(a)
+            self.b.append(b)
+            self.call.append(pairs.rank(first))
+            self.ret.append(NEVER if outcome == INFO else pairs.rank(last))
+            self.key.append(key)
+            self.origin.append(operation)
+        return self.initial.size == 0 or self.initial.items[0] >= 0
+
+    def _is_mismatch(self, place: int, mismatches: int) -> bool:
+        error = (self._table.label.items[place] >> ERROR_SHIFT) & WORD_MASK
+        if error != NO_WORD:
+            return mismatches != NO_MISMATCH and error == MISMATCH
+        return mismatches == BARE_MISMATCH and self._table.value.items[place] & 3 == LIST
+
+    def _state(self, key: int, code: int) -> int:
+        """Return the number of the state that a value stands for, or -1 if it has none."""
+        if self._kind == REGISTERS:
+            return self.values.number(key, code) if is_scalar(code) else -1
+        if self._kind == STRINGS:
+            return EMPTY_TEXT if code == NIL else code >> 2 if code & 3 == TEXT else -1
+        return COUNTER_ZERO + (code >> 2) if code & 3 == INTEGER and abs(code >> 2) < _AMOUNTS_MAX else -1
+
+
+def event_places(pairs: Pairs, origin: Ints, operations: Ints) -> Column:
+    """Return the places of the events of some operations of `OperationColumns`, unsorted."""
+    places: Vector = Vector()
+    for n in range(len(operations)):
+        operation = origin[operations[n]]
+        places.append(pairs.invocation.items[operation])
+        if pairs.completion.items[operation] >= 0:
+            places.append(pairs.completion.items[operation])
+    return places.column()
+
+
+def operations_on(form: Ints, a: Ints, b: Ints, is_marked: Ints) -> Column:
+    """Return the register operations that read, write or swap a marked value."""
+    found: Vector = Vector()
+    for i in range(len(form)):
+        if form[i] != DIFFERS and a[i] >= 0 and (is_marked[a[i]] or (form[i] == CAS and is_marked[b[i]])):
+            found.append(i)
+    return found.column()
+
+
+def smaller_of_each(one: Ints, other: Ints, count: int) -> Column:
+    """Return the minimum of each of the first `count` pairs."""
+    out: Ints = full(count, 0)
+    for n in range(count):
+        out[n] = min(one[n], other[n])
+    return column_of(out)
+
+
+use_compiled(globals())

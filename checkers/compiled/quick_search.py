@@ -1,0 +1,472 @@
+"""A depth-first search for easy keys of registers, counters and strings, straight on columns.
+
+It decides the common case and no more. A key with more than `SLOTS` open operations, or one that needs more than its
+limit, is `UNDECIDED` and goes to the searches that have all reductions. The order that proves a key linearizable is a
+claim, which the caller verifies.
+
+A configuration is a level (see `checkers.linear.search`, which argues R1 to R5), a state, and two words with a bit for
+each slot: the operations that are linearized, and those that are optional. An operation that never returns keeps its
+slot. The values of a register that no operation asks for are one state. Counters and strings have three more
+reductions:
+
+    R9  Additions commute, so one goes before the returning operation only if an open read may see it.
+    R10 A `DEAD` string stays so until it is overwritten, so only the returning operation may make it dead.
+    R11 A dead string has failed if a read must come before the next overwrite.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from splitbrain.checkers.compiled import use_compiled
+from splitbrain.checkers.compiled.arrays import Ints, Vector, full, mix
+from splitbrain.checkers.compiled.pairing import ADD, CAS, DIFFERS, NEVER, READ, WRITE
+from splitbrain.checkers.compiled.texts import DEAD, StringStates
+
+NOT_LINEARIZABLE, LINEARIZABLE, UNDECIDED = 0, 1, -1
+PURE, OVERWRITE, GENERAL = 0, 1, 2
+SLOTS = 63
+#: Bytes for each configuration that is remembered: its words, its share of the table, and a frame of the stack.
+CONFIGURATION_BYTES = 128
+#: The clock is read once in so many configurations.
+CLOCK_MASK = (1 << 12) - 1
+
+_ILLEGAL = -1
+#: The words of a frame of the stack.
+_LEVEL, _STATE, _FLAGS, _USED, _OPTIONAL, _TURN, _CHOSEN, _FRAME = 0, 1, 2, 3, 4, 5, 6, 7
+#: Flags: nothing was linearized at this level yet; an overwrite was, and nothing has observed it.
+_ROOT, _UNSEEN = 1, 2
+
+
+class QuickSearch:
+    """Searches one key after another.
+
+    Attributes:
+        order: the linearizations of all keys that have one, key by key.
+        configurations: the number that the last key took.
+    """
+
+    order: Vector
+    configurations: int
+    # All keys, as in `checkers.compiled.pairing.OperationColumns`.
+    _all_form: Ints
+    _all_a: Ints
+    _all_b: Ints
+    _all_call: Ints
+    _all_ret: Ints
+    _is_asked: Ints
+    _is_observed: Ints
+    _strings: StringStates
+    _grows: bool
+    _is_late: Any
+    # The operations of the current key.
+    _count: int
+    _origin: Ints
+    _form: Ints
+    _a: Ints
+    _b: Ints
+    _ret: Ints
+    _bit: Ints
+    _effect: Ints
+    _twin_before: Ints  # of an indeterminate operation, the last equal one before it (R2)
+    # Its levels.
+    _levels: int
+    _returning: Ints
+    _start: Ints
+    _pending: Vector
+    _window: Ints
+    _next_observer: Ints
+    _next_overwrite: Ints  # when the next overwrite that is not yet open is invoked
+    _next_read: Ints  # when the first read that is not yet open returns
+    # The search, and its current configuration.
+    _stack: Vector
+    _visited: Vector
+    _table: Ints
+    _level: int
+    _state: int
+    _flags: int
+    _used: int
+    _optional: int
+    _chosen: int
+
+    def __init__(self, columns: Any, a: Ints, longest: int, strings: Any, is_late: Any) -> None:
+        """Prepare for keys of at most `longest` operations; `strings` is None for other objects."""
+        self.order, self._pending, self._stack, self._visited = Vector(), Vector(), Vector(), Vector()
+        self._all_form, self._all_a, self._all_b = columns.f, a, columns.b
+        self._all_call, self._all_ret = columns.call, columns.ret
+        self._is_asked, self._is_observed = full(len(columns.value_key), 0), full(len(columns.value_key), 0)
+        self._strings = strings
+        self._grows = strings is not None
+        self._is_late = is_late
+        self._origin, self._form, self._a = full(longest, 0), full(longest, 0), full(longest, 0)
+        self._b, self._ret, self._bit = full(longest, 0), full(longest, 0), full(longest, 0)
+        self._effect, self._twin_before, self._returning = (
+            full(longest, 0),
+            full(longest, 0),
+            full(longest, 0),
+        )
+        self._start, self._window = full(longest + 1, 0), full(SLOTS, 0)
+        self._next_observer = full(longest, 0)
+        self._next_overwrite, self._next_read = full(longest, 0), full(longest, 0)
+
+    def decide(self, operations: Ints, initial: int, limit: int) -> int:
+        """Search the key that has these operations, with at most `limit` configurations."""
+        self.configurations = 0
+        if not self._read_key(operations, initial):
+            return UNDECIDED
+        self._look_ahead()
+        answer = self._search(initial, limit)
+        if answer == LINEARIZABLE and not self._write_order(initial):
+            return UNDECIDED
+        return answer
+
+    # -- preparation ---------------------------------------------------------------------------------------------
+
+    def _mark_values(self, operations: Ints, initial: int) -> bool:
+        """Mark the values of a register that are asked for or observed; return whether a cas was a mismatch."""
+        self._is_asked[initial] = 1
+        has_mismatch = is_growing = False
+        for n in range(len(operations)):
+            i = operations[n]
+            form, a = self._all_form[i], self._all_a[i]
+            if form == WRITE or a < 0 or (form == READ and self._all_ret[i] == NEVER):
+                continue
+            self._is_asked[a] = 1
+            has_mismatch = has_mismatch or form == DIFFERS
+            if self._all_ret[i] == NEVER:
+                is_growing = True
+            else:
+                self._is_observed[a] = 1
+        rounds = 0
+        while (
+            is_growing and rounds < SLOTS
+        ):  # each round keeps one more indeterminate cas, which takes a slot
+            is_growing = False
+            rounds += 1
+            for n in range(len(operations)):
+                i = operations[n]
+                if self._all_form[i] != CAS or self._all_ret[i] != NEVER:
+                    continue
+                if self._is_observed[self._all_b[i]] and not self._is_observed[self._all_a[i]]:
+                    self._is_observed[self._all_a[i]] = 1
+                    is_growing = True
+        return has_mismatch or is_growing
+
+    def _read_key(self, operations: Ints, initial: int) -> bool:
+        """Assign slots and levels; False if there are too few slots."""
+        other = len(self._is_asked)
+        keeps_all = other == 0 or self._mark_values(operations, initial)
+        self._count = self._levels = self._pending.size = width = taken = 0
+        for n in range(len(operations) + 1):
+            now = self._all_call[operations[n]] if n < len(operations) else NEVER
+            while width > 0:
+                first = 0
+                for w in range(1, width):
+                    if self._ret[self._window[w]] < self._ret[self._window[first]]:
+                        first = w
+                if self._ret[self._window[first]] >= now:
+                    break
+                taken &= ~self._bit[self._window[first]]
+                self._add_level(width, first)
+                width -= 1
+            if n == len(operations):
+                break
+            i = operations[n]
+            form, a, b, is_info = self._all_form[i], self._all_a[i], self._all_b[i], self._all_ret[i] == NEVER
+            if form == READ and (is_info or a < 0):
+                continue
+            if is_info and not keeps_all and not self._is_observed[b if form == CAS else a]:
+                continue
+            if width == SLOTS:
+                return False
+            x = self._count
+            self._origin[x], self._form[x], self._ret[x] = i, form, self._all_ret[i]
+            self._a[x] = other if other > 0 and form == WRITE and not self._is_asked[a] else a
+            self._b[x] = other if form == CAS and not self._is_asked[b] else b
+            self._effect[x] = PURE if form in (READ, DIFFERS) else OVERWRITE if form == WRITE else GENERAL
+            self._bit[x] = ~taken & (taken + 1)
+            taken |= self._bit[x]
+            self._twin_before[x] = -1
+            for w in range(width if is_info else 0):
+                if self._ret[self._window[w]] == NEVER and self._are_twins(x, self._window[w]):
+                    self._twin_before[x] = self._window[w]
+            self._window[width] = x
+            width += 1
+            self._count += 1
+        return True
+
+    def _add_level(self, width: int, first: int) -> None:
+        """Record the open operations, and remove the one that returns."""
+        self._returning[self._levels] = self._window[first]
+        for w in range(width):
+            self._pending.append(self._window[w])
+            if w > first:
+                self._window[w - 1] = self._window[w]
+        self._levels += 1
+        self._start[self._levels] = self._pending.size
+
+    def _look_ahead(self) -> None:
+        observer, overwrite, read, x = -1, NEVER, NEVER, self._count - 1
+        for level in range(self._levels - 1, -1, -1):
+            returning = self._returning[level]
+            while x >= 0 and self._all_call[self._origin[x]] > self._ret[returning]:
+                if self._effect[x] == OVERWRITE:
+                    overwrite = self._all_call[self._origin[x]]
+                elif self._effect[x] == PURE:
+                    read = min(read, self._ret[x])
+                x -= 1
+            self._next_observer[level] = observer
+            self._next_overwrite[level] = overwrite
+            self._next_read[level] = read
+            if self._effect[returning] == PURE or self._form[returning] == CAS:
+                observer = returning
+
+    # -- the search ----------------------------------------------------------------------------------------------
+
+    def _after(self, x: int, state: int) -> int:
+        form, a = self._form[x], self._a[x]
+        if form == READ:
+            return state if state == a else _ILLEGAL
+        if form == WRITE:
+            return a
+        if form == CAS:
+            return self._b[x] if state == a else _ILLEGAL
+        if form == DIFFERS:
+            return state if state != a else _ILLEGAL
+        return state + a if form == ADD else self._strings.appended(state, a)
+
+    def _are_twins(self, x: int, y: int) -> bool:
+        return self._form[x] == self._form[y] and self._a[x] == self._a[y] and self._b[x] == self._b[y]
+
+    def _is_hidden_by_overwrite(self, x: int) -> bool:
+        return self._effect[x] == OVERWRITE or (self._grows and self._effect[x] == GENERAL)
+
+    def _search(self, initial: int, limit: int) -> int:
+        size = 64
+        while size < 2 * self._count:
+            size *= 2
+        self._table = full(size, 0)
+        self._stack.size = self._visited.size = 0
+        self._level, self._state, self._flags, self._used, self._optional = 0, initial, _ROOT, 0, 0
+        self._chosen = -1
+        while True:
+            self._advance()
+            if self._level == self._levels:
+                self._push()
+                return LINEARIZABLE
+            if not (self._grows and self._state == DEAD and self._has_failed()) and self._is_new():
+                if self.configurations == limit:
+                    return UNDECIDED
+                self.configurations += 1
+                if self.configurations & CLOCK_MASK == 0 and self._is_late():
+                    return UNDECIDED
+                self._push()
+            while self._stack.size > 0 and not self._take_next_move(self._stack.size - _FRAME):
+                self._stack.size -= _FRAME
+            if self._stack.size == 0:
+                return NOT_LINEARIZABLE
+
+    def _advance(self) -> None:
+        """Apply R1 and R4, through all levels that they pass."""
+        used, optional, state = self._used, self._optional, self._state
+        while self._level < self._levels:
+            for p in range(self._start[self._level], self._start[self._level + 1]):
+                x = self._pending.items[p]
+                bit = self._bit[x]
+                if (used | optional) & bit != 0 or self._ret[x] == NEVER or self._after(x, state) != state:
+                    continue
+                if self._effect[x] == PURE:
+                    used |= bit
+                    self._flags &= ~_UNSEEN
+                else:
+                    optional |= bit
+            bit = self._bit[self._returning[self._level]]
+            if used & bit == 0:
+                break
+            used &= ~bit
+            optional &= ~bit
+            self._level += 1
+            self._flags = _ROOT
+        self._used, self._optional = used, optional
+
+    def _push(self) -> None:
+        frame = self._stack.size
+        self._stack.size += _FRAME
+        self._stack.reserve(self._stack.size)
+        self._stack.items[frame + _LEVEL] = self._level
+        self._stack.items[frame + _STATE] = self._state
+        self._stack.items[frame + _FLAGS] = self._flags
+        self._stack.items[frame + _USED] = self._used
+        self._stack.items[frame + _OPTIONAL] = self._optional
+        self._stack.items[frame + _TURN] = 0
+        self._stack.items[frame + _CHOSEN] = self._chosen
+
+    def _table_slot(self, place: int, state: int, used: int, optional: int) -> int:
+        """Return the slot that holds a configuration, or the free one where it belongs."""
+        mask = len(self._table) - 1
+        slot = mix(mix(mix(place << 24, state), used), optional) & mask
+        while self._table[slot] != 0:
+            at = self._table[slot] - 4
+            if (
+                self._visited.items[at] == place
+                and self._visited.items[at + 1] == state
+                and self._visited.items[at + 2] == used
+                and self._visited.items[at + 3] == optional
+            ):
+                break
+            slot = (slot + 1) & mask
+        return slot
+
+    def _is_new(self) -> bool:
+        """Whether the current configuration was not visited before; from now on it was."""
+        place = 2 * self._level + (self._flags & _ROOT)
+        slot = self._table_slot(place, self._state, self._used, self._optional)
+        if self._table[slot] != 0:
+            return False
+        self._visited.append(place)
+        self._visited.append(self._state)
+        self._visited.append(self._used)
+        self._visited.append(self._optional)
+        self._table[slot] = self._visited.size
+        if self._visited.size > 2 * len(self._table):
+            self._table = full(2 * len(self._table), 0)
+            words: Ints = self._visited.items
+            for at in range(0, self._visited.size, 4):
+                self._table[self._table_slot(words[at], words[at + 1], words[at + 2], words[at + 3])] = at + 4
+        return True
+
+    def _has_failed(self) -> bool:
+        """R11, for a dead string."""
+        first_read = self._next_read[self._level]
+        for p in range(self._start[self._level], self._start[self._level + 1]):
+            y = self._pending.items[p]
+            if self._used & self._bit[y] == 0:
+                if self._effect[y] == OVERWRITE:
+                    return False
+                if self._effect[y] == PURE:
+                    first_read = min(first_read, self._ret[y])
+        return first_read < self._next_overwrite[self._level]
+
+    def _take_next_move(self, frame: int) -> bool:
+        """Make the frame's next successor the current configuration; False if it has none left.
+
+        Turns 0 and 1 are for the returning operation: it is linearized, or passes as optional, in the order that suits
+        the next observer. Then come the other open operations: first those after which the returning one is possible.
+        """
+        level = self._level = self._stack.items[frame + _LEVEL]
+        state = self._state = self._stack.items[frame + _STATE]
+        self._flags = self._stack.items[frame + _FLAGS]
+        self._used, self._optional = self._stack.items[frame + _USED], self._stack.items[frame + _OPTIONAL]
+        returning, observer = self._returning[level], self._next_observer[level]
+        first, width = self._start[level], self._start[level + 1] - self._start[level]
+        may_pass = self._flags & _ROOT != 0 and self._optional & self._bit[returning] != 0
+        for turn in range(self._stack.items[frame + _TURN], 2 + 2 * width):
+            self._stack.items[frame + _TURN] = turn + 1
+            if turn < 2:
+                x, then = returning, self._after(returning, state)
+                is_seen = observer >= 0 and then != _ILLEGAL and self._after(observer, then) != _ILLEGAL
+                if may_pass and (turn == 0) != (is_seen != 0):
+                    self._optional &= ~self._bit[returning]
+                    self._level, self._flags, self._chosen = level + 1, _ROOT, -1
+                    return True
+                if turn == 1 and not may_pass:
+                    continue
+            else:
+                x = self._pending.items[first + turn - 2 - (0 if turn - 2 < width else width)]
+                if x == returning or self._used & self._bit[x] != 0 or self._effect[x] == PURE:
+                    continue
+                if self._twin_before[x] >= 0 and self._used & self._bit[self._twin_before[x]] == 0:
+                    continue
+                then = self._after(x, state)
+                if then != _ILLEGAL and (self._after(returning, then) != _ILLEGAL) != (turn - 2 < width):
+                    continue
+            if then != _ILLEGAL and self._linearize(x, then):
+                return True
+        return False
+
+    def _linearize(self, x: int, then: int) -> bool:
+        """Put an operation next, unless a reduction makes that unnecessary."""
+        is_early, overwrites = x != self._returning[self._level], self._effect[x] == OVERWRITE
+        if (overwrites and self._flags & _UNSEEN != 0) or (is_early and self._grows and then == DEAD):
+            return False
+        must_be_seen = is_early and (overwrites or self._ret[x] == NEVER)
+        is_seen = has_open_read = False
+        optional = self._optional
+        for p in range(self._start[self._level], self._start[self._level + 1]):
+            y = self._pending.items[p]
+            if y == x or self._used & self._bit[y] != 0:
+                continue
+            if self._are_twins(x, y) and self._goes_first(y, x):
+                return False
+            if must_be_seen and not is_seen and self._effect[y] != OVERWRITE:  # R5
+                is_seen = self._after(y, then) != _ILLEGAL
+            has_open_read = has_open_read or self._effect[y] == PURE
+            if overwrites and self._ret[y] != NEVER and self._is_hidden_by_overwrite(y):  # R3
+                optional |= self._bit[y]
+        if must_be_seen and (not is_seen or (then == self._state and optional == self._optional)):
+            return False
+        if is_early and self._form[x] == ADD and not has_open_read:
+            return False
+        self._chosen, self._state, self._flags = x, then, _UNSEEN if overwrites else 0
+        self._used |= self._bit[x]
+        self._optional = optional & ~self._bit[x]
+        return True
+
+    def _goes_first(self, y: int, x: int) -> bool:
+        """R2, for two open operations of the same kind."""
+        if self._ret[y] > self._ret[x] or (self._ret[y] == self._ret[x] and y > x):
+            return False
+        if self._effect[x] == OVERWRITE or self._ret[x] == NEVER:
+            return True
+        return self._optional & self._bit[x] != 0 or self._optional & self._bit[y] == 0
+
+    # -- the order -----------------------------------------------------------------------------------------------
+
+    def _write_order(self, initial: int) -> bool:
+        """Turn the choices on the stack into an order; an optional operation stands where it became optional."""
+        is_placed: Ints = full(self._count, 0)  # 1 if it is linearized, 2 if it returned as optional
+        is_optional: Ints = full(self._count, 0)
+        entries: Vector = Vector()  # x where it is linearized, and -1 - x where it becomes optional
+        state, frame = initial, _FRAME
+        for level in range(self._levels):
+            overwrites = False
+            while True:
+                for p in range(self._start[level], self._start[level + 1]):
+                    y = self._pending.items[p]
+                    if is_placed[y] or is_optional[y] or self._after(y, state) != state:
+                        continue
+                    if self._effect[y] == PURE:
+                        is_placed[y] = 1
+                    else:
+                        is_optional[y] = 1
+                    entries.append(y if is_placed[y] else -1 - y)
+                while frame < self._stack.size and self._stack.items[frame + _CHOSEN] < 0:
+                    frame += _FRAME
+                if frame >= self._stack.size or self._stack.items[frame - _FRAME + _LEVEL] != level:
+                    break
+                chosen = self._stack.items[frame + _CHOSEN]
+                frame += _FRAME
+                overwrites = self._effect[chosen] == OVERWRITE
+                for p in range(self._start[level], self._start[level + 1] if overwrites else 0):
+                    y = self._pending.items[p]
+                    if not is_placed[y] and not is_optional[y] and self._is_hidden_by_overwrite(y):
+                        is_optional[y] = 1
+                        entries.append(-1 - y)
+                state = self._after(chosen, state)
+                if state == _ILLEGAL:
+                    return False
+                is_placed[chosen] = 1
+                entries.append(chosen)
+            y = self._returning[level]
+            if not is_placed[y]:
+                if not is_optional[y]:
+                    return False
+                is_placed[y] = 2
+        for n in range(entries.size):
+            y = entries.items[n]
+            if y >= 0 or is_placed[-1 - y] == 2:
+                self.order.append(self._origin[y if y >= 0 else -1 - y])
+        return True
+
+
+use_compiled(globals())

@@ -1,0 +1,146 @@
+"""Transactions from paired events to columns: the counterpart of `checkers.transactions.columns.columns_of`.
+
+It takes keys and values that are integers or strings, each value written once. For anything else it returns False, and
+the checker works on objects, which handles it or reports it.
+"""
+
+from __future__ import annotations
+
+from splitbrain.checkers.compiled import use_compiled
+from splitbrain.checkers.compiled.arrays import Column, Ints, Numbering, Vector, column_of, full
+from splitbrain.checkers.compiled.events import (
+    INFO as INFO_EVENT,
+)
+from splitbrain.checkers.compiled.events import INTEGER, NIL, STEP_APPEND, STEP_READ, TEXT, EventTable
+from splitbrain.checkers.compiled.events import (
+    OK as OK_EVENT,
+)
+from splitbrain.checkers.compiled.pairing import Pairs
+from splitbrain.checkers.compiled.passes import FAIL, INFO, INITIAL, NEVER, NOBODY, OK, READ, WRITE
+
+
+class TransactionColumns:
+    """The columns of `checkers.transactions.columns.Columns`; `keys` numbers the codes of keys."""
+
+    status: Vector
+    call: Vector
+    ret: Vector
+    process: Vector
+    op_start: Vector
+    op_kind: Vector
+    op_key: Vector
+    op_at: Vector
+    op_size: Vector
+    elements: Vector
+    by: Vector
+    last: Vector
+    keys: Numbering
+    versions: Numbering  # of a key's number and a value's code
+    _table: EventTable
+    _write: int
+    _initial: int
+    _latest: Vector  # 1 + the last version of each key
+
+    def __init__(self, table: EventTable, write: int, initial: int) -> None:
+        """`write` is `STEP_WRITE` or `STEP_APPEND`, and `initial` the code of a register's initial value."""
+        self.status, self.call, self.ret, self.process = Vector(), Vector(), Vector(), Vector()
+        self.op_start, self.op_kind, self.op_key, self.op_at = Vector(), Vector(), Vector(), Vector()
+        self.op_size, self.elements, self.by, self.last = Vector(), Vector(), Vector(), Vector()
+        self.keys, self.versions, self._latest = Numbering(), Numbering(), Vector()
+        self._table, self._write, self._initial = table, write, initial
+
+    def fill(self, pairs: Pairs) -> bool:
+        """Add all transactions."""
+        table: EventTable = self._table
+        processes: Numbering = Numbering()
+        self.op_start.append(0)
+        for t in range(pairs.invocation.size):
+            first, last, outcome = pairs.invocation.items[t], pairs.completion.items[t], pairs.outcome(t)
+            steps = table.value.items[last if outcome == OK_EVENT else first]
+            if table.key.items[first] != NIL or table.length(steps) < 0:
+                return False
+            first_version = self.by.size
+            for n in range(table.length(steps)):
+                if not self._add_step(t, table.element(steps, n), outcome == OK_EVENT, first_version):
+                    return False
+            self.status.append(OK if outcome == OK_EVENT else INFO if outcome == INFO_EVENT else FAIL)
+            self.call.append(pairs.rank(first))
+            self.ret.append(NEVER if outcome == INFO_EVENT else pairs.rank(last))
+            self.process.append(processes.number(0, table.process.items[first]))
+            self.op_start.append(self.op_kind.size)
+        for op in range(self.op_kind.size):
+            if self.op_kind.items[op] == READ and not self._resolve_read(op):
+                return False
+        return True
+
+    def _add_step(self, t: int, step: int, is_committed: bool, first_version: int) -> bool:
+        """Add a micro-operation. A read keeps the code of its value until all versions are known."""
+        table: EventTable = self._table
+        if table.length(step) != 3:
+            return False
+        kind, name, value = (
+            table.step_kind(table.element(step, 0)),
+            table.element(step, 1),
+            table.element(step, 2),
+        )
+        if name & 3 not in (INTEGER, TEXT) or kind not in (STEP_READ, self._write):
+            return False
+        if kind == STEP_READ and not is_committed:
+            return True
+        key = self.keys.number(0, name)
+        if kind != STEP_READ:
+            if value & 3 not in (INTEGER, TEXT) or (kind != STEP_APPEND and value == self._initial):
+                return False
+            value = self.versions.number(key, value)
+            if value < self.by.size:
+                return False
+            self.by.append(t)
+            self.last.append(1)
+            self._latest.reserve(key + 1)
+            if self._latest.items[key] > first_version:
+                self.last.items[self._latest.items[key] - 1] = 0
+            self._latest.items[key] = value + 1
+        self.op_kind.append(READ if kind == STEP_READ else WRITE)
+        self.op_key.append(key)
+        self.op_at.append(value)
+        if self._write == STEP_APPEND:
+            self.op_size.append(0)
+        return True
+
+    def _resolve_read(self, op: int) -> bool:
+        key, value = self.op_key.items[op], self.op_at.items[op]
+        if self._write != STEP_APPEND:
+            is_initial = value in (NIL, self._initial)
+            self.op_at.items[op] = INITIAL if is_initial else self._version(key, value)
+            return is_initial or value & 3 in (INTEGER, TEXT)
+        length = 0 if value == NIL else self._table.length(value)
+        self.op_at.items[op], self.op_size.items[op] = self.elements.size, length
+        for n in range(length):
+            element = self._table.element(value, n)
+            if element & 3 not in (INTEGER, TEXT):
+                return False
+            self.elements.append(self._version(key, element))
+        return length >= 0
+
+    def _version(self, key: int, value: int) -> int:
+        version = self.versions.find(key, value)
+        return NOBODY if version < 0 else version
+
+
+def transactions_of_steps(op_start: Ints, steps: Ints) -> Column:
+    """Return the transaction that each micro-operation belongs to, and -1 for -1."""
+    out: Ints = full(len(steps), -1)
+    for n in range(len(steps)):
+        low, high = 0, len(op_start) - 1
+        while steps[n] >= 0 and low < high:
+            out[n] = (low + high) // 2
+            if op_start[out[n] + 1] <= steps[n]:
+                low = out[n] + 1
+            elif op_start[out[n]] > steps[n]:
+                high = out[n]
+            else:
+                break
+    return column_of(out)
+
+
+use_compiled(globals())

@@ -1,0 +1,254 @@
+"""Streams JSON lines, EDN and Plume's format into columns (`checkers.events`), in bounded buffers.
+
+The result is the one that the general reader of the format would give. Where that is not certain, there is none: the
+general reader then takes the whole file, and handles it or says what is wrong. A single record that the scanner does
+not read, such as an event of the nemesis, goes through the general reader and joins the columns.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from dataclasses import replace
+from typing import IO, Any
+
+from splitbrain.checkers.compiled import IS_COMPILED
+from splitbrain.checkers.compiled.arrays import count_of, is_rising
+from splitbrain.checkers.compiled.events import EventTable
+from splitbrain.checkers.compiled.plume import PlumeScanner
+from splitbrain.checkers.compiled.scanner import Scanner
+from splitbrain.checkers.events import Events
+from splitbrain.checkers.formats import jsonl, keyed, plume
+from splitbrain.checkers.formats.clients import may_be_client
+from splitbrain.checkers.formats.edn import read_forms
+from splitbrain.checkers.formats.extras import needs_interpretation
+from splitbrain.checkers.formats.maps import add_extras
+from splitbrain.checkers.formats.positions import Where
+from splitbrain.checkers.formats.reading import Reading, Told
+from splitbrain.checkers.formats.records import FIELDS, field_of, is_client, named_txn, operation, plain
+from splitbrain.checkers.formats.spans import is_span
+from splitbrain.checkers.formats.times import column_of
+from splitbrain.checkers.formats.unpack import LINE_BYTES_MAX
+from splitbrain.checkers.history import Op
+
+BUFFER_BYTES = 1 << 18
+#: JSON lines go to the general reader, which is then faster, once so many and more than a quarter were not scanned.
+_UNSCANNED_MAX = 1000
+_EDN_MAP = re.compile(rb"(?:#[A-Za-z][\w./]*+\s*+)?\{")
+_CLOSERS = {b"[": b"]", b"(": b")"}
+
+
+class _UnusualError(Exception):
+    """The text is for the general reader."""
+
+
+def scan(file: IO[bytes], form: str, where: Where) -> Reading | None:
+    """Read a UTF-8 stream without a byte-order mark; None if it needs the general reader."""
+    # msgspec reads JSON faster than the scanner does when that is interpreted.
+    readers = {"edn": _EdnReader, plume.FORMAT: _PlumeReader} | (
+        {"jsonl": _JsonReader} if IS_COMPILED else {}
+    )
+    if form not in readers:
+        return None
+    try:
+        return readers[form](where).read(file)
+    except (_UnusualError, ValueError, RecursionError):  # the general reader has the message
+        return None
+
+
+class _Reader:
+    """The loop over buffers."""
+
+    scan: Callable[[bytes, int], int]
+
+    def __init__(self, where: Where) -> None:
+        self.where = where
+        self.table = EventTable()
+        self.encoded: dict[int, Op] = {}
+
+    def read(self, file: IO[bytes]) -> Reading:
+        rest, is_last = b"", False
+        while not is_last:
+            if len(rest) > LINE_BYTES_MAX:
+                raise _UnusualError
+            chunk = file.read(max(BUFFER_BYTES, len(rest)))
+            is_last = not chunk
+            data = b"".join((rest, chunk or b"\n", b"\0"))
+            at = self.scan(data, 0)
+            while (end := self.read_record(data, at)) >= 0:
+                at = self.scan(data, end)
+            rest = data[at:-1]
+        if rest:
+            raise _UnusualError
+        return self.reading()
+
+    def read_record(self, data: bytes, at: int) -> int:
+        """Read what the scanner stopped at, and return the offset after it; -1 if the buffer cuts it off."""
+        raise NotImplementedError
+
+    def reading(self) -> Reading:
+        raise NotImplementedError
+
+
+class _PlumeReader(_Reader):
+    def __init__(self, where: Where) -> None:
+        super().__init__(where)
+        self.scanner = PlumeScanner(self.table)
+        self.scan = self.scanner.scan
+
+    def read_record(self, data: bytes, at: int) -> int:
+        if data.find(b"\n", at) >= 0:
+            raise _UnusualError
+        return -1
+
+    def reading(self) -> Reading:
+        self.scanner.finish()
+        if not self.table.label.size:
+            raise _UnusualError
+        return Reading(
+            Events(self.table, {}), plume.FORMAT, where=self.where, regular=True, told=Told(initial=0)
+        )
+
+
+class _MapReader(_Reader):
+    """What JSON lines and EDN have in common."""
+
+    def __init__(self, where: Where, *, is_edn: bool) -> None:
+        super().__init__(where)
+        self.scanner = Scanner(self.table, is_edn)
+        self.scan = self.scanner.scan
+
+    def add(self, op: Op, *, has_index: bool, has_time: bool) -> None:
+        """Add an event that the general reader has read."""
+        self.encoded[self.table.label.size] = op
+        self.scanner.indexed += has_index
+        self.scanner.timed += has_time
+        if not self.table.encode(op):
+            raise _UnusualError
+
+    def events(self) -> Events:
+        count = self.table.label.size
+        if not count or self.scanner.indexed not in {0, count}:
+            raise _UnusualError
+        return Events(self.table, self.encoded)
+
+    def regular(self, reading: Reading, events: Events) -> Reading | None:
+        """Return the finished reading, if `Reading.history` would change nothing in it but the keys in values."""
+        table, samples = self.table, events.samples
+        is_ordered = is_rising(table.index.column(), 1) and (
+            self.scanner.indexed
+            or (self.scanner.timed in {0, len(events)} and is_rising(table.time.column(), 0))
+        )
+        if (
+            not is_ordered
+            or any(type(op.process) is not int and (is_client(op) or may_be_client(op)) for op in samples)
+            or not any(op.type == "invoke" and is_client(op) for op in samples)
+            or needs_interpretation(samples)
+        ):
+            return None
+        if keyed.by_key(samples) is None:
+            return replace(reading, regular=True) if list(named_txn(samples)) == samples else None
+        table.split_keys()
+        encoded = {place: keyed.apart(op) if is_client(op) else op for place, op in self.encoded.items()}
+        return replace(reading, lines=Events(table, encoded), regular=True, notes=(keyed.KEYED,))
+
+
+class _JsonReader(_MapReader):
+    def __init__(self, where: Where) -> None:
+        super().__init__(where, is_edn=False)
+        self.header = jsonl.Header("history")
+
+    def read(self, file: IO[bytes]) -> Reading:
+        start = file.tell()
+        first = file.readline(BUFFER_BYTES)
+        self.header, _, first_line = jsonl.split_header(first, "")
+        if first_line == 1:
+            file.seek(start)
+        elif not first.endswith(b"\n"):
+            raise _UnusualError
+        return super().read(file)
+
+    def read_record(self, data: bytes, at: int) -> int:
+        end = data.find(b"\n", at)
+        if end < 0:
+            return -1
+        found = jsonl.decode_usual_line(data[at:end], self.table.label.size)
+        if found is None or len(self.encoded) > max(_UNSCANNED_MAX, self.table.label.size // 4):
+            raise _UnusualError
+        op, has_index, has_time = found
+        self.add(op, has_index=has_index, has_time=has_time)
+        return end
+
+    def reading(self) -> Reading:
+        events = self.events()
+        is_timed = count_of(self.table.time.column(), 0) < len(events)
+        reading = self.regular(Reading(events, "jsonl", where=self.where, timed=is_timed), events)
+        if reading is None or self.scanner.timed not in {0, len(events)}:
+            raise _UnusualError
+        return jsonl.with_header(reading, self.header)
+
+
+class _EdnReader(_MapReader):
+    def __init__(self, where: Where) -> None:
+        super().__init__(where, is_edn=True)
+        self.closer = b""  # of the list or vector around the maps
+        self.extras: dict[int, dict[str, Any]] = {}
+
+    def read_record(self, data: bytes, at: int) -> int:
+        first = data[at : at + 1]
+        if first == b";":
+            return data.find(b"\n", at)
+        if first == self.closer or (first in _CLOSERS and not self.closer):
+            self.closer = _CLOSERS.get(first, b"")
+            return at + 1
+        if not _EDN_MAP.match(data, at):
+            if len(data) - at > 100:  # else the buffer may have cut off a tag
+                raise _UnusualError
+            return -1
+        end = self.scanner.map_end(at)
+        if end >= 0:
+            (record,) = read_forms(data[at:end].decode())
+            self._add_record(record)
+        return end
+
+    def _add_record(self, record: Any) -> None:
+        if not isinstance(record, dict):
+            raise _UnusualError
+        place, fields = self.table.label.size, plain(record)
+        if "time_ns" in fields or any(type(fields.get(name, 0)) is not int for name in ("index", "time")):
+            raise _UnusualError
+        self.add(operation(fields, place, ""), has_index="index" in fields, has_time="time" in fields)
+        if not fields.keys() <= FIELDS:
+            self.extras[place] = fields
+
+    def _collect_extras(self) -> None:
+        """Add the other fields of the scanned records to `extras`."""
+        triples = iter(self.scanner.extras.column())
+        decode = self.table.decode_value
+        names: dict[int, str] = {}
+        for place, name, value in zip(triples, triples, triples, strict=True):
+            field = names.get(name) or names.setdefault(name, field_of(decode(name)))
+            if field in FIELDS or field == "result" or field in self.extras.setdefault(place, {}):
+                raise _UnusualError
+            self.extras[place][field] = decode(value)
+
+    def reading(self) -> Reading:
+        events = self.events()
+        self._collect_extras()
+        names = set().union(*self.extras.values()) - FIELDS
+        if self.closer or any(map(column_of, names)) or is_span(dict.fromkeys(names | {"time"})):
+            raise _UnusualError
+        reading = Reading(events, "edn", where=self.where, bare_mismatch=True)
+        is_of_notes = all(place in self.encoded and not is_client(events[place]) for place in self.extras)
+        regular = self.regular(reading, events) if is_of_notes else None
+        if regular is not None:
+            return regular
+        if self.scanner.timed not in {0, len(events)}:
+            raise _UnusualError
+        extras: dict[str, list[Any]] = {}
+        for place in sorted(self.extras):
+            add_extras(extras, self.extras[place], place, len(events))
+        times = self.table.time.column().tolist() if self.scanner.timed else [None] * len(events)
+        return replace(
+            reading, lines=list(events), times=times, numbered=self.scanner.indexed > 0, extras=extras
+        )

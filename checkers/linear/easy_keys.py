@@ -1,0 +1,64 @@
+"""Decides the easy keys of registers, counters and strings on columns, with `checkers.compiled.quick_search`."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Sequence
+
+from splitbrain.checkers.compiled import pairing
+from splitbrain.checkers.compiled.arrays import full
+from splitbrain.checkers.compiled.quick_search import (
+    CONFIGURATION_BYTES,
+    LINEARIZABLE,
+    UNDECIDED,
+    QuickSearch,
+)
+from splitbrain.checkers.compiled.texts import StringStates, replay_strings
+from splitbrain.checkers.compiled.zones import FITS, UNPLACED
+from splitbrain.checkers.linear.columns import ObjectColumns
+from splitbrain.checkers.linear.problem import Meter
+from splitbrain.checkers.linear.registers import expect_no_misfit, verify_order
+
+#: The configurations of a key that is still easy. A counter gets more: it has too many states for the compiled search.
+EASY, EASY_COUNTER, EASY_PER_OPERATION = 2_000, 300_000, 8
+
+
+def decide(columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter) -> dict[Hashable, bool]:
+    """Return whether each of these keys is linearizable; those that are not easy are missing.
+
+    Raises:
+        OrderError: an order that was found does not hold.
+    """
+    operands, strings = columns.a, None
+    if columns.kind == pairing.STRINGS and columns.pairs is not None:
+        strings = StringStates(columns.pairs.table.texts)
+        strings.learn(columns.f, columns.a)
+        if not strings.is_usable:
+            return {}
+        operands = strings.operands(columns.f, columns.a)
+    search = QuickSearch(columns, operands, max(map(columns.size, keys)), strings, meter.is_late)
+    easy = EASY_COUNTER if columns.kind == pairing.COUNTERS else EASY
+    status = full(len(columns.keys), UNPLACED)
+    decided: dict[Hashable, bool] = {}
+    for key in keys:
+        if meter.left <= 0 or meter.is_late():
+            break
+        number, operations = columns.numbers[key], columns.operations_of(key)
+        initial = columns.initial_value[number]
+        limit = min(
+            easy + EASY_PER_OPERATION * len(operations), meter.left, meter.bytes_max // CONFIGURATION_BYTES
+        )
+        answer = search.decide(operations, initial if strings is None else strings.state_of(initial), limit)
+        meter.count(search.configurations)
+        if answer != UNDECIDED:
+            decided[key] = answer == LINEARIZABLE
+            status[number] = FITS if decided[key] else UNPLACED
+    order = search.order.column()
+    if strings is None or columns.pairs is None:
+        verify_order(columns, order, status)
+    else:  # the order of time as for writes, and the results on the texts themselves
+        verify_order(columns, order, status, full(len(columns.f), pairing.WRITE))
+        texts = columns.pairs.table.texts
+        expect_no_misfit(
+            replay_strings(texts, order, columns.f, columns.a, columns.key, columns.initial_value[0])
+        )
+    return decided

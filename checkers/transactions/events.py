@@ -1,0 +1,74 @@
+"""Transactions read from the columns of events, without an object for each."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from splitbrain.checkers.calls import Call
+from splitbrain.checkers.compiled.events import STEP_APPEND, STEP_WRITE
+from splitbrain.checkers.compiled.pairing import Pairs, is_scalar
+from splitbrain.checkers.compiled.transactions import TransactionColumns
+from splitbrain.checkers.events import pairs_of
+from splitbrain.checkers.history import History
+from splitbrain.checkers.transactions import SINGLE, Transaction, ops_of
+from splitbrain.checkers.transactions.columns import Columns
+
+
+class LazyTransactions(Sequence[Transaction]):
+    """The transactions of a history; each is made when it is first needed."""
+
+    def __init__(self, history: History, pairs: Pairs) -> None:
+        self._history = history
+        self._pairs = pairs
+        self._invocations, self._completions = pairs.invocation.column(), pairs.completion.column()
+        self._made: dict[int, Transaction] = {}
+
+    def __len__(self) -> int:
+        return len(self._invocations)
+
+    def __getitem__(self, number: Any) -> Any:
+        if number not in self._made:
+            self._made[number] = self._make(self._invocations[number], self._completions[number])
+        return self._made[number]
+
+    def _make(self, start: int, end: int) -> Transaction:
+        first = self._history.lines[start]
+        last = first if end < 0 else self._history.lines[end]
+        status: Any = "info" if end < 0 else last.type
+        ret = None if status == "info" else self._pairs.rank(end)
+        call = Call(
+            int(first.process), first.f, first.key, first.value, last.value, status, self._pairs.rank(start), ret,
+            first, last,
+        )  # fmt: skip
+        return Transaction(call, ops_of(call, self._history))
+
+
+def from_events(history: History, write: str) -> tuple[LazyTransactions, Columns] | None:
+    """Return the transactions and what `columns_of` would make of them; None if the history is unusual."""
+    pairs = pairs_of(history) if history.client_fs().isdisjoint(SINGLE) else None
+    if pairs is None:
+        return None
+    table = pairs.table
+    initial = table.code(history.initial if write == "w" else None, 0)
+    found = TransactionColumns(table, STEP_WRITE if write == "w" else STEP_APPEND, initial)
+    if not is_scalar(initial) or not found.fill(pairs):
+        return None
+    names = (
+        "status",
+        "call",
+        "ret",
+        "process",
+        "op_start",
+        "op_kind",
+        "op_key",
+        "op_at",
+        "op_size",
+        "elements",
+    )
+    columns = Columns(
+        **{name: getattr(found, name).column() for name in (*names, "by", "last")},
+        of=found.versions.first.column(),
+        keys=[table.decode_value(code) for code in found.keys.second.column()],
+    )
+    return LazyTransactions(history, pairs), columns
