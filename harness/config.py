@@ -120,6 +120,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             invariant monitor checks the replies against a model.
         disk_backend: what injects disk faults on real nodes: `fuse`, the `LD_PRELOAD` `shim`, or `auto`, which is FUSE
             wherever that works.
+        damaged_nodes: how many nodes the faults that destroy synced data hit together; None for at most a minority.
+        upgrade_to: a directory with the programs of another version, for the faults `upgrade` and `upgrade-downgrade`.
         node_cpus, node_memory_mb: limits of each node, on `local` and `docker`; None for none.
         hosts: for the cluster `ssh`: one `[user@]host[:port][=address]` for each node; for `compose` the service or the
             container of each.
@@ -175,6 +177,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     image: str | None = None
     key_skew: float = 1.0
     disk_backend: str = "auto"
+    damaged_nodes: int | None = None
+    upgrade_to: str | None = None
 
     @property
     def is_scenario(self) -> bool:
@@ -190,6 +194,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 # name of the field, what the user calls it, lowest, highest, what it is
 _LIMITS: tuple[tuple[str, str, float, float, str], ...] = (
     ("nodes", "nodes", 1, 99, "a whole number from 1 to 99"),
+    ("damaged_nodes", "damaged nodes", 1, 99, "a whole number from 1 to the number of nodes"),
     ("concurrency", "concurrency", 1, 10_000, "a whole number from 1 to 10000"),
     ("rate_hz", "rate", 1e-6, 1e6, "a number above 0, in operations per second"),
     ("time_limit_s", "time limit", 1e-3, 86_400, "a number of seconds above 0, at most a day"),
@@ -325,7 +330,7 @@ def located(config: Config, beside: Path | None = None) -> Config:
         ConfigError: a value is of another kind than its setting, or no operation can be planned with it.
     """
     config = _typed(config)
-    for field in ("store", "compose_file", "ssh_key", "ssh_known_hosts", "binaries"):
+    for field in ("store", "compose_file", "ssh_key", "ssh_known_hosts", "binaries", "upgrade_to"):
         path = getattr(config, field) or ""
         if any(len(os.fsencode(part)) > FILE_NAME_BYTES_MAX for part in path.split("/")):
             message = f"{field} has a file name of more than {FILE_NAME_BYTES_MAX} bytes; give a shorter one"
@@ -340,7 +345,8 @@ def located(config: Config, beside: Path | None = None) -> Config:
         workload=absolute(config.workload, beside),
         checkers=tuple(absolute(name, beside) for name in config.checkers),
         compose_file=file_beside(config.compose_file, beside) if config.compose_file else None,
-        binaries=_directory(config, beside),
+        binaries=_directory(config.binaries, config, beside),
+        upgrade_to=_directory(config.upgrade_to, config, beside),
     )
 
 
@@ -349,11 +355,11 @@ def _is_without_load(config: Config, field: str) -> bool:
     return field == "rate_hz" and config.rate_hz == 0 and config.system.startswith(MAELSTROM)
 
 
-def _directory(config: Config, beside: Path | None) -> str | None:
-    """Return the absolute path of `binaries`; for the cluster `ssh` it names a directory on the hosts."""
-    if config.binaries is None or config.cluster == "ssh":
-        return config.binaries
-    return os.path.normpath(((beside or Path()) / Path(config.binaries).expanduser()).absolute())
+def _directory(path: str | None, config: Config, beside: Path | None) -> str | None:
+    """Return the absolute path of a directory with programs; for the cluster `ssh` it is one on the hosts."""
+    if path is None or config.cluster == "ssh":
+        return path
+    return os.path.normpath(((beside or Path()) / Path(path).expanduser()).absolute())
 
 
 def validate(config: Config) -> Config:
@@ -408,11 +414,12 @@ def _validate_source(config: Config) -> None:
             f"image is {config.image!r}; give an image name such as postgres:15, with --cluster docker",
             setting="image",
         )
-    if config.binaries is not None and config.cluster in ("sim", "compose"):
-        raise ConfigError(
-            f"binaries is set, but cluster {config.cluster!r} starts no programs from a directory; remove it",
-            setting="binaries",
-        )
+    for name in ("binaries", "upgrade_to"):
+        if getattr(config, name) is not None and config.cluster in ("sim", "compose"):
+            raise ConfigError(
+                f"{name} is set, but cluster {config.cluster!r} starts no programs from a directory; remove it",
+                setting=name,
+            )
 
 
 def _validate_faults(config: Config) -> None:

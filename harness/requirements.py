@@ -13,7 +13,7 @@ from collections.abc import Collection
 import msgspec
 
 from splitbrain.harness.config import DEFAULT_FAULTS, Config
-from splitbrain.nemesis.plan.composition import kinds_in, parse
+from splitbrain.nemesis.plan.composition import names_in
 
 TEST_WAS_OVER = "the test ended before the fault was due; make the test longer"
 
@@ -24,7 +24,7 @@ def fault_kinds(config: Config) -> tuple[str, ...]:
     >>> fault_kinds(Config(faults=("any(kill,partition)", "pause")))
     ('kill', 'partition', 'pause')
     """
-    return tuple(kinds_in(map(parse, config.faults)))
+    return names_in(config.faults)
 
 
 def campaign_faults(config: Config, stated: Collection[str] = ()) -> tuple[str, ...]:

@@ -27,6 +27,7 @@ DISK = ("disk", "disk-stalled", "disk-misdirect", "disk-lying-sync", "disk-lose-
 BEFORE_SYNC = "disk-before-sync"  # only a FUSE disk has it
 DAMAGE = tuple(f"damage-{kind}" for kind in get_args(DamageKind))
 MEMBERSHIP = ("membership", "wipe")
+OF_ADAPTERS = ("upgrade", "custom")  # only systems that an adapter describes have these
 ALL = (*NETWORK, *PROCESS, *CLOCK, *DISK, *DAMAGE, *MEMBERSHIP)  # that the simulator has
 
 

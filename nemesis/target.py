@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import Any, Literal, Protocol, runtime_checkable
+from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
 
 Link = tuple[str, str]
 Distribution = Literal["uniform", "normal", "pareto", "paretonormal"]
@@ -325,6 +325,48 @@ class MembershipTarget(Protocol):
 
     async def wipe(self, node: str) -> None:
         """Forget all that is on the disk of a node that is down: it comes back as a new one that joins."""
+
+
+Version = Literal["old", "new"]
+
+
+@runtime_checkable
+class UpgradeTarget(Protocol):
+    """A cluster whose nodes can run two versions of the system."""
+
+    async def set_version(self, node: str, version: Version) -> None:
+        """Ask the node to shut down, wait a while for that, and give it this version from its next start on."""
+
+    async def probe_version(self, node: str) -> tuple[str | None, str | None]:
+        """Return the versions that the node reported before and after `set_version`; None where it reported none."""
+
+
+CustomStep = Literal["inject", "undo", "probe"]
+
+
+class CustomTraits(NamedTuple):
+    """How a user-defined fault is driven.
+
+    Attributes:
+        stops: the node is kept down from the injection until the undo has succeeded.
+        wipes: it then loses its files.
+    """
+
+    has_undo: bool = False
+    has_probe: bool = False
+    stops: bool = False
+    wipes: bool = False
+
+
+@runtime_checkable
+class CustomTarget(Protocol):
+    """A cluster whose system may define faults of its own."""
+
+    def custom_traits(self, name: str) -> CustomTraits:
+        """Describe the fault with this name."""
+
+    async def call_custom(self, name: str, step: CustomStep, node: str, arguments: Mapping[str, Any]) -> bool:
+        """Call one of its methods, and return the truth of the result; raise if the method raises or times out."""
 
 
 @runtime_checkable

@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.sim.world.host import Host
     from splitbrain.harness.subjects.single_run import run
     from splitbrain.harness.systems.contract import Node, Refused, System
+    from splitbrain.harness.systems.custom_faults import fault
     from splitbrain.harness.testing.simulate import simulate
     from splitbrain.harness.verdict.results import CheckResult, FaultResult, Run, read_run
     from splitbrain.harness.workloads.own import Workload
@@ -83,6 +84,7 @@ __all__ = [
     "buggify",
     "check",
     "draw_plan",
+    "fault",
     "read_history",
     "read_plan",
     "read_run",
@@ -129,6 +131,7 @@ _PLACES = {
     "buggify": "harness.properties",
     "check": "checkers.check",
     "draw_plan": "harness.plan:draw",
+    "fault": "harness.systems.custom_faults",
     "read_history": "checkers.formats",
     "read_plan": "harness.plan:read",
     "read_run": "harness.verdict.results",

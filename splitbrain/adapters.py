@@ -3,6 +3,6 @@
 from splitbrain.harness.systems.adapters.guarded import Guarded, OneKey
 from splitbrain.harness.systems.adapters.leases import Leases
 from splitbrain.harness.systems.adapters.transactions import Transactions
-from splitbrain.harness.systems.contract import Aborted, client_state, time_left_s
+from splitbrain.harness.systems.contract import PANICS, Aborted, client_state, time_left_s
 
-__all__ = ["Aborted", "Guarded", "Leases", "OneKey", "Transactions", "client_state", "time_left_s"]
+__all__ = ["PANICS", "Aborted", "Guarded", "Leases", "OneKey", "Transactions", "client_state", "time_left_s"]

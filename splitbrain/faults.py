@@ -6,6 +6,7 @@ from splitbrain.nemesis.plan.faults import (
     ClockStrobe,
     Corrupt,
     Crash,
+    Custom,
     Disk,
     DiskDamage,
     Duplicate,
@@ -21,6 +22,7 @@ from splitbrain.nemesis.plan.faults import (
     Reorder,
     Reset,
     Slow,
+    Upgrade,
 )
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.trigger import Trigger
@@ -31,6 +33,7 @@ __all__ = [
     "ClockStrobe",
     "Corrupt",
     "Crash",
+    "Custom",
     "Disk",
     "DiskDamage",
     "Duplicate",
@@ -48,4 +51,5 @@ __all__ = [
     "Reset",
     "Slow",
     "Trigger",
+    "Upgrade",
 ]

@@ -22,7 +22,7 @@ from splitbrain.harness.systems.base import Driver, RandomCommandDriver, Service
 from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.systems.maelstrom import MaelstromDriver
 from splitbrain.harness.systems.tuning import system_of
-from splitbrain.nemesis.abilities import CLOCK, NETWORK
+from splitbrain.nemesis.abilities import CLOCK, NETWORK, OF_ADAPTERS
 from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.plan.schedule import kind_of
 
@@ -95,6 +95,11 @@ def _check_kind(plan: Plan, system: Driver) -> None:
         _check_clock_faults(plan)
     for event in plan.faults:
         for need in needs(event.fault, plan.nodes):
+            if need in OF_ADAPTERS and not isinstance(system, ExternalDriver):
+                raise ConfigError(
+                    f"fault {kind_of(event)!r} needs a system with an adapter, and {system.name} has none; remove "
+                    "the fault, or give --system"
+                )
             if need not in can and (need not in NETWORK or kind == "sim"):
                 where = f"cluster {kind!r}" + (" at depth 'whole'" if is_whole else "")
                 raise ConfigError(

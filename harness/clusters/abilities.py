@@ -30,11 +30,13 @@ _REAL: dict[str, str] = (
     | {"membership": "requests", "crash-membership": "log and signal", "wipe": "files"}
     | dict.fromkeys(abilities.DAMAGE, "files")
     | dict.fromkeys(BY_LIBRARY_AND_FILES, "library and files")
+    | {"upgrade": "signals and files", "custom": "requests"}
 )
 DOCKER: Mapping[str, str] = _REAL | {abilities.BEFORE_SYNC: "FUSE"}
 SSH: Mapping[str, str] = _REAL
 LOCAL: Mapping[str, str] = DOCKER
-COMPOSE: Mapping[str, str] = dict.fromkeys(SIGNALS, "signals")  # containers of others, left as they are
+# The user's containers, left as they are.
+COMPOSE: Mapping[str, str] = dict.fromkeys(SIGNALS, "signals") | {"custom": "requests"}
 
 OF_CLUSTER: Mapping[str, Mapping[str, str]] = {
     "sim": SIM, "local": LOCAL, "docker": DOCKER, "ssh": SSH, "compose": COMPOSE,

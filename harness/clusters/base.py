@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Protocol, TypeVar, runtime_checkable
 
+from splitbrain.harness.record.facts import LogMatch
 from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.systems.base import CommittedRequests
 from splitbrain.harness.transport import Transport
@@ -88,6 +89,14 @@ class Replicated(Protocol):
 
     def replicas(self) -> Replicas | None:
         """What came of it; None where the system does not tell what its nodes hold."""
+
+
+@runtime_checkable
+class LogSearcher(Protocol):
+    """A cluster that searches the output of its nodes after the run."""
+
+    def log_matches(self) -> Sequence[LogMatch] | str | None:
+        """Return the lines that match the system's patterns; an error message; or None if it has no patterns."""
 
 
 @runtime_checkable

@@ -216,9 +216,7 @@ class LocalCluster(RealCluster):
     async def _start(self, node: str) -> None:
         assert self._net is not None, "the cluster is open"
         data = self._data_of(node)
-        argv = self._service.argv(sys.executable, node, self._net.addresses, data, self._plan.config.bug)
-        if node in self._joins:
-            argv += self._member_service().join_options
+        argv = self._argv(sys.executable, node, data)
         command = self._net.command(
             node, ["setpriv", "--pdeathsig", "KILL", *argv], sees_mounts=self._fuse.is_used
         )
@@ -277,7 +275,7 @@ class LocalCluster(RealCluster):
 
     async def damage_disk(self, node: str, damage: Damage) -> str:
         """Damage a file of a node that is down; that it may not start again is no surprise."""
-        self._excused.add(node)
+        self._damaged(node)
         async with self._fuse.changing_files(node):
             return await asyncio.to_thread(inflict, self._data_of(node), damage)
 

@@ -25,6 +25,7 @@ from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.nemesis.abilities import MEMBERSHIP
 from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.linux.shim import CAN_TRACE
+from splitbrain.nemesis.plan.faults import Custom, Upgrade
 from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of
 
 TOLD_BY_PROTOCOL = ("leader", "deposed")  # the system is asked who leads
@@ -92,10 +93,12 @@ def _bypasses_libc(plan: Plan, system: ExternalDriver) -> bool:
     return system.system.calls_kernel or any(map(asks_kernel, programs))
 
 
-def _why_not(event: FaultEvent, plan: Plan, system: ExternalDriver, *, is_direct: bool) -> str:
+def _why_not(event: FaultEvent, plan: Plan, system: ExternalDriver, *, is_direct: bool) -> str:  # noqa: PLR0911 - one for each reason
     """Return why a fault cannot affect the system, or ""; `is_direct` is the result of `_bypasses_libc`."""
     asked = needs(event.fault, plan.nodes)
     if why := system.system.unfelt.get(kind_of(event)):
+        return why
+    if isinstance(event.fault, Custom | Upgrade) and (why := _why_not_own(event.fault, plan, system)):
         return why
     if event.when is not None and event.when.on not in TOLD_BY_PROTOCOL:
         return "it is triggered by node events, and splitbrain cannot parse this system's logs"
@@ -106,6 +109,32 @@ def _why_not(event: FaultEvent, plan: Plan, system: ExternalDriver, *, is_direct
         return f"{BYPASSES}; {CLOCK_HELP}"
     if is_direct and "disk" in libraries and not fuse_disks.is_used(plan):
         return f"{BYPASSES}, so it needs a FUSE disk; but {fuse_disks.why_unused(plan)}"
+    return ""
+
+
+def _why_not_own(fault: Custom | Upgrade, plan: Plan, system: ExternalDriver) -> str:
+    """Return why the adapter or its programs do not allow such a fault, or ""."""
+    if isinstance(fault, Upgrade):
+        return _why_no_upgrade(plan, system)
+    method = system.service.faults.get(fault.name)
+    if method is None:
+        return f"it defines no fault {fault.name!r}; it defines {', '.join(system.service.faults) or 'none'}"
+    if set(fault.arguments or ()) != set(method.choices):
+        return f"the plan has the arguments {list(fault.arguments or ())}; give {list(method.choices)}"
+    if method.traits.wipes and plan.config.cluster == "compose":
+        return "it wipes a node, which cluster 'compose' cannot do; use another cluster"
+    return ""
+
+
+def _why_no_upgrade(plan: Plan, system: ExternalDriver) -> str:
+    directory = plan.config.upgrade_to
+    if directory is None:
+        return "it needs a second version; give the directory of its programs with --upgrade-to"
+    if not system.service.reports_version:
+        return "its adapter has no server_version, by which an upgrade is proved; add that method"
+    commands = [name for name in system.commands(plan.nodes) if "/" not in name]
+    if plan.config.cluster != "ssh" and not any(shutil.which(name, path=directory) for name in commands):
+        return f"{directory} has no program {' or '.join(commands) or 'that it starts by name'}; fix --upgrade-to"
     return ""
 
 

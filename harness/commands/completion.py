@@ -48,11 +48,11 @@ def _actions(parser: argparse.ArgumentParser) -> Iterator[argparse.Action]:
 
 def _names(option: str, **_: object) -> Iterable[str]:
     from splitbrain.harness import clusters, systems, workloads  # noqa: PLC0415 - slow to import
-    from splitbrain.nemesis.plan.kinds import FAULTS  # noqa: PLC0415
+    from splitbrain.nemesis.plan.kinds import KINDS  # noqa: PLC0415
 
     if option == "--bug":
         return list(systems.by_name(systems.RAFT).bugs)
-    known = {"--fault": FAULTS, "--workload": workloads.WORKLOADS, "--system": systems.names()}
+    known = {"--fault": KINDS, "--workload": workloads.WORKLOADS, "--system": systems.names()}
     return list(known.get(option, clusters.CLUSTERS))
 
 

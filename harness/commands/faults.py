@@ -7,25 +7,34 @@ import json
 import sys
 
 from splitbrain.harness.commands.listing import print_listing
-from splitbrain.nemesis.plan.kinds import DEFAULT_MIX, FAULTS, HUES, FaultKind
+from splitbrain.harness.config import Config
+from splitbrain.harness.own_code import short
+from splitbrain.harness.plan import catalogue_of
+from splitbrain.nemesis.plan.kinds import DEFAULT_MIX, HUES, KINDS, FaultKind
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the options."""
+    parser.add_argument(
+        "--system", metavar="NAME", default="raft", help="also list the faults that this system defines"
+    )
     parser.add_argument("--json", action="store_true", help="print a JSON list of objects")
 
 
 def main(args: argparse.Namespace) -> int:
     """Print the list."""
+    catalogue = catalogue_of(Config(system=args.system))
     if args.json:
         fields = ("name", "category", "summary", "nodes_min", "survivable", "only_with")
-        rows = [{field: getattr(kind, field) for field in fields} for kind in FAULTS.values()]
+        rows = [{field: getattr(kind, field) for field in fields} for kind in catalogue.values()]
         sys.stdout.write(json.dumps(rows) + "\n")
         return 0
     for category in HUES:
         print_listing(
-            category, {name: _describe(kind) for name, kind in FAULTS.items() if kind.category == category}
+            category, {name: _describe(kind) for name, kind in KINDS.items() if kind.category == category}
         )
+    if own := {name: _describe(kind) for name, kind in catalogue.items() if name not in KINDS}:
+        print_listing(short(args.system), own)
     sys.stdout.write(
         "Use a kind with `splitbrain run --fault NAME`; `splitbrain doctor` shows which work here.\n"
     )

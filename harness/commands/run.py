@@ -70,6 +70,11 @@ def _add_system_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--binaries", metavar="DIR", help="take the system's programs from this directory (default: the PATH)"
     )
+    add(
+        "--upgrade-to",
+        metavar="DIR",
+        help="the directory with another version's programs, for --fault upgrade",
+    )
     add("--image", metavar="NAME", help="docker: take the system's programs from this image")
     add("--bug", metavar="NAME", help="enable a seeded bug; see `splitbrain bugs`")
     add(
@@ -199,6 +204,10 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
         "--require-effect", action=argparse.BooleanOptionalAction, default=None,
         help="make the verdict unknown if a kind of fault had no proven effect on any operation (default: only for "
         "kinds that you name; in a sweep, one seed with an effect is enough)",
+    )  # fmt: skip
+    add(
+        "--damaged-nodes", type=int, metavar="N",
+        help="how many nodes all faults that destroy synced data hit together (default: at most a minority)",
     )  # fmt: skip
     add(
         "--disk-backend", metavar="NAME",

@@ -53,7 +53,7 @@ BUDGET = "10m"
 ARTIFACTS_SIZE = "100MB"  # what a GitLab of one's own takes where nobody has changed it
 TIME_LIMIT_S = 20.0  # of one run, where a suite does not say otherwise
 SUITE_NAME_CHARS_MAX = 60
-_OF_TODAY = ("bug", "hosts", "ssh_key", "ssh_known_hosts", "binaries", "image")
+_OF_TODAY = ("bug", "hosts", "ssh_key", "ssh_known_hosts", "binaries", "upgrade_to", "image")
 _NAME = re.compile(rf"[A-Za-z0-9][A-Za-z0-9._-]{{0,{SUITE_NAME_CHARS_MAX - 1}}}")
 
 

@@ -12,7 +12,7 @@ Theory of operation
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -27,9 +27,11 @@ from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
 from splitbrain.harness.seeds import Streams, fresh_seed
 from splitbrain.harness.sim.kernel.network import NetworkParams
 from splitbrain.harness.sim.messages.disk import DiskParams
+from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.workloads.base import OpTuple
 from splitbrain.nemesis.plan.composition import parse
 from splitbrain.nemesis.plan.faults import FaultError
+from splitbrain.nemesis.plan.kinds import KINDS, FaultKind
 from splitbrain.nemesis.plan.schedule import FaultEvent, check_plan, hint
 from splitbrain.nemesis.plan.schedule import draw as draw_faults
 from splitbrain.nemesis.plan.timing import Timing
@@ -114,6 +116,14 @@ def draw(config: Config, seed: int | None = None) -> Plan:
     )
 
 
+def catalogue_of(config: Config) -> Mapping[str, FaultKind]:
+    """Return the kinds of fault that a configuration can name: the built-in ones, and those of its system."""
+    is_ours = config.system == systems.RAFT or config.system.startswith(MAELSTROM)
+    if is_ours or not isinstance(system := systems.by_name(config.system), ExternalDriver):
+        return KINDS
+    return {**KINDS, **{name: method.kind(name) for name, method in system.service.faults.items()}}
+
+
 def timing_of(config: Config) -> Timing | None:
     """Return the recovery times of the system; None if the configuration has none."""
     if config.failover_s is None and config.restart_s is None:
@@ -130,7 +140,13 @@ def _draw_faults(
         "interval_ms": config.fault_interval_s * 1000,
         "intensity": config.fault_intensity,
         "timing": timing_of(config),
+        "catalogue": catalogue_of(config),
+        "damaged_nodes": config.damaged_nodes,
     }
+    if (config.damaged_nodes or 0) > len(nodes):
+        raise FaultError(
+            f"damaged nodes is {config.damaged_nodes}; give at most the number of nodes, {len(nodes)}"
+        )
     if not config.liveness:
         return draw_faults(kinds, nodes, limit_ms, streams.stream, **rhythm)
     # No quiet time before the end: the healing of the core is to find the cluster in the middle of its troubles.
@@ -234,7 +250,7 @@ def _check(plan: Plan, path: Path) -> None:
 def _check_faults(plan: Plan, path: Path) -> None:
     try:
         for kinds in plan.config.faults:
-            parse(kinds)
+            parse(kinds, catalogue_of(plan.config))
         check_plan(plan.faults, plan.nodes)
         if plan.liveness is not None:
             check_plan(plan.liveness.outside, plan.nodes)

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
 from splitbrain.harness.seeds import Streams, pick
-from splitbrain.nemesis.plan.kinds import kind
+from splitbrain.nemesis.plan.kinds import FAULTS, kind
 from splitbrain.nemesis.plan.timing import is_disruptive
 
 SATURATING_HZ = 1_500.0
@@ -60,12 +60,14 @@ def profiled(config: Config, seed: int, stated: Collection[str]) -> Config:
 
 def _with_faults(config: Config, seed: int, stated: Collection[str]) -> Config:
     """Give the time of the kinds that are left out to the others. Only a plan with a `Timing` is short of time."""
-    is_fixed = config.require_effect or not {"faults", "fault_interval_s", "fault_intensity"}.isdisjoint(
-        stated
+    is_fixed = (
+        config.require_effect
+        or config.upgrade_to
+        or not {"faults", "fault_interval_s", "fault_intensity"}.isdisjoint(stated)
     )
     mix = (config.faults, *FAULT_MIXES)[seed % (len(FAULT_MIXES) + 1)]
     families = {name.partition("-")[0] for name in mix}
-    if is_fixed or config.restart_s is None or not families < set(config.faults):
+    if is_fixed or config.restart_s is None or not families < set(config.faults) <= FAULTS.keys():
         return config
     kept, total = (sum(is_disruptive(kind(name)) for name in kinds) for kinds in (mix, config.faults))
     return replace(config, faults=mix, fault_intensity=MIX_INTENSITY * total / kept)

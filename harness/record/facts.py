@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.plan.operations import PlannedOp
@@ -52,6 +52,22 @@ class FaultRecord:
         return kind_of(self.event)
 
 
+class LogMatch(NamedTuple):
+    """A line of a node's output that matches one of the system's log patterns.
+
+    Attributes:
+        message: the line from the start of the match.
+        lines: the line and those after it.
+        is_excused: the node's disk was failing or damaged, so it was right to stop.
+    """
+
+    node: str
+    line_number: int
+    message: str
+    lines: tuple[str, ...]
+    is_excused: bool
+
+
 @dataclass(slots=True)
 class RunRecord:
     """What a run leaves behind, beside the history.
@@ -76,6 +92,7 @@ class RunRecord:
         leader_changes: how often another node became the leader; None if no leader was ever seen.
         events: what the nodes were heard to do, the first ones.
         replicas: what the nodes told of their states, compared; None where the system does not tell.
+        log_matches: panics in the nodes' output, or why it could not be searched; None if there are no patterns.
     """
 
     faults: list[FaultRecord] = field(default_factory=list)
@@ -97,3 +114,4 @@ class RunRecord:
     replicas: Replicas | None = None
     nodes: tuple[str, ...] = ()
     leader_changes: int | None = None
+    log_matches: Sequence[LogMatch] | str | None = None

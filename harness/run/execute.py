@@ -140,8 +140,10 @@ def checked(config: Config) -> Config:
 def _refuse_idle_faults(components: Components) -> None:
     """A fault that nothing in the run can set off would be a quiet run."""
     try:
-        kinds = (*kinds_in(map(parse, components.config.faults)), *components.workload.faults)
-        wanted = {name: kind(name).only_with for name in kinds}
+        catalogue = plans.catalogue_of(components.config)
+        named = kinds_in(parse(text, catalogue) for text in components.config.faults)
+        kinds = (*named, *components.workload.faults)
+        wanted = {name: kind(name, catalogue).only_with for name in kinds}
     except FaultError as error:
         raise ConfigError(str(error)) from None
     for name, other in wanted.items():

@@ -26,7 +26,7 @@ from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.run.pace import Pace
 from splitbrain.harness.run.roles import Roles
 from splitbrain.nemesis.live.nemesis import Nemesis, NemesisError
-from splitbrain.nemesis.live.proof import NOTHING, Begun, Evidence, Prover, merge
+from splitbrain.nemesis.live.proof import Begun, Evidence, Prover, Verdict, merge
 from splitbrain.nemesis.live.reactive import Reactor
 from splitbrain.nemesis.plan.faults import name_of
 from splitbrain.nemesis.plan.impacts import Impact
@@ -258,7 +258,9 @@ class Injector:
 
 def _is_cut_off(node: str | None, impact: Impact, nodes: Sequence[str]) -> bool:
     """Whether a fault leaves a majority of the nodes running, but unable to hear from this one."""
-    down = {*impact.killed, *impact.paused}
+    down = {*impact.killed, *impact.paused}.difference(
+        impact.versions
+    )  # an upgrade is too short for a failover
     blocked = {dst for (src, dst), rule in impact.rules.links.items() if src == node and rule.blocked}
     others = [other for other in nodes if other != node and other not in down]
     unreached = others if node in down else [other for other in others if other in blocked]
@@ -268,8 +270,14 @@ def _is_cut_off(node: str | None, impact: Impact, nodes: Sequence[str]) -> bool:
 def _told(details: object) -> Evidence:
     """What the injection itself said of what it did once."""
     assert isinstance(details, dict), "details are JSON"
-    done = tuple(f"{node}: {what}" for node, what in details.get("damaged", {}).items())
-    refused = tuple(f"{node}: {why}" for node, why in details.get("refused", {}).items())
-    if not done and not refused:
-        return NOTHING
-    return Evidence("proved" if done else "unproved", (*done, *refused))
+    verdicts: dict[str, Verdict] = {
+        "damaged": "proved",
+        "done": "proved",
+        "refused": "unproved",
+        "refuted": "refuted",
+    }
+    return merge(
+        Evidence(verdict, (f"{node}: {line}",))
+        for outcome, verdict in verdicts.items()
+        for node, line in details.get(outcome, {}).items()
+    )

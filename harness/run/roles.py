@@ -11,8 +11,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from splitbrain.nemesis.plan.faults import Partition
+from splitbrain.nemesis.plan.faults import Custom, Partition, Upgrade
 from splitbrain.nemesis.plan.schedule import FaultEvent
+from splitbrain.nemesis.plan.victims import is_destructive
 
 
 class Roles:
@@ -20,6 +21,7 @@ class Roles:
 
     def __init__(self, nodes: Sequence[str]) -> None:
         self._current = {node: node for node in nodes}
+        self._victims: dict[str, str] = {}  # their damage lasts, so they do not follow the leader
 
     def aim(self, event: FaultEvent, leader: str | None) -> FaultEvent:
         """Return the event for the cluster that this node leads now."""
@@ -27,7 +29,12 @@ class Roles:
         if event.leader in current and leader in current:
             counterpart = next(recorded for recorded, node in current.items() if node == leader)
             current[counterpart], current[event.leader] = current[event.leader], leader
+        if isinstance(event.fault, Upgrade):  # it must reach every node once
+            return event
         fault: Any = replace(event.fault, nodes=self._map(event.fault.nodes))
+        if is_destructive(fault) or (isinstance(fault, Custom) and fault.aim == "named"):
+            victims = map(self._victims.setdefault, event.fault.nodes, fault.nodes)
+            fault = replace(fault, nodes=tuple(dict.fromkeys(victims)))
         if isinstance(fault, Partition) and fault.grudge is not None:
             fault = replace(
                 fault, grudge={current.get(node, node): self._map(cut) for node, cut in fault.grudge.items()}

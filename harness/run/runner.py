@@ -34,6 +34,7 @@ from splitbrain.harness.clusters.base import (
     Insight,
     Leaving,
     LogExporter,
+    LogSearcher,
     Recovering,
     Replicated,
 )
@@ -113,6 +114,7 @@ def run(
     runner.result.violations = cluster.violations()
     runner.result.violated_ns = cluster.violated_ns() if isinstance(cluster, Insight) else None
     runner.result.replicas = cluster.replicas() if isinstance(cluster, Replicated) else None
+    runner.result.log_matches = cluster.log_matches() if isinstance(cluster, LogSearcher) else None
     runner.result.end_ns = cluster.now_ns()
     runner.result.facts = cluster.facts()
     runner.result.events = runner.injector.events

@@ -24,12 +24,13 @@ from splitbrain.harness.clusters import suitable
 from splitbrain.harness.clusters.real import remembered
 from splitbrain.harness.components import resolve
 from splitbrain.harness.config import DEFAULT_FAULTS, OPERATIONS_MAX, Config
+from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.requirements import fault_kinds
 from splitbrain.harness.run import calibration
 from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.systems.tuning import system_of
-from splitbrain.nemesis.plan.kinds import kind
+from splitbrain.nemesis.plan.kinds import UPGRADES, kind
 from splitbrain.nemesis.plan.timing import Timing, is_disruptive
 
 Log = Callable[[str], object]
@@ -57,12 +58,17 @@ def fitted(config: Config, stated: Collection[str], log: Log = _to_stderr) -> Co
         return config
     config = adapted(config, stated, log)
     kinds = (*fault_kinds(config), *workloads.by_name(config.workload).faults)
+    if config.upgrade_to is not None and UPGRADES.keys().isdisjoint(kinds):
+        raise ConfigError(
+            "upgrade_to is set, but no fault uses it; add --fault upgrade", setting="upgrade_to"
+        )
     if kinds and isinstance(system := system_of(config), ExternalDriver):
         config = _with_times(config, system, log)
     timing = plans.timing_of(config)
     if timing is None or not kinds:
         return config
-    derived = _derived(config, timing, max(1, sum(is_disruptive(kind(name)) for name in kinds)))
+    catalogue = plans.catalogue_of(config)
+    derived = _derived(config, timing, max(1, sum(is_disruptive(kind(name, catalogue)) for name in kinds)))
     return replace(config, **{name: value for name, value in derived.items() if name not in stated})
 
 
@@ -97,7 +103,10 @@ def adapted(config: Config, stated: Collection[str], log: Log = _to_stderr) -> C
 
 
 def _with_applicable_faults(config: Config, stated: Collection[str], log: Log) -> Config:
-    """Leave out the default faults that cannot apply, each with a note. Faults that the user named stay."""
+    """Leave out the default faults that cannot apply, each with a note; with `upgrade_to`, add an upgrade.
+
+    Faults that the user named stay as they are.
+    """
     if config.faults != DEFAULT_FAULTS or "faults" in stated:
         return config
     system = system_of(config)
@@ -107,7 +116,8 @@ def _with_applicable_faults(config: Config, stated: Collection[str], log: Log) -
             reasons[name] = f"it needs {kind(name).nodes_min} nodes"
         if name in reasons:
             log(f"note: the default fault {name} is left out: {reasons[name]}")
-    return replace(config, faults=tuple(name for name in config.faults if name not in reasons))
+    upgrade = ["upgrade"] if config.upgrade_to is not None else []
+    return replace(config, faults=(*(name for name in config.faults if name not in reasons), *upgrade))
 
 
 def _with_times(config: Config, system: ExternalDriver, log: Log) -> Config:

@@ -53,6 +53,17 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, ClassVar, NamedTuple
 
+#: How the runtimes of Go, Rust, C, Java and Python report a panic or a failed assertion.
+PANICS = (
+    r"^panic: ",
+    r"^fatal error: ",
+    r"thread '.*' .*panicked at ",
+    r"Assertion [`'].*' failed",
+    r"ERROR: \w+Sanitizer",
+    r"java\.lang\.AssertionError",
+    r"^AssertionError\b",
+)
+
 
 class Refused(Exception):
     """The operation was refused before anything was done: it certainly did not happen, and never will."""
@@ -150,6 +161,7 @@ class System:
         ready_timeout_s: how long a new cluster may take until every node is ready and one leads.
         look_timeout_s: how long `leads` may take.
         keep: patterns of files in the directory of a node that are kept with the run, beside its output.
+        log_patterns: regular expressions; a line of a node's output that matches one makes the run invalid.
         unfelt: faults that its programs cannot feel, as `--fault` names them, with the reason.
         calls_kernel: its programs ask the kernel and not the C library for the time and for files, as all do that are
             written in Go: faults that would need an `LD_PRELOAD` shim are rejected.
@@ -173,6 +185,7 @@ class System:
     ready_timeout_s: float = 60.0
     look_timeout_s: float = 1.0
     keep: Sequence[str] = ()
+    log_patterns: Sequence[str] = PANICS
     unfelt: Mapping[str, str] = {}
     calls_kernel: bool = False
 
@@ -204,6 +217,10 @@ class System:
     def start(self, node: Node) -> Sequence[str] | Sequence[Sequence[str]]:
         """The command line of a node, or several, which live and die together. None may go to the background."""
         raise NotImplementedError
+
+    def start_empty(self, node: Node) -> Sequence[str] | Sequence[Sequence[str]]:
+        """Like `start`, for all starts of a node after a fault has wiped it: it joins a cluster that exists."""
+        return self.start(node)
 
     def form(self, node: Node) -> Any:
         """Make one cluster of the nodes, which run: called once, with the first of them, and again while it raises."""

@@ -13,6 +13,7 @@ import asyncio
 import contextlib
 import hashlib
 import json
+import re
 import shutil
 import sys
 import traceback
@@ -23,6 +24,7 @@ from typing import Any
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.base import ClientOptions, Outcome
 from splitbrain.harness.systems.contract import OPERATIONS, Node, System, operation_of, serves
+from splitbrain.harness.systems.custom_faults import faults_of
 from splitbrain.harness.systems.options import options_of, with_options
 from splitbrain.harness.transport import Transport
 from splitbrain.nemesis.linux.programs import Order
@@ -44,6 +46,8 @@ class ExternalService:
         reports_version: whether it has the method `server_version`.
         roles, node_count: as the system has them; with roles, the count is their number.
         binaries, image: the directory or the image from which the user takes the programs, if any.
+        faults: the faults that the system defines, by name.
+        log_patterns: the system's, validated.
     """
 
     status_path = leader_path = ""
@@ -67,6 +71,8 @@ class ExternalService:
         self.roles = tuple(system.roles)
         self.node_count = len(self.roles) or system.node_count
         self.reports_version = type(system).server_version is not System.server_version
+        self.faults = faults_of(system)
+        self.log_patterns = _checked_patterns(system)
 
     def program_digests(self) -> str:
         """Return the names of the system's programs with digests of their contents, as a stand-in for a version."""
@@ -79,22 +85,38 @@ class ExternalService:
         return ", ".join(digests)
 
     def argv(
-        self, python: str, node: str, addresses: Mapping[str, str], data: Path, bug: str | None
+        self,
+        python: str,
+        node: str,
+        addresses: Mapping[str, str],
+        data: Path,
+        bug: str | None,
+        *,
+        first_path: str | None = None,
+        is_wiped: bool = False,
     ) -> list[str]:
-        """Return the command line that starts a node's programs."""
+        """Return the command line that starts a node's programs; the options are those of `order`."""
         del bug
-        order = self.order(Node(node, addresses[node], str(data), dict(addresses), python))
+        order = self.order(
+            Node(node, addresses[node], str(data), dict(addresses), python),
+            first_path=first_path,
+            is_wiped=is_wiped,
+        )
         return [python, "-m", "splitbrain.nemesis.linux.programs", order.encode()]
 
-    def order(self, node: Node) -> Order:
-        """Ask the system for a node's commands and files; raise `ConfigError` if that fails."""
+    def order(self, node: Node, *, first_path: str | None = None, is_wiped: bool = False) -> Order:
+        """Ask the system for a node's commands and files; raise `ConfigError` if that fails.
+
+        Programs are looked for in `first_path` before anywhere else. A node that `is_wiped` has lost its files once.
+        """
         system = self.system
         # Where programs are on this machine, and where they were brought to on others.
-        path = [self.binaries] if self.binaries else []
+        path = [directory for directory in (first_path, self.binaries) if directory]
         path += [str(program.parent) for program in self.programs]
         path.append(str(Path(node.data).parent / PROGRAMS))
         try:
-            commands, prepare = _lines(system.start(node), "start"), _lines(system.prepare(node))
+            start = system.start_empty if is_wiped else system.start
+            commands, prepare = _lines(start(node), "start"), _lines(system.prepare(node))
             files, environment = dict(system.files(node)), dict(system.environment)
             return Order(
                 node.data, commands, prepare, files, environment, system.user, list(dict.fromkeys(path)),
@@ -120,6 +142,24 @@ class ExternalService:
         """Return the result of `System.leads`."""
         term: int | None = status["term"]
         return term
+
+
+def _checked_patterns(system: System) -> tuple[str, ...]:
+    patterns: Any = system.log_patterns
+    if not isinstance(patterns, list | tuple) or not all(isinstance(pattern, str) for pattern in patterns):
+        raise ConfigError(
+            f"the system {system.name} has the log_patterns {patterns!r:.60}; give a list of strings"
+        )
+    for pattern in patterns:
+        try:
+            why = "matches every line" if re.search(pattern, "") and re.search(pattern, "x") else ""
+        except re.error as error:
+            why = f"is not a regular expression ({error})"
+        if why:
+            raise ConfigError(
+                f"the log pattern {pattern!r} of the system {system.name} {why}; fix `log_patterns`"
+            )
+    return tuple(patterns)
 
 
 def _located(program: Path, binaries: str | None) -> Path:

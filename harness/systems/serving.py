@@ -10,6 +10,7 @@ output, `[number, answer]`, in any order.
     look NODE                        {"term": 3} or {"term": null}, or {"error": sentence} while it is not ready
     digests NODE                     {"digests": {position: digest or {name: digest}}}, or {"error": sentence}
     version NODE                     {"version": text}, or {"error": sentence}
+    fault NAME STEP NODE ARGUMENTS   {"result": true or false}, or {"error": sentence}; see `custom_faults`
     open CLIENT NODES SECONDS WORKLOAD SETTINGS [RETURNS]
                                      no answer; NODES in the order in which they are asked. Unless RETURNS is false,
                                      the client goes back to the first one after it was rejected there
@@ -34,6 +35,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import functools
 import hashlib
 import inspect
 import json
@@ -59,11 +61,13 @@ from splitbrain.harness.systems.contract import (
     current_client,
     operation_of,
 )
+from splitbrain.harness.systems.custom_faults import faults_of
 from splitbrain.harness.systems.options import with_options
 from splitbrain.harness.systems.wiretap import ADDRESS, Wiretap
 
 if TYPE_CHECKING:
     from splitbrain.harness.systems.base import Digest
+    from splitbrain.nemesis.target import CustomStep
 
 RETURN_S = 1.0
 HANGING_MAX = 300
@@ -253,6 +257,8 @@ class Server:
         self._errors = Errors()
         self._clients: dict[str, Client] = {}
         self._looks = ThreadPoolExecutor(32)
+        self._fault_threads = ThreadPoolExecutor(32)
+        self._faulting: set[tuple[str, str]] = set()  # the faults and nodes with a call in flight
         self._forming = asyncio.Lock()
         self._is_formed = False
         self._tasks: set[asyncio.Task[None]] = set()
@@ -274,7 +280,7 @@ class Server:
             client = self._clients.pop(rest[0])
             client.is_left = True
             self._begin(self._close(client))
-        elif what in ("tap", "arm", "untap", "seen"):
+        elif what in ("tap", "arm", "untap", "seen", "fault"):
             self._begin(self._answer(number, getattr(self, f"_{what}")(*rest)))
         elif what in ("look", "digests", "version"):
             self._begin(self._answer(number, getattr(self, f"_{what}")(Node(*rest[0]))))
@@ -345,6 +351,21 @@ class Server:
             return {"version": str(await call(self._looks, self._system.server_version, node))}
         except (Exception, SystemExit) as error:  # noqa: BLE001 - a run needs no version
             return {"error": self._errors.short(error)}
+
+    async def _fault(
+        self, name: str, step: CustomStep, node: list[Any], arguments: dict[str, Any]
+    ) -> dict[str, Any]:
+        """Call one step at a time: an injection that has timed out must not take effect after its undo."""
+        if (name, node[0]) in self._faulting:
+            return {"error": "TimeoutError: an earlier call has not returned"}
+        self._faulting.add((name, node[0]))
+        try:
+            method = functools.partial(faults_of(self._system)[name].bound(self._system, step), **arguments)
+            return {"result": bool(await call(self._fault_threads, method, Node(*node)))}
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - the nemesis decides what that means
+            return {"error": self._errors.short(error)}
+        finally:
+            self._faulting.discard((name, node[0]))
 
     # -- for `splitbrain verify` ----------------------------------------------------------------------------------
 

@@ -46,7 +46,7 @@ from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.seeds import Streams
 from splitbrain.nemesis.plan.faults import Fault
 from splitbrain.nemesis.plan.kinds import FAULTS, kind
-from splitbrain.nemesis.plan.schedule import FaultEvent
+from splitbrain.nemesis.plan.schedule import FaultEvent, with_shared_victims
 from splitbrain.nemesis.plan.trigger import Trigger
 
 STEPS_MAX = 60
@@ -117,7 +117,7 @@ def fault_plans(
                 id=f"f{number + 1}", start_ms=now_ms, stop_ms=now_ms + length_ms, fault=fault, when=trigger
             )
         )
-    return tuple(events)
+    return with_shared_victims(events, nodes)
 
 
 def _trigger(fault: Fault, possible: Sequence[str], number: int) -> Trigger | None:

@@ -24,7 +24,8 @@ from splitbrain.checkers.history import Op
 from splitbrain.harness.timeline.events import NEMESIS, Event
 
 _NODES = re.compile(
-    r"^(?P<nodes>\S+(?: \S+)*?)(?P<more>(?: \(\w+\))?(?: [\d+-].*| full.*| sync.*| stalled.*| at .*| torn.*)?)$"
+    r"^(?P<nodes>\S+(?: \S+)*?)"
+    r"(?P<more>(?: \(\w+\))?(?: [\d+-].*| full.*| sync.*| stalled.*| at .*| torn.*| before sync.*)?)$"
 )
 _ONE_WAY: Mapping[str, str] = {"->": "nothing from {b} reaches {a}", "<-": "nothing from {a} reaches {b}"}
 
@@ -46,6 +47,8 @@ _PHRASES: Mapping[str, tuple[str, str]] = {
         "messages of {nodes} are no longer reordered",
     ),
     "disk": ("the disk of {nodes}{leads} has a fault:{more}", "the disk of {nodes} works again"),
+    "upgrade": ("{nodes} {are} shut down for an upgrade", "{nodes} may start with the new version"),
+    "downgrade": ("{nodes} {are} shut down for a downgrade", "{nodes} may start with the old version"),
     "membership remove": ("{nodes} {are} removed from the cluster", "{nodes} {are} added back"),
     "membership replace": (
         "{nodes} {are} removed from the cluster, and wiped",

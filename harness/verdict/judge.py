@@ -5,6 +5,7 @@
                    system numbers all changes and tells clients
     invariants     in the simulator: the nodes kept the invariants of their protocol, seen after each event
     replicas       nodes at one position of the system's history held the same, where the system tells what they hold
+    logs           no line of a node's output matches the system's patterns for panics and failed assertions
     stats          every kind of operation succeeded at least once (else nothing was tested)
     availability   the system answered for enough of the run (`verdict.availability`), else hardly anything was tested
     exercised      faults that hit the leader caused a failover; its details are the figures of `verdict.exercise`
@@ -48,7 +49,7 @@ from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.exercise_figures import exercise_of
 from splitbrain.harness.verdict.linearizable import check_model, crashed, details
-from splitbrain.harness.verdict.signature import crash_anomaly
+from splitbrain.harness.verdict.signature import crash_anomaly, normalize
 
 PROBLEMS_SHOWN = 10
 
@@ -73,6 +74,7 @@ def check_run(
         *check_workload(ops, components, confirm=confirm),
         *check_invariants(record),
         *check_replicas(record),
+        *check_node_logs(record),
         check_operations(ops),
         check_harness(record),
         *check_online(recorder, config),
@@ -169,6 +171,30 @@ def check_replicas(record: RunRecord) -> tuple[Check, ...]:
         return ()
     valid: Valid = "invalid" if replicas.is_broken else "unknown" if replicas.is_unknown else "valid"
     return (Check("replicas", valid, replicas.lines, {"positions_compared": replicas.compared}),)
+
+
+def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
+    """Did a node log a panic? The first is shown with the lines after it. Nothing for a system without patterns."""
+    matches = record.log_matches
+    if matches is None or isinstance(matches, str):
+        return () if matches is None else (Check("logs", "unknown", (matches,)),)
+    findings = [match for match in matches if not match.is_excused]
+    if not findings:
+        notes = {
+            match.node: f"{match.node} logged, after a fault of its disk: {match.message}"
+            for match in matches[::-1]
+        }
+        return (Check("logs", "valid", tuple(sorted(notes.values()))),)
+    first, *others = findings
+    lines = (
+        f"{first.node} logged a panic or a failed assertion, in line {first.line_number} of nodes/{first.node}.log:",
+        *first.lines,
+        *(
+            f"also {other.node}, line {other.line_number}: {other.message}"
+            for other in others[:PROBLEMS_SHOWN]
+        ),
+    )
+    return (Check("logs", "invalid", lines, {"anomaly": normalize(first.message)}),)
 
 
 def check_operations(ops: Sequence[Op]) -> Check:

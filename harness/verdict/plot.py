@@ -22,11 +22,11 @@ from splitbrain.harness.errors import SetupError
 from splitbrain.harness.record import store
 from splitbrain.harness.verdict.effect import NEVER_NS, Span, spans_of
 from splitbrain.nemesis.plan.faults import FAULT_TYPES, name_of
-from splitbrain.nemesis.plan.kinds import FAULTS
+from splitbrain.nemesis.plan.kinds import KINDS
 from splitbrain.nemesis.plan.schedule import kind_in
 
 POINTS_MAX = 20_000
-SHADE_OF_OTHERS = "#dddddd"  # faults of a plan by hand, of a kind of its own
+SHADE_OF_OTHERS = "#dddddd"  # user-defined kinds of fault
 FAULT_NAMES = frozenset(map(name_of, FAULT_TYPES))
 OUTCOMES: Mapping[str, tuple[str, str]] = {
     "ok": ("#2c6fbb", "ok"),
@@ -52,7 +52,7 @@ class Band(NamedTuple):
     @property
     def shade(self) -> str:
         """The colour of its kind."""
-        return FAULTS[self.kind].shade if self.kind in FAULTS else SHADE_OF_OTHERS
+        return KINDS[self.kind].shade if self.kind in KINDS else SHADE_OF_OTHERS
 
 
 def kind_of(event: Mapping[str, Any]) -> str:

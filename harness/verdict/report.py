@@ -149,9 +149,15 @@ def proofs(result: dict[str, Any]) -> list[str]:
 def coverage(result: dict[str, Any], checks: Sequence[Check]) -> list[str]:
     """Return lines on what was tested: the version of the server, and what the run exercised."""
     version, figures = result["facts"].get("server_version"), exercise.of_checks(checks)
+    changes = ", ".join(
+        f"{change['node']} to {change['version']} at {change['at_s']:.1f} s"
+        for change in result["facts"].get("node_versions", ())
+        if change["at_s"]
+    )
     roles = ", ".join(f"{node} {role}" for node, role in result["facts"].get("roles", {}).items())
     lines = [
         version and f"server version: {version}",
+        changes and f"version changes: {changes}",
         roles and f"roles: {roles}",
         figures and figures.summary(),
         *node_time(result["facts"]),

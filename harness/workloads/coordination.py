@@ -37,13 +37,15 @@ class LogWorkload:
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
-        "txn_length": Option(3, "maximum number of sends and polls in a transaction; 0 for none", 0, 20)
+        "txn_length": Option(3, "maximum number of sends and polls in a transaction; 0 for none", 0, 20),
+        "whole": Option(
+            default=False, help="a final poll returns the whole log, with every acknowledged message"
+        ),
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
         """Offsets and polls."""
-        del settings
-        return (CheckerCall("log"),)
+        return (CheckerCall("log", {"whole": True}) if settings["whole"] else CheckerCall("log"),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams

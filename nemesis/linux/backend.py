@@ -195,6 +195,7 @@ def needs(fault: Fault, nodes: Sequence[str]) -> tuple[str, ...]:
     wanted += tuple(dict.fromkeys(f"crash-{point}" for point in impact.crash_points.values()))
     wanted += abilities.of_clocks(impact.clocks.values()) + abilities.of_disks(impact.disks.values())
     wanted += abilities.of_damages(impact.damages.values())
+    wanted += ("upgrade",) * bool(impact.versions) + ("custom",) * bool(impact.custom)
     return wanted + ("membership",) * bool(changes) + ("wipe",) * bool(impact.wiped)
 
 

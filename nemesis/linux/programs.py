@@ -195,4 +195,4 @@ def _become(user: str) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(run(order_of(sys.argv[1])))
+    sys.exit(run(order_of(sys.argv[-1])))  # a container's command line can only be added to

@@ -15,7 +15,7 @@ Rules of this module
        there is a partition) is no error: it stands in the details of the injection.
     7. One change at a time: concurrent injections and heals wait for each other. Changes of membership take as
        long as the system needs; they go on in the background (`nemesis.live.membership`), and `heal_all` waits for
-       them.
+       them. Nor do the methods of user-defined faults hold up other changes (`nemesis.live.custom`).
 
 Theory of operation
     After each change of the set, `_settle` compares what every node should be with what it is known to be
@@ -26,6 +26,7 @@ Theory of operation
 from __future__ import annotations
 
 import asyncio
+import functools
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from typing import Any, Literal
 
@@ -33,6 +34,7 @@ import msgspec
 
 from splitbrain.nemesis.live import aspects
 from splitbrain.nemesis.live.aspects import Aspect
+from splitbrain.nemesis.live.custom import CustomDriver
 from splitbrain.nemesis.live.membership import MembershipDriver
 from splitbrain.nemesis.plan.faults import FaultError, name_of, wants_leader, wants_members
 from splitbrain.nemesis.plan.impacts import Impact, Now, resolve
@@ -40,12 +42,15 @@ from splitbrain.nemesis.plan.rules import compose
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.target import (
     HEALTHY,
+    CustomTarget,
     DamageTarget,
     Members,
     MembershipTarget,
     PrimariesTarget,
     Ruleset,
     Target,
+    UpgradeTarget,
+    Version,
 )
 
 State = Literal["running", "paused", "down", "unknown"]
@@ -122,6 +127,11 @@ class Nemesis:
         self._members: MembershipDriver | None = None
         if isinstance(target, MembershipTarget):
             self._members = MembershipDriver(target, target.nodes, self._make_anew, target.leader)
+        self._unreported: list[NemesisError] = []  # from the background; `heal_all` returns them
+        self._held: list[str] = []  # nodes that user-defined faults keep down
+        self._custom = (
+            CustomDriver(target, self._hold, self._release) if isinstance(target, CustomTarget) else None
+        )
 
     @property
     def in_force(self) -> Mapping[str, str]:
@@ -148,11 +158,15 @@ class Nemesis:
 
     def holds(self, node: str) -> bool:
         """Whether a fault wants the node's process down or paused now."""
-        return wanted(node, [impact for _, impact in self._in_force.values()]) != "running"
+        return wanted(node, self._impacts()) != "running"
 
     def wanted(self, aspect: Aspect, node: str) -> Any:
         """What this should be like on a node now."""
-        return aspect.wanted(node, [impact for _, impact in self._in_force.values()])
+        return aspect.wanted(node, self._impacts())
+
+    def _impacts(self) -> list[Impact]:
+        held = [Impact("", killed=tuple(self._held))] if self._held else []
+        return [impact for _, impact in self._in_force.values()] + held
 
     async def inject(self, event: FaultEvent, *, trigger: str | None = None) -> Injected:
         """Puts a fault in force. One that is in force already stays as it is.
@@ -171,11 +185,18 @@ class Nemesis:
                 return Injected(
                     event.id, f"{name_of(event.fault)}: not injected", {}, self._errors(first_error)
                 )
+            for node, version in impact.versions.items() if is_new else ():
+                await self._ask(
+                    event, "set_version", node, functools.partial(self._set_version, node, version)
+                )
             await self._settle(event)
             details = dict(impact.details)
             if is_new:
                 details |= await self._act(event, impact)
-            return Injected(event.id, impact.description, details, self._errors(first_error), impact)
+            errors = self._errors(first_error)
+        if is_new and impact.custom and self._custom:
+            details |= await self._custom.inject(event.id, impact)
+        return Injected(event.id, impact.description, details, errors, impact)
 
     async def heal(self, event: FaultEvent) -> Injected:
         """Takes a fault out of force; where it is not in force, nothing happens."""
@@ -189,7 +210,10 @@ class Nemesis:
                 self._states |= dict.fromkeys(impact.touched, "unknown")
             await self._settle(event)
             description = impact.description if impact else name_of(event.fault)
-            return Injected(event.id, f"healed {description}", {}, self._errors(first_error))
+            errors = self._errors(first_error)
+        if impact and impact.custom and self._custom:
+            await self._custom.heal(event.id)
+        return Injected(event.id, f"healed {description}", {}, errors)
 
     async def heal_all(self) -> tuple[NemesisError, ...]:
         """Leaves the cluster healthy: network whole, every process running, everybody a member.
@@ -209,7 +233,35 @@ class Nemesis:
             error = await self._members.settle()
             if error:
                 self._note(None, "change_members", None, FaultError(error))
-        return self._errors(first_error)
+        for node, message in await self._custom.settle() if self._custom else ():
+            self._note(None, "undo", node, FaultError(message))
+        unreported, self._unreported = self._unreported, []
+        return (
+            *(error for error in unreported if error not in self._errors(first_error)),
+            *self._errors(first_error),
+        )
+
+    async def _set_version(self, node: str, version: Version) -> None:
+        if not isinstance(self._target, UpgradeTarget):
+            raise FaultError("this cluster cannot change the version of a node; remove the fault")
+        await self._target.set_version(node, version)
+
+    async def _hold(self, node: str) -> None:
+        async with self._lock:
+            first_error = len(self.errors)
+            self._held.append(node)
+            await self._settle(None)
+            self._unreported += self._errors(first_error)
+
+    async def _release(self, node: str, wipes: bool) -> None:  # noqa: FBT001 - a callback
+        async with self._lock:
+            first_error, target = len(self.errors), self._target
+            if wipes and isinstance(target, MembershipTarget):
+                await self._ask(None, "wipe", node, lambda: target.wipe(node))
+            if node in self._held:
+                self._held.remove(node)
+            await self._settle(None)
+            self._unreported += self._errors(first_error)
 
     async def _resolve(self, event: FaultEvent, trigger: str | None) -> Impact:
         if event.id in self._in_force:
@@ -235,6 +287,8 @@ class Nemesis:
         details: dict[str, Any] = {}
         if impact.transfer_to is not None:
             details |= await self._transfer(event, impact.transfer_to)
+        if impact.custom and not self._custom:
+            self._note(event, "inject", None, FaultError("this cluster has no user-defined faults"))
         done: dict[str, str] = {}
         for node, damage in impact.damages.items():
             if not isinstance(self._target, DamageTarget):
@@ -274,7 +328,7 @@ class Nemesis:
 
     async def _settle(self, event: FaultEvent | None) -> None:
         """Asks the target for what differs between how things should be and how they are known to be."""
-        impacts = [impact for _, impact in self._in_force.values()]
+        impacts = self._impacts()
         for aspect in aspects.BEFORE_PROCESSES:
             await asyncio.gather(*self._steps(event, aspect, impacts))
         rules = self.rules

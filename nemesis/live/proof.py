@@ -42,6 +42,7 @@ from splitbrain.nemesis.target import (
     MembershipTarget,
     ProbeTarget,
     Target,
+    UpgradeTarget,
 )
 
 Verdict = Literal["proved", "refuted", "unproved"]
@@ -157,6 +158,8 @@ class Prover:
             return Evidence("unproved", ("this cluster cannot be probed",))
         if begun.impact.rules.links:
             begun.found.append(await self._safely(lambda probes: self._met(probes, begun)))
+        for node in begun.impact.versions:
+            begun.found.append(await self._safely(functools.partial(_changed_version, node)))
         for node, before in begun.troubles.items():
             begun.found.append(await self._safely(functools.partial(_troubled, node, before)))
         for node, rule in begun.impact.disks.items():
@@ -180,8 +183,10 @@ class Prover:
         for asked, nodes in (("down", impact.killed), ("paused", impact.paused)):
             for node in nodes:
                 found = await self._safely(functools.partial(self._process, node=node, asked=asked))
-                if node in impact.damages and found.verdict == "proved":
-                    found = NOTHING  # a process that is gone has no damaged disk yet: the injection says what it did
+                if node in (*impact.damages, *impact.versions) and found.verdict == "proved":
+                    found = (
+                        NOTHING  # a process that is gone has neither a damaged disk nor another version yet
+                    )
                 begun.found.append(found)
         for node, rule in impact.clocks.items():
             begun.found.append(
@@ -255,7 +260,7 @@ class Prover:
         impact = begun.impact
         if not begun.found:  # a short one
             for asked, nodes in (("down", impact.killed), ("paused", impact.paused)):
-                for node in [one for one in nodes if one not in impact.damages][:1]:
+                for node in [one for one in nodes if one not in (*impact.damages, *impact.versions)][:1]:
                     yield functools.partial(self._process, node=node, asked=asked)
             for node in _losing(impact)[:1]:
                 yield functools.partial(_look_at_loss, node)
@@ -301,6 +306,18 @@ async def _crashed(node: str, probes: ProbeTarget) -> Evidence:
     if await probes.probe_process(node) == "down":
         return Evidence("proved", (f"{node} is down: it reached its crash point, or exited earlier",))
     return Evidence("unproved", (f"{node} did not reach its crash point",))
+
+
+async def _changed_version(node: str, probes: ProbeTarget) -> Evidence:
+    assert isinstance(probes, UpgradeTarget), "the injection has succeeded"
+    before, after = await probes.probe_version(node)
+    if before is None or after is None:
+        return Evidence(
+            "unproved", (f"{node} did not report its version {'before' if after else 'after'} it",)
+        )
+    if before == after:
+        return Evidence("unproved", (f"{node} reports the version {after} before and after it",))
+    return Evidence("proved", (f"{node} went from version {before} to {after}",))
 
 
 def _losing(impact: Impact) -> list[str]:

@@ -19,12 +19,12 @@ splitbrain.nemesis.plan.fault_base.FaultError: fault 'mix(kill' ends too early; 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Literal, TypeAlias, cast, get_args
 
 from splitbrain.nemesis.plan.fault_base import FaultError
-from splitbrain.nemesis.plan.kinds import kind
+from splitbrain.nemesis.plan.kinds import FaultKind, kind
 
 Manner = Literal["any", "mix", "phases"]
 DEPTH_MAX = 8
@@ -47,14 +47,23 @@ class Together:
 Composition: TypeAlias = str | Together
 
 
-def parse(text: str) -> Composition:
-    """What was typed, with every kind known.
+def parse(text: str, kinds: Mapping[str, FaultKind] | None = None) -> Composition:
+    """What was typed, with every kind known: one of `kinds`, or else a built-in one.
 
     Raises:
         FaultError: it cannot be read, or names what there is not.
     """
-    tokens = _tokens(text)
-    composition = _read(tokens, text, 0)
+    return _parse(text, lambda name: kind(name, kinds).name)
+
+
+def names_in(texts: Iterable[str]) -> tuple[str, ...]:
+    """Return the names in these compositions, each once, whether or not such kinds exist."""
+    return kinds_in(_parse(text, str) for text in texts)
+
+
+def _parse(text: str, known: Callable[[str], str]) -> Composition:
+    tokens = _tokens(text, known)
+    composition = _read(tokens, text, 0, known)
     if tokens:
         raise FaultError(f"fault {text!r} has unexpected trailing text {tokens[-1]!r}; {_REMEDY}")
     return composition
@@ -73,7 +82,7 @@ def _names(composition: Composition) -> Iterator[str]:
             yield from _names(part)
 
 
-def _tokens(text: str) -> list[str]:
+def _tokens(text: str, known: Callable[[str], str]) -> list[str]:
     """The words and signs, the first one last."""
     found: list[str] = []
     place = 0
@@ -81,19 +90,19 @@ def _tokens(text: str) -> list[str]:
         match = _TOKEN.match(text, place)
         if match is None:
             # A single unknown word gets the better answer that names what is near it.
-            kind(text)
+            known(text)
             raise FaultError(f"fault {text!r} cannot be read from {text[place:]!r} on; {_REMEDY}")
         found.append(match[1])
         place = match.end()
     return found[::-1]
 
 
-def _read(tokens: list[str], text: str, depth: int) -> Composition:
+def _read(tokens: list[str], text: str, depth: int, known: Callable[[str], str]) -> Composition:
     if depth > DEPTH_MAX:
         raise FaultError(f"fault {text!r} nests deeper than {DEPTH_MAX}; {_REMEDY}")
     name = _take(tokens, text)
     if not (tokens and tokens[-1] == "("):
-        return kind(name).name
+        return known(name)
     if name not in get_args(Manner):
         raise FaultError(f"fault {text!r}: {name!r} takes no parts; {_REMEDY}")
     tokens.pop()
@@ -101,7 +110,7 @@ def _read(tokens: list[str], text: str, depth: int) -> Composition:
     while tokens and tokens[-1] != ")":
         if parts and _take(tokens, text) != ",":
             raise FaultError(f"fault {text!r} lacks a comma between two parts; {_REMEDY}")
-        parts.append(_read(tokens, text, depth + 1))
+        parts.append(_read(tokens, text, depth + 1, known))
     _take(tokens, text)
     if name == "mix" and not (parts and all(isinstance(part, str) for part in parts)):
         raise FaultError(f"fault {text!r}: mix(...) takes kinds, at least one; write mix(kill,pause)")

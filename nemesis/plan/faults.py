@@ -15,7 +15,7 @@ Rules of this module
 
 from __future__ import annotations
 
-from typing import Literal, TypeAlias, get_args
+from typing import Any, Literal, TypeAlias, get_args
 
 import msgspec
 
@@ -40,6 +40,7 @@ from splitbrain.nemesis.target import (
     DiskRule,
     Distribution,
     LinkRule,
+    Version,
 )
 
 __all__ = ["FAULT_TYPES", "Aim", "Fault", "FaultError", "LinkFault", "encode", "name_of", "wants_leader"]
@@ -422,11 +423,40 @@ class Membership(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="membe
     is_hasty: bool = False
 
 
+class Upgrade(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="upgrade"):
+    """The nodes are shut down, and start with the `new` or the `old` version when the fault heals. They keep it."""
+
+    to: Version = "new"
+
+
+class Custom(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="custom"):
+    """A fault that the system's adapter defines is injected on each node, and undone when it heals.
+
+    Attributes:
+        name: as `--fault` has it.
+        arguments: those of the adapter's method, after the node.
+    """
+
+    name: str
+    arguments: dict[str, Any] | None = None
+
+
 LinkFault: TypeAlias = Latency | Loss | Duplicate | Reorder | Corrupt | Reset | Rate
 AnyClockFault: TypeAlias = ClockSkew | ClockStrobe | ClockDrift
 DiskFault: TypeAlias = Disk | PowerLoss | LyingDisk
 Fault: TypeAlias = (
-    Partition | LinkFault | Kill | Pause | Slow | Crash | AnyClockFault | DiskFault | DiskDamage | Membership
+    Partition
+    | LinkFault
+    | Kill
+    | Pause
+    | Slow
+    | Crash
+    | AnyClockFault
+    | DiskFault
+    | DiskDamage
+    | Membership
+    | Upgrade
+    | Custom
 )
 FAULT_TYPES: tuple[type[AnyFault], ...] = get_args(Fault)
 

@@ -30,6 +30,7 @@ from splitbrain.nemesis.plan.faults import (
     ClockSkew,
     ClockStrobe,
     Crash,
+    Custom,
     Disk,
     DiskDamage,
     DiskFault,
@@ -45,6 +46,7 @@ from splitbrain.nemesis.plan.faults import (
     PowerLoss,
     Rate,
     Slow,
+    Upgrade,
 )
 from splitbrain.nemesis.plan.grudges import Grudge
 from splitbrain.nemesis.target import (
@@ -57,6 +59,7 @@ from splitbrain.nemesis.target import (
     LinkRule,
     Members,
     Ruleset,
+    Version,
 )
 
 
@@ -100,6 +103,8 @@ class Impact:
         is_hasty: a second change is asked for while the first is open.
         transfer_to: who is to lead, once.
         details: the same as JSON, for the record: who was hit, who was leader, the grudge.
+        versions: the version that a node which is killed runs afterwards.
+        custom: the name and the arguments of the user-defined fault that is injected on a node.
     """
 
     description: str
@@ -117,6 +122,8 @@ class Impact:
     is_hasty: bool = False
     transfer_to: str | None = None
     details: Mapping[str, Any] = field(default_factory=dict)
+    versions: Mapping[str, Version] = field(default_factory=dict)
+    custom: Mapping[str, tuple[str, dict[str, Any]]] = field(default_factory=dict)
 
     @property
     def touched(self) -> tuple[str, ...]:
@@ -218,8 +225,20 @@ def _resolve_aimed(
             return _resolve_disk(fault, start, hit, details)
         case Membership():
             return _resolve_membership(fault, hit, details)
+        case Upgrade() | Custom():
+            return _resolve_of_adapter(fault, hit, details)
         case _:
             return _resolve_degrading(fault, cluster, hit, details)
+
+
+def _resolve_of_adapter(fault: Upgrade | Custom, hit: tuple[str, ...], details: Mapping[str, Any]) -> Impact:
+    if isinstance(fault, Upgrade):
+        what = f"{'upgrade' if fault.to == 'new' else 'downgrade'}: {' '.join(hit)}"
+        return Impact(what, killed=hit, versions=dict.fromkeys(hit, fault.to), details=details)
+    arguments = fault.arguments or {}
+    words = (*hit, *(f"{name}={value}" for name, value in arguments.items()))
+    custom = dict.fromkeys(hit, (fault.name, arguments))
+    return Impact(f"{fault.name} {fault.aim}: {' '.join(words)}", custom=custom, details=details)
 
 
 def _resolve_process(

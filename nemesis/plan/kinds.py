@@ -68,6 +68,7 @@ from splitbrain.nemesis.plan.variants import (
     draw_troubled_transfers,
     draw_truncations,
     draw_two_steps,
+    draw_upgrades,
     kill_trigger,
 )
 from splitbrain.nemesis.target import EventKind
@@ -153,6 +154,8 @@ class FaultKind:
         draw_trigger: for a reactive kind: what sets its faults off, while it is armed.
         only_with: the kind without which nothing ever sets them off.
         draw_script: for a reactive kind whose faults belong together: all of an episode, which are armed at once.
+        draw_first: the first fault of a run that is fitted to a system; by default one of `draw_flap`.
+        rolls: for a kind that goes from node to node: how often each episode visits all nodes.
     """
 
     name: str
@@ -168,6 +171,8 @@ class FaultKind:
     draw_trigger: Callable[[Random], Trigger] | None = None
     only_with: str | None = None
     draw_script: succession.DrawScript | None = None
+    draw_first: DrawFaults | None = None
+    rolls: int = 0
 
     @property
     def shade(self) -> str:
@@ -176,7 +181,7 @@ class FaultKind:
         >>> FAULTS["partition"].shade, FAULTS["kill"].shade
         ('#a4e4ea', '#eaa4b6')
         """
-        mine = [one.name for one in FAULTS.values() if one.category == self.category]
+        mine = [one.name for one in KINDS.values() if one.category == self.category]
         first, last = HUES[self.category]
         hue = first + (last - first) * (mine.index(self.name) * GOLDEN % 1)
         lightness = LIGHTNESSES[mine.index(self.name) % len(LIGHTNESSES)]
@@ -184,18 +189,22 @@ class FaultKind:
         return f"#{round(red * 255):02x}{round(green * 255):02x}{round(blue * 255):02x}"
 
 
-def kind(name: str) -> FaultKind:
-    """The kind with this name.
+def kind(name: str, kinds: Mapping[str, FaultKind] | None = None) -> FaultKind:
+    """The kind with this name, among `kinds` or else among the built-in ones.
 
     >>> kind("partion")
     Traceback (most recent call last):
     splitbrain.nemesis.plan.fault_base.FaultError: unknown fault 'partion'; did you mean 'partition'? ...
     """
-    if name in FAULTS:
-        return FAULTS[name]
-    near = difflib.get_close_matches(name, FAULTS, n=1)
+    kinds = kinds or KINDS
+    if name in kinds:
+        return kinds[name]
+    near = difflib.get_close_matches(name, kinds, n=1)
     hint = f"did you mean {near[0]!r}? See" if near else "see"
-    raise FaultError(f"unknown fault {name!r}; {hint} `splitbrain faults`")
+    own = ", ".join(other for other in kinds if other not in KINDS)
+    raise FaultError(
+        f"unknown fault {name!r}; {hint} `splitbrain faults`{own and f'; the system adds {own}'}"
+    )
 
 
 def default_kinds(nodes: Nodes) -> tuple[str, ...]:
@@ -416,11 +425,11 @@ _DISKS: tuple[FaultKind, ...] = (
     FaultKind(
         "power-loss", "machines lose power, and with it all unsynced data",
         draw_power_losses(KILL_AIMS, torn=False), draw_flap=draw_power_losses(("leader",), torn=False),
-        category="disk",
+        draw_first=draw_power_losses(("all",), torn=False), category="disk",
     ),
     FaultKind(
         "torn-write", "machines lose power in the middle of a write",
-        draw_power_losses(KILL_AIMS, torn=True), category="disk",
+        draw_power_losses(KILL_AIMS, torn=True), draw_first=draw_power_losses(("all",), torn=True), category="disk",
     ),
     FaultKind(
         "lying-disk", "a minority of nodes silently skip syncs, then lose power", draw_lies,
@@ -520,5 +529,20 @@ FAULTS: Mapping[str, FaultKind] = _registry(
         *_MIXED, *_PARTITIONS, *_LINKS, *_PROCESSES, *_CLOCKS, *_DISKS, *_MEMBERSHIP, *_REACTIVE, *_SUCCESSIONS,
     )
 )  # fmt: skip
+
+#: These need two versions of a real system, so the simulator has neither.
+UPGRADES: Mapping[str, FaultKind] = _registry(
+    (
+        FaultKind(
+            "upgrade", "one node after another restarts with the programs of --upgrade-to", draw_upgrades(("new",)),
+            category="process", rolls=1,
+        ),
+        FaultKind(
+            "upgrade-downgrade", "a rolling upgrade, followed by a rolling downgrade", draw_upgrades(("new", "old")),
+            category="process", rolls=2,
+        ),
+    )
+)  # fmt: skip
+KINDS: Mapping[str, FaultKind] = {**FAULTS, **UPGRADES}
 
 DEFAULT_MIX = ("partition", "latency", "kill", "pause")

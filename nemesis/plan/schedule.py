@@ -2,6 +2,7 @@
 
 Rules of this module
     1. Each kind draws from its own stream: adding a kind to a run does not change which faults the others draw.
+       Only the nodes that destructive kinds hit are chosen for all of them together (`nemesis.plan.victims`).
     2. Events of one kind never overlap each other, but for the steps of a kind that has such; events of different
        kinds may, and should, unless they are put together otherwise (`nemesis.plan.composition`).
     3. Every fault heals before the end: the last `quiet_ms` of a run are without faults, so that the system
@@ -17,6 +18,7 @@ Theory of operation
 
     With a `Timing`, lengths are multiples of the system's failover time. The first episode of a kind that can hit the
     leader does so, and the first episodes of the kinds follow one another. Later ones drift, and some overlap.
+    The first power loss hits all nodes, since a replica that stays up hides what the others lose.
 
 >>> from random import Random
 >>> events = draw(["kill", "partition"], ("n1", "n2", "n3"), 60_000, lambda name: Random(f"7/{name}"))
@@ -29,7 +31,7 @@ from __future__ import annotations
 import math
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from random import Random
 from typing import NamedTuple, get_args
@@ -42,6 +44,7 @@ from splitbrain.nemesis.plan.fault_base import Aim
 from splitbrain.nemesis.plan.faults import (
     FAULT_TYPES,
     Change,
+    Custom,
     Direction,
     Fault,
     FaultError,
@@ -50,10 +53,11 @@ from splitbrain.nemesis.plan.faults import (
     name_of,
 )
 from splitbrain.nemesis.plan.impacts import check
-from splitbrain.nemesis.plan.kinds import FAULTS, FLAPS, FaultKind, Moves, Series, kind
+from splitbrain.nemesis.plan.kinds import FLAPS, KINDS, FaultKind, Moves, Series, kind
 from splitbrain.nemesis.plan.timing import Timing, is_disruptive
 from splitbrain.nemesis.plan.trigger import Trigger
-from splitbrain.nemesis.target import CrashPoint, DamageKind, Distribution, EventKind
+from splitbrain.nemesis.plan.victims import confined
+from splitbrain.nemesis.target import CrashPoint, DamageKind, Distribution, EventKind, Version
 
 Stream = Callable[[str], Random]
 
@@ -62,6 +66,7 @@ FIRST_SHARE_MAX = 0.6  # of a run, for one episode
 EPISODES = ("single", "single", "burst", "storm")
 TIMED_EPISODES = ("single", "single", "long", "burst", "storm")
 LENGTH_MS_MIN = 100.0
+DOWN_SHARE = 0.1  # of the time that a rolling restart has for each node
 
 
 class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -95,7 +100,11 @@ class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
 def kind_of(event: FaultEvent) -> str:
     """What the fault counts as, in results and plots: its kind, or else the name of the fault itself."""
-    return event.kind or kind_in(event.id) or name_of(event.fault)
+    return (
+        event.kind
+        or kind_in(event.id)
+        or (event.fault.name if isinstance(event.fault, Custom) else name_of(event.fault))
+    )
 
 
 def kind_in(name: str) -> str | None:
@@ -105,13 +114,13 @@ def kind_in(name: str) -> str | None:
     ('kill-leader', 'isolate-new-leader', None, None)
     """
     found = re.fullmatch(r"(.+?)-\d+([-.~]\d+)*", name)
-    return found[1] if found and found[1] in FAULTS else None
+    return found[1] if found and found[1] in KINDS else None
 
 
 Plan = tuple[FaultEvent, ...]
 
 
-def draw(
+def draw(  # noqa: PLR0913 - options by keyword
     kinds: Iterable[str | Composition],
     nodes: Sequence[str],
     duration_ms: float,
@@ -121,11 +130,13 @@ def draw(
     intensity: float = 1.0,
     quiet_ms: float | None = None,
     timing: Timing | None = None,
+    catalogue: Mapping[str, FaultKind] = KINDS,
+    damaged_nodes: int | None = None,
 ) -> Plan:
     """The fault events of a run, sorted by start.
 
     Args:
-        kinds: names from `nemesis.plan.kinds.FAULTS`, or compositions of them (`nemesis.plan.composition`).
+        kinds: names from the catalogue, or compositions of them (`nemesis.plan.composition`).
         nodes: the nodes of the cluster.
         duration_ms: length of the run.
         stream: a seeded generator for a name; the same name gives the same numbers.
@@ -133,18 +144,34 @@ def draw(
         intensity: 2 makes episodes twice as frequent.
         quiet_ms: how long before the end everything is healed; if not given a tenth of the run, at most 10 s.
         timing: how fast the system recovers; without it, faults suit the reference Raft.
+        catalogue: the kinds that there are, by name.
+        damaged_nodes: how many nodes the destructive faults hit together; by default at most a minority.
     """
-    chosen = [parse(one) if isinstance(one, str) else one for one in dict.fromkeys(kinds)]
-    known = [kind(name) for name in kinds_in(chosen)]
+    chosen = [parse(one, catalogue) if isinstance(one, str) else one for one in dict.fromkeys(kinds)]
+    known = [kind(name, catalogue) for name in kinds_in(chosen)]
     _check_arguments(known, nodes, duration_ms, interval_ms, intensity)
     end_ms = duration_ms - (quiet_at_end_ms(duration_ms) if quiet_ms is None else quiet_ms)
     drawer = (
-        _Drawer(nodes, stream, interval_ms, intensity)
+        _Drawer(nodes, stream, interval_ms, intensity, known)
         if timing is None
         else _TimedDrawer(nodes, stream, interval_ms, intensity, timing, known)
     )
     events = drawer.events(Together("any", tuple(chosen)), 0.0, end_ms)
-    return tuple(sorted(events, key=lambda event: (event.start_ms, event.stop_ms, event.id)))
+    ordered = sorted(events, key=lambda event: (event.start_ms, event.stop_ms, event.id))
+    return with_shared_victims(
+        ordered, nodes, damaged_nodes, [one.name for one in known if not one.survivable]
+    )
+
+
+def with_shared_victims(
+    events: Sequence[FaultEvent], nodes: Sequence[str], count: int | None = None, custom: Sequence[str] = ()
+) -> Plan:
+    """Apply `nemesis.plan.victims.confined` to the faults of these events."""
+    faults = confined((event.fault for event in events), nodes, count, custom)
+    return tuple(
+        event if fault is event.fault else msgspec.structs.replace(event, fault=fault)
+        for event, fault in zip(events, faults, strict=True)
+    )
 
 
 def quiet_at_end_ms(duration_ms: float) -> float:
@@ -182,6 +209,7 @@ _CHOICES: dict[str, tuple[str, ...]] = {
     ".change": get_args(Change),
     ".damage": get_args(DamageKind),
     ".point": get_args(CrashPoint),
+    ".to": get_args(Version),
     ".when.on": get_args(EventKind),
 }
 
@@ -233,7 +261,15 @@ class _Episode(NamedTuple):
 class _Drawer:
     """Draws the events of compositions; holds what they have in common."""
 
-    def __init__(self, nodes: Sequence[str], stream: Stream, interval_ms: float, intensity: float) -> None:
+    def __init__(
+        self,
+        nodes: Sequence[str],
+        stream: Stream,
+        interval_ms: float,
+        intensity: float,
+        kinds: Sequence[FaultKind],
+    ) -> None:
+        self._kinds = {one.name: one for one in kinds}
         self._nodes = nodes
         self._stream = stream
         self._interval_ms = interval_ms
@@ -245,7 +281,7 @@ class _Drawer:
         """The events between two times."""
         span_ms = end_ms - start_ms
         if isinstance(composition, str):
-            episodes = self._episodes(kind(composition), span_ms)
+            episodes = self._episodes(self._kinds[composition], span_ms)
             yield from self._place(episodes, start_ms, end_ms)
         elif composition.manner == "any":
             for part in composition.parts:
@@ -267,7 +303,7 @@ class _Drawer:
 
     def _mixed(self, composition: Together, span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
         names = [str(part) for part in composition.parts]
-        parts = [self._episodes(kind(name), span_ms) for name in names]
+        parts = [self._episodes(self._kinds[name], span_ms) for name in names]
         for turn in deck(self._random(str(composition)), range(len(parts))):
             yield next(parts[turn])
 
@@ -289,7 +325,9 @@ class _Drawer:
                     random,
                 )
                 continue
-            if episode == "storm" and one.storm:
+            if one.rolls:
+                faults, times = singles, self._roll(one, FIRST_SHARE_MAX * span_ms)
+            elif episode == "storm" and one.storm:
                 faults, times = storms, _series(one.storm.series, random, mean_ms)
             elif episode != "single" and one.draw_flap:
                 faults, times = flaps, _series(FLAPS, random, mean_ms)
@@ -297,12 +335,24 @@ class _Drawer:
                 faults, times = singles, _single(random, mean_ms)
             yield one, _Episode(gap_ms, times, faults), random
 
+    def _roll(self, one: FaultKind, length_ms: float) -> list[tuple[float, float]]:
+        """Return the gaps and lengths of a rolling restart that takes so long."""
+        steps = one.rolls * len(self._nodes)
+        return [((1 - DOWN_SHARE) * length_ms / steps, DOWN_SHARE * length_ms / steps)] * steps
+
     def _place(
         self, episodes: Iterator[tuple[FaultKind, _Episode, Random]], start_ms: float, end_ms: float
     ) -> Iterator[FaultEvent]:
         """Lets episodes follow one another, until the time is up."""
         now_ms = start_ms
         for one, episode, random in episodes:
+            if (
+                one.rolls and self._numbers[one.name]
+            ):  # a run has one rolling upgrade; its later turns are pauses
+                now_ms += max(episode.gap_ms, LENGTH_MS_MIN)
+                if now_ms > end_ms:
+                    return
+                continue
             now_ms += episode.gap_ms
             for gap_ms, length_ms in episode.times_ms:
                 from_ms, to_ms = now_ms + gap_ms, now_ms + gap_ms + length_ms
@@ -342,7 +392,7 @@ class _TimedDrawer(_Drawer):
         timing: Timing,
         kinds: Sequence[FaultKind],
     ) -> None:
-        super().__init__(nodes, stream, interval_ms, intensity)
+        super().__init__(nodes, stream, interval_ms, intensity, kinds)
         self._timing = timing
         self._order = [one.name for one in kinds if is_disruptive(one)]
 
@@ -351,6 +401,7 @@ class _TimedDrawer(_Drawer):
         singles = one.draw(self._nodes, random)
         flaps = one.draw_flap(self._nodes, random) if one.draw_flap else singles
         storms = one.storm.draw(self._nodes, random) if one.storm else flaps
+        first = one.draw_first(self._nodes, random) if one.draw_first else flaps
         mean_ms = min(self._interval_ms, span_ms) / self._intensity
         share = (self._order.index(one.name) / len(self._order)) if one.name in self._order else 0.0
         taken_ms: float | None = None  # by the episode before
@@ -360,6 +411,8 @@ class _TimedDrawer(_Drawer):
                 faults, times = singles, [(0.0, min(timing.slot_ms, mean_ms) * uniform(random, 0.6, 0.9))]
                 if one.only_with is not None:
                     times = [(0.0, 0.9 * mean_ms)]
+            elif one.rolls:  # for most of the run, so that other faults meet mixed versions
+                faults, times = singles, self._roll(one, span_ms)
             elif episode == "storm" and one.storm:
                 faults, times = storms, self._series(one.storm.series, random)
             elif episode in ("burst", "storm") and one.draw_flap:
@@ -367,7 +420,7 @@ class _TimedDrawer(_Drawer):
             elif episode == "long":  # leases and sessions expire, and a follower needs a snapshot
                 faults, times = singles, [(0.0, 2 * timing.length_ms(random))]
             else:
-                faults, times = flaps if episode == "first" else singles, [(0.0, timing.length_ms(random))]
+                faults, times = first if episode == "first" else singles, [(0.0, timing.length_ms(random))]
             # A run that is too short for the system still has each kind once.
             factor = min(1.0, FIRST_SHARE_MAX * span_ms / sum(map(sum, times)))
             times = [(gap_ms * factor, length_ms * factor) for gap_ms, length_ms in times]

@@ -4,15 +4,16 @@ Rules of this module
     1. A kind deals its variants from a deck, so that a run of some minutes visits all of them.
     2. A fault is drawn with names in it. Only the leader, and whoever sets a reactive fault off, are left open
        (see `nemesis.plan.faults`).
-    3. What damages disks for good only ever hits the same minority, as otherwise nobody could tell the system's
-       failure from the promise that no system makes.
+    3. A kind that destroys synced data always hits the same minority; `nemesis.plan.victims` makes all such kinds of
+       a run share one.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import cycle
 from random import Random
-from typing import get_args
+from typing import Any, get_args
 
 from splitbrain.nemesis.draws import chance, deck, integer, log_uniform, pick, shuffled, uniform
 from splitbrain.nemesis.plan.fault_base import Aim
@@ -23,6 +24,7 @@ from splitbrain.nemesis.plan.faults import (
     ClockStrobe,
     Corrupt,
     Crash,
+    Custom,
     Direction,
     Disk,
     DiskDamage,
@@ -42,9 +44,10 @@ from splitbrain.nemesis.plan.faults import (
     Reset,
     Slow,
     Topology,
+    Upgrade,
 )
 from splitbrain.nemesis.plan.grudges import bisect, majority, minority_third
-from splitbrain.nemesis.target import CrashPoint, Distribution
+from splitbrain.nemesis.target import CrashPoint, Distribution, Version
 
 Nodes = Sequence[str]
 DrawFaults = Callable[[Nodes, Random], Iterator[Fault]]
@@ -439,3 +442,25 @@ def kill_trigger(nodes: Nodes, random: Random) -> Iterator[Fault]:
     """Whoever sets it off dies."""
     while True:
         yield Kill(aim="trigger", nodes=_draw_aim("one", nodes, random))
+
+
+def draw_upgrades(versions: Sequence[Version]) -> DrawFaults:
+    """Move all nodes, one at a time, to each of these versions in turn."""
+
+    def draw(nodes: Nodes, random: Random) -> Iterator[Fault]:
+        for version in cycle(versions):
+            for node in shuffled(random, nodes):
+                yield Upgrade(aim="named", nodes=(node,), to=version)
+
+    return draw
+
+
+def draw_custom(name: str, aims: Sequence[Aim], choices: Mapping[str, Sequence[Any]]) -> DrawFaults:
+    """Draw a user-defined fault, with one of the choices for each of its arguments."""
+
+    def draw(nodes: Nodes, random: Random) -> Iterator[Fault]:
+        for aim in deck(random, aims):
+            arguments = {argument: pick(random, values) for argument, values in choices.items()}
+            yield Custom(aim=aim, nodes=_draw_aim(aim, nodes, random), name=name, arguments=arguments or None)
+
+    return draw

@@ -11,7 +11,7 @@ import pytest
 from splitbrain.harness import systems
 from splitbrain.harness.cli import main, parser
 from splitbrain.harness.commands import COMMANDS, GROUPS
-from splitbrain.nemesis.plan.kinds import FAULTS
+from splitbrain.nemesis.plan.kinds import KINDS
 
 
 def help_of(capsys, *words):
@@ -81,7 +81,7 @@ def test_a_mistake_gets_a_short_message(capsys, words, message):
     assert len(error) < 200
 
 
-@pytest.mark.parametrize(("command", "names"), [("faults", list(FAULTS)), ("systems", list(systems.names()))])
+@pytest.mark.parametrize(("command", "names"), [("faults", list(KINDS)), ("systems", list(systems.names()))])
 def test_a_list_describes_every_name_even_on_a_narrow_terminal(capsys, monkeypatch, command, names):
     monkeypatch.setenv("COLUMNS", "20")
     assert main([command]) == 0

@@ -17,6 +17,8 @@ def serve(address, syncs):
     if not os.fstat(descriptor).st_size:
         os.write(descriptor, b"{}".ljust(FILE_BYTES))
         os.fsync(descriptor)
+    if os.environ.get("VERSION") == "forgetful":
+        os.pwrite(descriptor, b"{}".ljust(FILE_BYTES), 0)
     pages, lock = mmap.mmap(descriptor, FILE_BYTES), threading.Lock()
 
     class Handler(socketserver.StreamRequestHandler):
@@ -28,6 +30,10 @@ def serve(address, syncs):
                     held = values.get(key)
                     if f == "write" or (f == "cas" and held == arguments[0]):
                         pages[:] = json.dumps(values | {key: arguments[-1]}).encode().ljust(FILE_BYTES)
+                    elif f == "compact":
+                        pages[:] = json.dumps({} if arguments[0] else values).encode().ljust(FILE_BYTES)
+                    elif f == "version":
+                        held = os.environ.get("VERSION")
                     elif f == "say":
                         print(*arguments, flush=True)
                     if syncs:
@@ -80,3 +86,33 @@ class FileStore(splitbrain.System):
 
     def cas(self, db, key, old, new):
         return self.ask(db, "cas", key, old, new) == old
+
+
+class Maintained(FileStore):
+    """With faults of its own. The bugs: compaction drops all keys, or a checkpoint logs a panic and goes on."""
+
+    drops_keys = panics = False
+
+    @splitbrain.fault
+    def compact(self, node):
+        """The file is rewritten."""
+        with self.connect(node, 5) as db:
+            self.ask(db, "compact", "", self.drops_keys)
+
+    @splitbrain.fault(choices={"level": (1, 2)})
+    def checkpoint(self, node, level):
+        with self.connect(node, 5) as db:
+            self.ask(
+                db, "say", "", f"panic: checkpoint {level} is corrupt\nin write_page" if self.panics else "ok"
+            )
+
+
+class Versioned(FileStore):
+    """Its program `file-store` is a script that sets VERSION and runs its arguments."""
+
+    def start(self, node):
+        return ["file-store", *super().start(node)]
+
+    def server_version(self, node):
+        with self.connect(node, 1) as db:
+            return self.ask(db, "version", "")

@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import itertools
 import os
 import shlex
 import shutil
@@ -130,7 +131,7 @@ def check(plan: Plan) -> None:
         images.ensure(client, _say, balancer=plan.config.via == "lb")
         system_image.ensure(client, system_of(plan.config).service, _say)
         system_image.check_programs(client, system_of(plan.config), plan.nodes)
-        for prefix in system_image.installation(plan.config.binaries):
+        for prefix in _installations(plan):
             if not containers.sees_our_files(client, prefix):
                 raise ConfigError(
                     f"binaries are mounted from {prefix}, which the Docker engine does not see; give --image instead"
@@ -155,6 +156,14 @@ def check(plan: Plan) -> None:
         raise ConfigError(str(error)) from None
 
 
+def _installations(plan: Plan) -> tuple[Path, ...]:
+    """Return the directories of this machine that hold the system's programs, in either version."""
+    directories = (plan.config.binaries, plan.config.upgrade_to)
+    return tuple(
+        dict.fromkeys(path for directory in directories for path in system_image.installation(directory))
+    )
+
+
 def _say(line: str) -> None:
     sys.stderr.write(f"cluster 'docker': {line}\n")
 
@@ -168,9 +177,11 @@ class DockerCluster(RealCluster):
         super().__init__(plan, service, directory, backends.choose(_known()))
         self._client = engine()
         self._box = Box(self._client)
-        self._box.shared = system_image.installation(plan.config.binaries)
+        self._box.shared = _installations(plan)
         self._scratch: Path | None = None
         self._is_direct = False
+        self._first_argv: dict[str, list[str]] = {}
+        self._options: dict[str, list[str]] = {}  # that follow it at the node's next start
         self._made: set[str] = set()  # nodes whose container was started once
 
     async def _begin(self) -> None:
@@ -199,7 +210,7 @@ class DockerCluster(RealCluster):
             node,
             system_image.image_of(self._service),
             docker_node.keeper(
-                self._service.argv("python3", node, self._addresses, DATA, self._plan.config.bug),
+                self._first_argv.setdefault(node, self._argv("python3", node, DATA)),
                 waits=self._fuse.is_used,
             ),
             address=self._addresses[node],
@@ -318,6 +329,7 @@ class DockerCluster(RealCluster):
 
     async def _start(self, node: str) -> None:
         if node in self._made and await asyncio.to_thread(self._box.is_running, node):
+            await self._update_command_line(node)
             await self._call(f"{node} was not started", lambda: docker_node.start(self._box, node))
             return
         await self._call(f"{node} was not started", lambda: self._box.start(node))
@@ -327,6 +339,17 @@ class DockerCluster(RealCluster):
             async with self._writing:
                 await self._network.refresh(node)
         self._made.add(node)
+
+    async def _update_command_line(self, node: str) -> None:
+        """A container's command line is fixed, so the words that differ from it now are appended."""
+        pairs = itertools.zip_longest(self._argv("python3", node, DATA), self._first_argv[node])
+        options = [word for word, first in pairs if word != first]
+        if options != self._options.get(node, []):
+            await self._call(
+                f"cannot change the command line of {node}",
+                lambda: docker_node.add_options(self._box, node, options),
+            )
+            self._options[node] = options
 
     async def _mount_in_container(self, node: str) -> None:
         """Put a FUSE disk over the volume of a container that has just started, and then start the node."""
@@ -364,19 +387,15 @@ class DockerCluster(RealCluster):
 
     async def damage_disk(self, node: str, damage: Damage) -> str:
         """Damage a file of a node that is down; that it may not start again is no surprise."""
-        self._excused.add(node)
+        self._damaged(node)
         script = shlex.join(damages.argv(DATA, damage))
         async with self._fuse.changing_files(node):
             return await self._call(f"cannot damage the disk of {node}", lambda: self._box.run(node, script))
 
     async def wipe(self, node: str) -> None:
         """Forget the node's files; it comes back as one that joins."""
-        options = self._member_service().join_options
         async with self._fuse.changing_files(node):
             await self._call(
                 f"{node} was not wiped", lambda: self._box.run(node, f"find {DATA} -mindepth 1 -delete")
             )
-        await self._call(
-            f"{node} could not be told to join", lambda: docker_node.add_options(self._box, node, options)
-        )
         self._joins.add(node)

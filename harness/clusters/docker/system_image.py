@@ -50,7 +50,8 @@ def installation(binaries: str | None) -> tuple[Path, ...]:
     prefix = directory.parent if directory.name in ("bin", "sbin") else directory
     if prefix in _SYSTEM_PREFIXES:
         raise ConfigError(
-            f"binaries is {binaries}, which cannot be mounted in a container; give a separate installation, or --image"
+            f"the programs are in {binaries}, which cannot be mounted in a container; give a separate installation, "
+            "or --image"
         )
     return (prefix,)
 

@@ -43,12 +43,15 @@ from splitbrain.harness.clusters.real.clients import Clients, ClientsTransport
 from splitbrain.harness.clusters.real.fuse_disks import FuseDisks
 from splitbrain.harness.clusters.real.http import BadAnswer, Connection, HttpTransport, exchange, fetch
 from splitbrain.harness.clusters.real.log_follower import LogFollower, LoggedService
+from splitbrain.harness.clusters.real.log_patterns import LogPatterns
 from splitbrain.harness.clusters.real.log_watcher import LogWatcher
 from splitbrain.harness.clusters.real.replicas import ReplicaWatch
 from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.clusters.real.slowness import SlowProcesses
+from splitbrain.harness.clusters.real.versions import Versions
 from splitbrain.harness.errors import CutShort, Interrupted, SetupError, SplitbrainError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.record.facts import LogMatch
 from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.systems.base import (
     Call,
@@ -72,6 +75,8 @@ from splitbrain.nemesis.target import (
     WRITE_BACKS,
     ClockRule,
     CrashPoint,
+    CustomStep,
+    CustomTraits,
     DiskRule,
     Link,
     LinkProbe,
@@ -79,6 +84,7 @@ from splitbrain.nemesis.target import (
     Members,
     ProcessState,
     Ruleset,
+    Version,
 )
 
 T = TypeVar("T")
@@ -92,6 +98,7 @@ LOG_TIMEOUT_S = 2.0
 ANSWER_TIMEOUT_S = 2.0
 FELT_TIMEOUT_S, FELT_PAUSE_S = 3.0, 0.05  # until a node has asked for the time
 PROBE_TIMEOUT_MS = 400.0
+SHUTDOWN_TIMEOUT_S = 3.0  # before an upgrade; then the node is killed
 LAST_WORDS_BYTES = 4096
 LAST_WORDS_LINES = 3
 # On a FUSE disk most power losses wait for a sync and block it: a node that acknowledges too early does so then.
@@ -170,6 +177,11 @@ class RealCluster(ABC):
         self._slow = SlowProcesses(self._may_run, self._signal)
         logs = {node: self.log_file(node) for node in self._nodes}
         self._watcher = LogWatcher(service, logs, self.now_ns, self._crash_if_in_change)
+        self._patterns = LogPatterns(
+            service.log_patterns if isinstance(service, ExternalService) else (), logs
+        )
+        self._versions = Versions(self._version, self.now_ns)
+        self._may_exit: set[str] = set()  # until their next start
 
     @property
     def nodes(self) -> Sequence[str]:
@@ -279,12 +291,14 @@ class RealCluster(ABC):
             self._preparing = asyncio.create_task(self._network.prepare_to_probe())
         self._opened_ns = time.monotonic_ns()
         self._has_begun = True
+        self._versions.begin(self._nodes if self._plan.config.upgrade_to else ())
 
     async def close(self) -> None:
         """End connections and nodes."""
         self._closed_ns = time.monotonic_ns()
         await _cancelled(self._sampler, self._log_task, self._replicas_task, self._leaders, self._preparing)
         await self._slow.close()
+        await self._versions.close()
         await self._watcher.close()
         for transport in self._transports:
             transport.drop()
@@ -476,6 +490,13 @@ class RealCluster(ABC):
         """What their logs tell; nobody looks inside of real nodes."""
         return events.two_leaders(self._directory / "nodes")
 
+    def log_matches(self) -> Sequence[LogMatch] | str | None:
+        """Return the lines of the nodes' output that match the system's patterns, or why they cannot be searched."""
+        try:
+            return self._patterns.search()
+        except OSError as error:
+            return f"{error.filename} cannot be searched: {error.strerror}"
+
     def log_file(self, node: str) -> Path:
         """Where a node's output goes."""
         return self._directory / "nodes" / f"{node}.log"
@@ -500,7 +521,7 @@ class RealCluster(ABC):
         self._up.discard(node)
         if self._disks.get(node, HEALTHY_DISK).lose_unsynced:
             self._unlost.add(node)
-        if node in self._excused:
+        if node in self._excused or node in self._may_exit:
             self._stopped_by_fault += 1
         elif node in self._met_sick_disk:
             self._stopped_by_disk += 1
@@ -517,6 +538,7 @@ class RealCluster(ABC):
         """The means that were used, and whether they bit."""
         return {
             "server_version": self._server_version or None,
+            "node_versions": self._versions.changes,
             "roles": dict(zip(self._nodes, getattr(self._service, "roles", ()), strict=False)),
             "is_leaderless": self._claims.is_leaderless,
             "network_backend": msgspec.to_builtins(self._backend),
@@ -598,11 +620,29 @@ class RealCluster(ABC):
         self._met_sick_disk.discard(node)
         if node in self._sick_disks:
             self._met_sick_disk.add(node)
+        else:
+            self._patterns.starts_healthy(node)
+        self._may_exit.discard(node)
         self._watcher.ended(node)
         await self._fuse.starting(node)
         await self._start(node)
         self._up.add(node)
         self._starts += 1
+        self._versions.started(node)
+
+    def _argv(self, python: str, node: str, data: Path) -> list[str]:
+        """Return the command line for the node's next start."""
+        service, config = self._service, self._plan.config
+        arguments = python, node, self._node_addresses(), data, config.bug
+        if isinstance(service, ExternalService):
+            first_path = config.upgrade_to if node in self._versions.upgraded else None
+            return service.argv(*arguments, first_path=first_path, is_wiped=node in self._joins)
+        return service.argv(*arguments) + (self._member_service().join_options if node in self._joins else [])
+
+    def _damaged(self, node: str) -> None:
+        """Note that a node may have lost synced data, so that it may refuse to run."""
+        self._excused.add(node)
+        self._patterns.damaged(node)
 
     async def pause(self, node: str) -> None:
         """SIGSTOP."""
@@ -631,9 +671,10 @@ class RealCluster(ABC):
         if rule.before_sync and not was_losing:
             self._fuse.missed_sync.add(node)  # until it is reached
         if rule.lying_sync:
-            self._excused.add(node)
+            self._damaged(node)
         if rule.sync_error or rule.write_error:
             self._sick_disks.add(node)
+            self._patterns.disk_fails(node)
             self._met_sick_disk.add(node)
         else:
             self._sick_disks.discard(node)
@@ -665,6 +706,42 @@ class RealCluster(ABC):
     def subscribe(self, listener: Listener) -> None:
         """Tell the listener what the logs of the nodes tell."""
         self._watcher.subscribe(listener)
+
+    # -- upgrades and user-defined faults -----------------------------------------------------------------------
+
+    async def set_version(self, node: str, version: Version) -> None:
+        """Send SIGTERM and wait a while for the node's end; its next start takes the programs of this version."""
+        if await self._may_run(node):
+            self._may_exit.add(node)
+            await self._signal(node, signal.SIGTERM)
+            await self._signal(node, signal.SIGCONT)  # a signal to a tree of processes stops them first
+            deadline_s = time.monotonic() + SHUTDOWN_TIMEOUT_S
+            while await self._is_up(node) and time.monotonic() < deadline_s:  # noqa: ASYNC110 - another process
+                await asyncio.sleep(MOMENT_S)
+        self._versions.switch(node, is_upgraded=version == "new")
+
+    async def probe_version(self, node: str) -> tuple[str | None, str | None]:
+        """Return the versions that the node reported before and after `set_version`."""
+        return await self._versions.change_of(node)
+
+    async def _version(self, node: str) -> str | None:
+        return await self._clients.version(node) if self._clients is not None else None
+
+    def custom_traits(self, name: str) -> CustomTraits:
+        """Describe a fault that the system defines."""
+        assert isinstance(self._service, ExternalService), "the plan was validated"
+        return self._service.faults[name].traits
+
+    async def call_custom(self, name: str, step: CustomStep, node: str, arguments: Mapping[str, Any]) -> bool:
+        """Call a method of such a fault, in the process of the clients."""
+        assert isinstance(self._service, ExternalService), "the plan was validated"
+        assert self._clients is not None, "the cluster is open"
+        method = self._service.faults[name]
+        if step == "inject" and method.traits.stops:
+            self._may_exit.add(node)
+        if step == "inject" and method.is_destructive:
+            self._damaged(node)
+        return await self._clients.fault(name, step, node, arguments)
 
     # -- membership ---------------------------------------------------------------------------------------------
 

@@ -20,6 +20,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.clusters.base import RefusedError
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems.base import Digests
 from splitbrain.harness.systems.external import ExternalService
@@ -107,6 +108,23 @@ class Clients:
         )
         versions = dict.fromkeys(answer["version"] for answer in answers if "version" in answer)
         return (", ".join(versions) if versions else f"unknown ({answers[0].get('error')})")[:VERSION_CHARS]
+
+    async def version(self, node: str) -> str | None:
+        """Return the version that a node reports; None if it does not answer."""
+        version: str | None = (await self._once("version", node, DIGESTS_TIMEOUT_S)).get("version")
+        return version and version[:VERSION_CHARS]
+
+    async def fault(self, name: str, step: str, node: str, arguments: Mapping[str, Any]) -> bool:
+        """Call a method of a user-defined fault; raise `RefusedError` if it raises or times out."""
+        timeout_s = self._service.faults[name].timeout_s
+        try:
+            async with asyncio.timeout(timeout_s):
+                answer = await self.ask("fault", name, step, self.node(node), arguments)
+        except TimeoutError:
+            raise RefusedError(f"TimeoutError: it did not return within {timeout_s:g} s") from None
+        if "error" in answer:
+            raise RefusedError(answer["error"])
+        return bool(answer["result"])
 
     async def _once(self, what: str, node: str, timeout_s: float) -> dict[str, Any]:
         """Ask that of a node, or wait for who has asked already."""

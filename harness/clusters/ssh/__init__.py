@@ -247,9 +247,7 @@ class SshCluster(RealCluster):
 
     async def _start(self, node: str) -> None:
         site = self._site
-        argv = self._service.argv("python3", node, self._addresses, self._data, self._plan.config.bug)
-        if node in self._joins:
-            argv += self._member_service().join_options
+        argv = self._argv("python3", node, self._data)
         environment = self._environment(node)
         try:
             await site.pool.call(site.start, node, argv, environment)
@@ -282,7 +280,7 @@ class SshCluster(RealCluster):
 
     async def damage_disk(self, node: str, damage: Damage) -> str:
         """Damage a file of a node that is down; that it may not start again is no surprise."""
-        self._excused.add(node)
+        self._damaged(node)
         return (await self._beside(node, damages.argv(self._data, damage))).strip()
 
     async def _beside(self, node: str, argv: Sequence[str]) -> str:

@@ -83,7 +83,7 @@
 
   // -- where things are ---------------------------------------------------------------------------------------------
   const kinds = [...new Set(run.faults.map((f) => f[0]))];
-  const OVER = 26, AXIS = 18, FAULT = 16, NODE = messages.length ? 30 : 18, LANE = 22, GAP = 8;
+  const OVER = 26, AXIS = 18, FAULT = 16, NODE = messages.length || run.versions.length ? 30 : 18, LANE = 22, GAP = 8;
   const faultsTop = OVER + AXIS, nodesTop = faultsTop + FAULT * kinds.length + GAP;
   const clientsTop = nodesTop + NODE * nodes.length + GAP, height = clientsTop + LANE * lanes.length + 4;
   const nodeY = (name) => nodesTop + NODE * (nodes.indexOf(name) + 0.5);
@@ -149,6 +149,7 @@
     leaders();
     wires();
     reigns();
+    versions();
     operations();
     if (run.wrong) line(x(run.wrong), faultsTop, x(run.wrong), height, colours.mark, [3, 3]);
     pen.restore();
@@ -223,6 +224,16 @@
       pen.fillStyle = colours.lead;
       pen.fillRect(a, nodeY(node) - 6, Math.min(wide, said.length * 5.8 + 8), 12);
       label(said, a + 4, nodeY(node), wide - 6, colours.paper);
+    }
+  }
+  /** The version of each node, above its line, from each start at which it changed. */
+  function versions() {
+    for (const [node, start, version] of run.versions) {
+      const next = run.versions.find((v) => v[0] === node && v[1] > start), stop = next ? next[1] : end;
+      if (stop < from || start > to) continue;
+      const a = Math.max(left, x(start));
+      if (start > 0) line(x(start), nodeY(node) - 16, x(start), nodeY(node) + 6, colours.ink);
+      label(version, a + 4, nodeY(node) - 11, Math.min(width, x(stop)) - a - 6, colours.ink);
     }
   }
   function label(what, at, y, room, colour) {

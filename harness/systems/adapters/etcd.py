@@ -16,9 +16,13 @@ from splitbrain.harness.systems.adapters.etcd_gateway import (
 )
 from splitbrain.harness.systems.adapters.guarded import Guarded
 from splitbrain.harness.systems.adapters.http import BadStatus, NotConnected
-from splitbrain.harness.systems.contract import Node, System
+from splitbrain.harness.systems.contract import PANICS, Node, System
+from splitbrain.harness.systems.custom_faults import fault
 
 ALIKE = 50  # revisions from one that all members tell of to the next
+ADMIN_TIMEOUT_S = 3.0
+#: A new member exits if it cannot reach the others; until it has a log, it is started again.
+_JOINING = 'while :; do "$@"; code=$?; test -d etcd/member/wal && exit $code; sleep 0.5; done'
 
 
 class Etcd(Coordination, Guarded, System):
@@ -26,17 +30,20 @@ class Etcd(Coordination, Guarded, System):
 
     Attributes:
         serializable: whether any member answers reads from its own state.
+        fsync: false starts etcd with --unsafe-no-fsync.
     """
 
     port = 2379
     packages = ("etcd-server",)
     refusals = (NotConnected,)
     calls_kernel = True
+    log_patterns = (*PANICS, r"\bC \| .*(?:corrupt|mismatch|out of range)", r'"level":"panic"')
     serializable = False
+    fsync = True
 
     def start(self, node: Node) -> list[str]:
         members = ",".join(f"{name}=http://{address}:2380" for name, address in node.nodes.items())
-        peer_url, client_url = f"http://{node.address}:2380", f"http://{node.address}:2379"
+        peer_url, client_url = _peer_url(node), f"http://{node.address}:2379"
         return [
             "etcd",
             f"--name={node.name}",
@@ -46,7 +53,11 @@ class Etcd(Coordination, Guarded, System):
             f"--initial-advertise-peer-urls={peer_url}",
             f"--listen-client-urls={client_url}",
             f"--advertise-client-urls={client_url}",
+            *([] if self.fsync else ["--unsafe-no-fsync"]),
         ]
+
+    def start_empty(self, node: Node) -> list[str]:
+        return ["sh", "-c", _JOINING, "join", *self.start(node), "--initial-cluster-state=existing"]
 
     def leads(self, node: Node) -> int | bool:
         said = Gateway(node.address, 2379, self.look_timeout_s).call("maintenance/status")
@@ -80,6 +91,72 @@ class Etcd(Coordination, Guarded, System):
 
     def put_if(self, etcd: Gateway, writes: Mapping[str, Any], versions: Mapping[str, int]) -> bool:
         return etcd.txn(versions, [put(key, value) for key, value in writes.items()])[0]
+
+    @fault(choices={"keep": (0, 10, 100)})
+    def compact(self, node: Node, keep: int) -> None:
+        """All but the last 0 to 100 revisions are discarded."""
+        etcd = _admin(node.address)
+        revision = int(etcd.call("kv/range", key=text(""))["header"]["revision"])
+        etcd.call("kv/compaction", revision=max(2, revision - keep), physical=True)
+
+    @compact.probe
+    def is_compacted(self, node: Node, keep: int) -> bool:  # noqa: ARG002 - a probe takes the fault's arguments
+        try:
+            _admin(node.address).call("kv/range", key=text(""), revision=1, serializable=True)
+        except BadStatus as error:
+            if "compacted" in str(error):
+                return True
+            raise
+        return False
+
+    @fault
+    def defragment(self, node: Node) -> None:
+        """A member rewrites its database file."""
+        _admin(node.address).call("maintenance/defragment")
+
+    @fault(nodes_min=3, wipes=True)
+    def replace_member(self, node: Node) -> None:
+        """A member is removed, and a new one with an empty disk takes its place."""
+        _remove_member(_other_member(node), node)
+
+    @replace_member.probe
+    def is_removed(self, node: Node) -> bool:
+        return not _member_ids(_other_member(node), node)
+
+    @replace_member.undo
+    def add_member(self, node: Node) -> None:
+        """Add the node as a new member. etcd rejects that while the old one exists, so wiping it is then safe."""
+        etcd = _other_member(node)
+        _remove_member(etcd, node)
+        etcd.call("cluster/member/add", peerURLs=[_peer_url(node)])
+
+
+def _admin(address: str) -> Gateway:
+    return Gateway(address, 2379, ADMIN_TIMEOUT_S)
+
+
+def _peer_url(node: Node) -> str:
+    return f"http://{node.address}:2380"
+
+
+def _other_member(node: Node) -> Gateway:
+    """Connect to another member that has a quorum, and has applied all changes up to now."""
+    for address in node.nodes.values():
+        if address != node.address:
+            with contextlib.suppress(OSError, BadStatus, NotConnected):
+                Gateway(address, 2379, 0.5).call("kv/range", key=text(""))
+                return _admin(address)
+    raise ConnectionError(f"no member other than {node.name} has a quorum")
+
+
+def _member_ids(etcd: Gateway, node: Node) -> list[str]:
+    members = etcd.call("cluster/member/list")["members"]
+    return [member["ID"] for member in members if _peer_url(node) in member["peerURLs"]]
+
+
+def _remove_member(etcd: Gateway, node: Node) -> None:
+    for member_id in _member_ids(etcd, node):
+        etcd.call("cluster/member/remove", ID=member_id)
 
 
 class StaleReads(Etcd):

@@ -12,7 +12,7 @@ from pymongo.errors import DuplicateKeyError, PyMongoError, ServerSelectionTimeo
 from pymongo.read_concern import ReadConcern
 from pymongo.write_concern import WriteConcern
 
-from splitbrain.harness.systems.contract import Aborted, Node, Refused, System
+from splitbrain.harness.systems.contract import PANICS, Aborted, Node, Refused, System
 
 Client = MongoClient[Any]
 
@@ -30,6 +30,7 @@ class MongoDB(System):
     """
 
     port = 27017
+    log_patterns = (*PANICS, r"Invariant failure", r"Fatal [aA]ssertion")
     refusals = (ServerSelectionTimeoutError,)  # the node was not reached, so nothing was sent
     workload_defaults = {  # noqa: RUF012 - a constant
         "append": {"model": "snapshot-isolation"},

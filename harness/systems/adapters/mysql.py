@@ -11,7 +11,7 @@ import pymysql
 from pymysql.constants import CLIENT, ER
 
 from splitbrain.harness.systems.adapters.transactions import Transactions
-from splitbrain.harness.systems.contract import Aborted, Node, System
+from splitbrain.harness.systems.contract import PANICS, Aborted, Node, System
 
 UPSERT = "insert into kv.kv values (%s, %s) on duplicate key update v = "
 SETUP_TIMEOUT_S = 10.0
@@ -27,6 +27,7 @@ class MySQL(Transactions, System):
     """
 
     port = 3306
+    log_patterns = (*PANICS, r"Assertion failure", r"got signal (?:6|11)\b")
     user = "nobody"
     node_count = 1
     ready_timeout_s = 180.0

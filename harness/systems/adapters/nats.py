@@ -1,4 +1,4 @@
-"""NATS JetStream: registers in a key-value bucket, and logs in a stream, with up to three replicas."""
+"""NATS JetStream: registers in a key-value bucket, and logs in a stream, with up to five replicas."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 import nats
 from nats.aio.client import Client
 from nats.js import JetStreamContext
-from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError, NotFoundError
+from nats.js.errors import BucketNotFoundError, KeyNotFoundError, KeyWrongLastSequenceError, NotFoundError
 from nats.js.kv import KeyValue
 
 from splitbrain.harness.systems.adapters.http import Http
@@ -17,9 +17,9 @@ from splitbrain.harness.systems.contract import Node, Refused, System, client_st
 
 ROUTE_PORT, MONITORING_PORT = 6222, 8222
 BUCKET, STREAM = "kv", "log"
-REPLICAS_MAX = 3
+REPLICAS_MAX = 5  # so that a minority of the nodes is a minority of the replicas
 POLLED_MAX, WHOLE_LOG_MAX = 5, 10_000  # messages of one key in one poll
-NO_MESSAGE = 10037  # JetStream's error code; other 404s mean that the stream was not found
+NO_MESSAGE, NO_STREAM = 10037, 10059  # JetStream's error codes
 
 
 class Connection(NamedTuple):
@@ -28,6 +28,7 @@ class Connection(NamedTuple):
     client: Client
     jetstream: JetStreamContext
     bucket: KeyValue
+    replicas: int
 
 
 class Nats(System):
@@ -35,6 +36,7 @@ class Nats(System):
 
     Attributes:
         direct: whether replicas answer reads of the bucket.
+        sync_interval: how often JetStream syncs its files; `always` is on every write, and "" is NATS's default.
     """
 
     port = 4222
@@ -42,12 +44,18 @@ class Nats(System):
     search_path = ("/usr/sbin",)
     calls_kernel = True
     refusals = (KeyWrongLastSequenceError,)  # the key changed between the read and the update
-    workload_defaults = {"log": {"txn_length": 0}}  # noqa: RUF012 - JetStream has no transactions
+    workload_defaults = {"log": {"txn_length": 0, "whole": True}}  # noqa: RUF012 - JetStream has no transactions
     direct = True
+    sync_interval = ""
+
+    def files(self, _node: Node) -> dict[str, str]:
+        setting = f"sync_interval: {json.dumps(self.sync_interval)}"
+        return {"nats.conf": f"jetstream {{ {setting} }}\n"} if self.sync_interval else {}
 
     def start(self, node: Node) -> list[str]:
         server = [
             "nats-server",
+            *(["-c=nats.conf"] if self.sync_interval else []),
             "-js",
             "-sd=js",
             f"-n={node.name}",
@@ -65,11 +73,17 @@ class Nats(System):
         ]
 
     async def form(self, node: Node) -> None:
-        replicas = min(REPLICAS_MAX, len(node.nodes))
         async with await nats.connect(f"nats://{node.address}", allow_reconnect=False) as client:
-            jetstream = client.jetstream()
-            await jetstream.create_key_value(bucket=BUCKET, replicas=replicas, direct=self.direct)
-            await jetstream.add_stream(name=STREAM, subjects=[f"{STREAM}.>"], num_replicas=replicas)
+            await self._declare(client.jetstream(), _replicas(node))
+
+    async def _declare(self, jetstream: JetStreamContext, replicas: int) -> None:
+        """Create the bucket and the stream unless they exist.
+
+        Clients repeat this if the server finds none, as applications do. So a stream that has vanished shows as lost
+        writes, rather than as an outage.
+        """
+        await jetstream.create_key_value(bucket=BUCKET, replicas=replicas, direct=self.direct)
+        await jetstream.add_stream(name=STREAM, subjects=[f"{STREAM}.>"], num_replicas=replicas)
 
     def server_version(self, node: Node) -> str:
         return str(self._monitoring(node, "/varz")["version"])
@@ -92,7 +106,12 @@ class Nats(System):
         )  # fmt: skip
         try:
             jetstream = client.jetstream(timeout=timeout_s)
-            return Connection(client, jetstream, await jetstream.key_value(BUCKET))
+            try:
+                bucket = await jetstream.key_value(BUCKET)
+            except BucketNotFoundError:
+                await self._declare(jetstream, _replicas(node))
+                raise
+            return Connection(client, jetstream, bucket, _replicas(node))
         except BaseException:
             await client.close()
             raise
@@ -129,7 +148,13 @@ class Nats(System):
         positions = state.setdefault("positions", {})
         polled = {}
         for key in state.setdefault("assigned", keys):
-            if messages := await _messages(db, key, positions.get(key, 1), state.get("most", POLLED_MAX)):
+            try:
+                messages = await _messages(db, key, positions.get(key, 1), state.get("most", POLLED_MAX))
+            except NotFoundError as error:
+                if error.err_code == NO_STREAM:
+                    await self._declare(db.jetstream, db.replicas)
+                raise
+            if messages:
                 polled[key] = messages
         positions.update((key, messages[-1][0] + 1) for key, messages in polled.items())
         return polled
@@ -139,6 +164,10 @@ class LeaderReads(Nats):
     """Only the leader of the bucket answers reads."""
 
     direct = False
+
+
+def _replicas(node: Node) -> int:
+    return min(REPLICAS_MAX, len(node.nodes))
 
 
 async def _entry(db: Connection, key: str) -> tuple[Any, int]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
@@ -63,4 +64,7 @@ if __name__ == "__main__":
     settings = SyncObjConf(journalFile="journal", fullDumpFile="snapshot")
     Handler.registers = Registers()
     Handler.raft = SyncObj(own, others, settings, consumers=[Handler.registers])
+    # The library cannot open a journal that a power loss has left empty. This is the only sync that the node adds.
+    with open("journal", "rb") as journal:  # noqa: PTH123
+        os.fsync(journal.fileno())
     ThreadingHTTPServer((sys.argv[1], CLIENT_PORT), Handler).serve_forever()

@@ -7,7 +7,7 @@ from typing import Any
 
 import redis
 
-from splitbrain.harness.systems.contract import Node, Refused, System
+from splitbrain.harness.systems.contract import PANICS, Node, Refused, System
 
 SENTINEL_PORT = 26379
 CAS = "return redis.call('get', KEYS[1]) == ARGV[1] and redis.call('set', KEYS[1], ARGV[2]) and 1 or 0"
@@ -17,6 +17,7 @@ class Redis(System):
     """Clients ask the sentinel of their node for the primary, as its documentation says."""
 
     port = 6379
+    log_patterns = (*PANICS, r"=== ASSERTION FAILED", r"crashed by signal", r"Guru Meditation")
     packages = ("redis-server",)
     server = "redis-server"
     refusals = (redis.ReadOnlyError, redis.BusyLoadingError)

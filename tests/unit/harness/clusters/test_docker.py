@@ -144,8 +144,10 @@ def able(monkeypatch):
     return built
 
 
-def test_faults_that_containers_cannot_do_are_refused(able):
-    docker.check(planned("partition", "latency", "kill", "pause", "clock"))
+def test_faults_that_containers_cannot_do_are_refused(able, monkeypatch):
+    monkeypatch.setattr(docker.fuse_disks, "why_unavailable", lambda _cluster: "")
+    docker.check(planned("partition", "latency", "kill", "pause", "clock", "disk"))
+    monkeypatch.setattr(docker.fuse_disks, "why_unavailable", lambda _cluster: "no FUSE")
     with pytest.raises(
         ConfigError, match=r"fault 'disk' needs 'disk.*cannot do \(no C compiler when the image"
     ):

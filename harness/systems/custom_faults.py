@@ -1,0 +1,169 @@
+"""Faults that the user writes as methods of a `System`.
+
+>>> from splitbrain import System
+>>> class Db(System):
+...     @fault(aim="leader", choices={"seconds": (1, 10)})
+...     def read_only(self, node, seconds):
+...         '''The leader rejects writes.'''
+...     @read_only.undo
+...     def writable(self, node, seconds): ...
+>>> [(name, one.traits.has_undo, one.summary) for name, one in faults_of(Db()).items()]
+[('read-only', True, 'The leader rejects writes.')]
+"""
+
+from __future__ import annotations
+
+import inspect
+import json
+import re
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, TypeVar, cast, overload
+
+from splitbrain.harness.errors import ConfigError
+from splitbrain.nemesis.plan.fault_base import Aim
+from splitbrain.nemesis.plan.kinds import KINDS, FaultKind
+from splitbrain.nemesis.plan.variants import draw_custom
+from splitbrain.nemesis.target import CustomStep, CustomTraits
+
+Method = TypeVar("Method", bound=Callable[..., Any])
+
+AIMS = ("one", "leader", "minority", "majority", "all")
+TIMEOUT_S = 10.0
+_NAME = re.compile(r"[A-Za-z][A-Za-z0-9-]*")
+_RESERVED = ("any", "mix", "phases", "none", "custom")
+
+
+class FaultMethod:
+    """A method that `fault` has marked. It can still be called like any other."""
+
+    def __init__(
+        self,
+        inject: Callable[..., Any],
+        *,
+        aims: Sequence[str],
+        choices: Mapping[str, Sequence[Any]],
+        nodes_min: int,
+        traits: CustomTraits,
+        destructive: bool,
+        timeout_s: float,
+    ) -> None:
+        self.steps: dict[CustomStep, Callable[..., Any]] = {"inject": inject}
+        self.summary = (inspect.getdoc(inject) or "").partition("\n")[0]
+        self.aims, self.choices, self.nodes_min = tuple(aims), choices, nodes_min
+        self.traits, self.is_destructive, self.timeout_s = traits, destructive, timeout_s
+
+    def __get__(self, system: object, owner: type | None = None) -> Any:
+        return self if system is None else self.steps["inject"].__get__(system, owner)
+
+    def undo(self, method: Method) -> Method:
+        """Mark the method that ends the fault. It is called even if the fault raised, and again while it raises."""
+        self.steps["undo"], self.traits = method, self.traits._replace(has_undo=True)
+        return method
+
+    def probe(self, method: Method) -> Method:
+        """Mark the method that returns whether the fault has taken effect."""
+        self.steps["probe"], self.traits = method, self.traits._replace(has_probe=True)
+        return method
+
+    def bound(self, system: object, step: CustomStep) -> Callable[..., Any]:
+        """Return the method for a step. A subclass overrides an undo or a probe by its name."""
+        method = self.steps[step]
+        found = getattr(system, method.__name__, None) if step != "inject" else None
+        is_override = inspect.ismethod(found) and method.__name__ not in ("_", self.steps["inject"].__name__)
+        return cast("Callable[..., Any]", found if is_override else method.__get__(system))
+
+    def kind(self, name: str) -> FaultKind:
+        """Return the kind of fault that `--fault NAME` schedules."""
+        aims = cast("Sequence[Aim]", ("named",) if self.is_destructive else self.aims)
+        return FaultKind(
+            name, self.summary, draw_custom(name, aims, self.choices), nodes_min=self.nodes_min, category="process",
+            survivable=not self.is_destructive,
+        )  # fmt: skip
+
+
+@overload
+def fault(method: Callable[..., Any], /) -> FaultMethod: ...
+@overload
+def fault(
+    *,
+    aim: str | Sequence[str] = ...,
+    choices: Mapping[str, Sequence[Any]] | None = ...,
+    nodes_min: int = ...,
+    stops: bool = ...,
+    wipes: bool = ...,
+    destructive: bool = ...,
+    timeout_s: float = ...,
+) -> Callable[[Callable[..., Any]], FaultMethod]: ...
+def fault(
+    method: Callable[..., Any] | None = None,
+    /,
+    *,
+    aim: str | Sequence[str] = ("one", "leader"),
+    choices: Mapping[str, Sequence[Any]] | None = None,
+    nodes_min: int = 1,
+    stops: bool = False,
+    wipes: bool = False,
+    destructive: bool = False,
+    timeout_s: float = TIMEOUT_S,
+) -> Any:
+    """Make a method `(self, node)` of a `System` a kind of fault; `--fault` names it with dashes for underscores.
+
+    Args:
+        method: the method, if the decorator has no options.
+        aim: which nodes the method is called for: one, leader, minority, majority or all; or several of these, in turn.
+        choices: further arguments of the method, each with the values from which it is drawn. The plan stores them.
+        nodes_min: the smallest cluster on which the fault makes sense.
+        stops: the node may exit. It is killed after the method, and started again after the undo.
+        wipes: like `stops`, but the node comes back with an empty directory, by `System.start_empty`.
+        destructive: the fault destroys synced data, so it hits one node of the minority that such faults share.
+        timeout_s: the time limit for each call of the method, its undo and its probe.
+    """
+
+    def mark(inject: Callable[..., Any]) -> FaultMethod:
+        return FaultMethod(
+            inject, aims=[aim] if isinstance(aim, str) else aim, choices=choices or {}, nodes_min=nodes_min,
+            traits=CustomTraits(stops=stops or wipes, wipes=wipes), destructive=destructive, timeout_s=timeout_s,
+        )  # fmt: skip
+
+    return mark if method is None else mark(method)
+
+
+def faults_of(system: object) -> dict[str, FaultMethod]:
+    """Return the faults that a system defines, by name; raise `ConfigError` for one that cannot be used."""
+    found = {}
+    for attribute in dir(type(system)):
+        if isinstance(method := getattr(type(system), attribute, None), FaultMethod):
+            name = attribute.replace("_", "-")
+            if why := _problem(name, method):
+                raise ConfigError(f"the fault {type(system).__name__}.{attribute} {why}")
+            found[name] = method
+    return found
+
+
+def _problem(name: str, method: FaultMethod) -> str:
+    if name in KINDS or name in _RESERVED or not _NAME.fullmatch(name):
+        return (
+            f"cannot be called {name!r}; give it an ASCII name that starts with a letter and is not built in"
+        )
+    if not method.aims or not set(method.aims) <= set(AIMS):
+        return f"has the aim {list(method.aims)}; give one or more of {', '.join(AIMS)}"
+    if not method.timeout_s > 0:
+        return f"has the timeout {method.timeout_s}; give a number of seconds above 0"
+    for argument, values in method.choices.items():
+        if not isinstance(values, list | tuple | range) or not values or not _is_storable(list(values)):
+            return (
+                f"has the choices {values!r:.60} for {argument}; give a list of numbers, strings or booleans"
+            )
+    for step in method.steps.values():
+        try:
+            inspect.signature(step).bind("self", "node", **method.choices)
+        except TypeError:
+            return f"cannot call {step.__name__}; give it the parameters {', '.join(('self', 'node', *method.choices))}"
+    return ""
+
+
+def _is_storable(values: list[Any]) -> bool:
+    try:
+        return bool(json.loads(json.dumps(values, allow_nan=False)) == values)
+    except (TypeError, ValueError):
+        return False
