@@ -352,7 +352,12 @@ def located(config: Config, beside: Path | None = None) -> Config:
 
 def _is_without_load(config: Config, field: str) -> bool:
     """Whether the field is a rate of 0 for Maelstrom nodes, whose tutorial watches an election that way."""
-    return field == "rate_hz" and config.rate_hz == 0 and config.system.startswith(MAELSTROM)
+    return (
+        field == "rate_hz"
+        and config.rate_hz == 0
+        and config.system.startswith(MAELSTROM)
+        and not config.liveness
+    )
 
 
 def _directory(path: str | None, config: Config, beside: Path | None) -> str | None:

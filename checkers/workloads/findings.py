@@ -56,7 +56,7 @@ class Findings:
         if elements:
             self.count(name, len(elements) - 1)
             of = f" in key {some([key])}" if key is not None else ""
-            self.add(name, at, f"{some(elements)}{of}: {what}")
+            self.add(name, at, f"{'value' if len(elements) == 1 else 'values'} {some(elements)}{of}: {what}")
 
     def seen(self, call: Call) -> list[Any] | None:
         """The elements that a read has seen, none where it found nothing; None, which is wrong, for what is no list."""

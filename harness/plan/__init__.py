@@ -88,7 +88,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
     if is_maelstrom:
         nodes, network = maelstrom.node_names(config), maelstrom.network(config)
     workload = workloads.by_name(config.workload)
-    ops, final = workload.plan(config, workloads.settings_of(config), streams)
+    ops, final = workload.plan(config, workloads.settings_of(config), streams) if config.rate_hz else ((), ())
     longer: Sequence[OpTuple] = ()
     if config.liveness:
         longer, last = liveness.longer(config, workload, streams)

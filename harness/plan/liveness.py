@@ -192,7 +192,7 @@ def longer(
 ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
     """What the workload would ask if its load went on for as long as clients may need, and in the end."""
     wanted = _each(config) * config.concurrency
-    tail_s = 2 * (wanted + 1) / config.rate_hz if config.rate_hz else 0.0  # gaps are at most twice their mean
+    tail_s = 2 * (wanted + 1) / config.rate_hz  # gaps are at most twice their mean
     config = msgspec.structs.replace(config, time_limit_s=config.time_limit_s + tail_s)
     return workload.plan(config, workloads.settings_of(config), streams)
 

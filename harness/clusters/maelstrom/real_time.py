@@ -6,7 +6,8 @@ thread of its own.
 
 While some node waits with a timeout, simulated time keeps step with real time. Simulated time stands still while a
 node computes, so it falls behind. It catches up with as much as `CREDIT_NS`; the rest is drift, by which the nodes'
-timers have run too fast.
+timers have run too fast. A node that has not blocked for `POLLING_S` polls its input in a loop; it is not waited for
+any more, and counts as one with a timer.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ CREDIT_NS = 1_000_000_000
 SPINS = 8  # polls without a pause: most nodes reply within that, if they get a CPU
 NAPS, NAP_S = 20, 40e-6  # and then these: a node that writes nothing does not wake us
 POLL_MS = 1
+POLLING_S = 1.0
 
 
 class RealTimePace(Pace):
@@ -38,6 +40,7 @@ class RealTimePace(Pace):
         self._poll = select.poll()
         self._by_stdout: dict[int, Machine] = {}
         self._timed: dict[str, Machine] = {}  # wait with a timeout
+        self._polling: set[str] = set()  # never block
         self._started_s: dict[str, float] = {}
         self._anchor_ns: int | None = None  # the real time that corresponds to the simulated time 0
         self._drift_ns = 0
@@ -118,6 +121,8 @@ class RealTimePace(Pace):
             if polls < SPINS:
                 continue
             self._check_wait(waiting, since_s)
+            if time.monotonic() - since_s > POLLING_S:
+                self._polling.update(machine.name for machine in waiting)
             if polls < SPINS + NAPS:
                 time.sleep(NAP_S)
                 continue
@@ -130,8 +135,12 @@ class RealTimePace(Pace):
         process = machine.process
         is_sent = process.flush()
         state = process.state()
+        if state is State.WAITS:
+            self._polling.discard(machine.name)
         if state is State.BUSY:
-            return False
+            if machine.name not in self._polling:
+                return False
+            state = State.TIMED
         before = len(output)
         output += process.lines()
         if state is State.GONE:

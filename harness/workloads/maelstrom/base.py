@@ -178,8 +178,6 @@ _NAMES: Mapping[type, str] = {list: "a list", dict: "an object", int: "a whole n
 
 def arrivals(config: Config, streams: Streams, make: Callable[[], tuple[str, Any, Any]]) -> list[OpTuple]:
     """Operations at the configured rate over the time limit, each for a worker drawn at random."""
-    if not config.rate_hz:
-        return []
     rng = streams.stream("workload/arrivals")
     gap_us = 2_000_000.0 / config.rate_hz
     at_us = between(rng, 0, gap_us)

@@ -86,7 +86,16 @@ static struct thread *find_or_add(pid_t tid) {
   return threads[thread_count++] = thread;
 }
 
+/* A node may have hundreds of threads, and reading the state of each after every switch would dominate. So a thread
+ * that sleeps on a futex is checked again only after a wake of that futex, or after anything that may wake any thread
+ * (`address` is 0): a signal, the exit of a thread, and, to be safe, the end of a step. */
+static void recheck_sleepers(uint64_t address) {
+  for (int i = 0; i < thread_count; i++)
+    if (address == 0 || threads[i]->at_entry.rdi == address) threads[i]->awaits_wake = false;
+}
+
 static void forget(struct thread *thread) {
+  recheck_sleepers(0);
   int at = 0;
   while (threads[at] != thread) at++;
   memmove(threads + at, threads + at + 1, (--thread_count - at) * sizeof *threads);
@@ -149,6 +158,7 @@ static void on_exec(struct thread *thread) {
 
 static void on_stop(struct thread *thread, int event, int signal) {
   thread->state = READY;
+  thread->awaits_wake = false;
   if (event == PTRACE_EVENT_SECCOMP) {
     enter_call(thread);
   } else if (event == PTRACE_EVENT_EXEC) {
@@ -163,6 +173,7 @@ static void on_stop(struct thread *thread, int event, int signal) {
   } else if (signal == (SIGTRAP | 0x80)) {
     if (thread->awaits_call_entry) thread->awaits_call_entry = false;
     else leave_call(thread);
+    if (takes_pid(thread->at_entry.orig_rax)) recheck_sleepers(0);
   } else if (event == 0) {
     thread->pending_signal = signal;
     if (has_handler(thread, signal)) thread->restart_deadline_ns = NEVER; /* the program sees EINTR, and decides */
@@ -202,7 +213,9 @@ static void let_others_run(int attempt) {
 /* Whether a thread that is in the kernel will do nothing until something wakes it. A thread that is woken changes its
  * state before the waking call returns, so it is never mistaken for asleep. */
 static bool is_asleep(struct thread *thread) {
+  if (thread->awaits_wake) return true;
   char state = kernel_state(thread);
+  thread->awaits_wake = state == 'S' && thread->is_in_call && thread->at_entry.orig_rax == SYS_futex;
   if (state == 'Z' && thread->tid == thread->pid) thread->state = ZOMBIE;
   if (state == 'S') thread->polls = 0;
   return state == (thread->state == IN_VFORK ? 'D' : 'S');
@@ -270,6 +283,7 @@ static void run(struct thread *thread) {
   do {
     long signal = thread->pending_signal;
     thread->pending_signal = 0;
+    if (is_futex_wake(&thread->at_entry)) recheck_sleepers(thread->at_entry.rdi);
     thread->state = thread->is_in_call ? IN_KERNEL : RUNNING;
     ptrace(thread->is_in_call ? PTRACE_SYSCALL : PTRACE_CONT, thread->tid, 0, signal);
     if (thread->is_in_call) {
@@ -302,6 +316,7 @@ static int64_t earliest_deadline(struct thread **owner) {
 static void expire(struct thread *thread) {
   if (thread == NULL) {
     fire_next_timer();
+    recheck_sleepers(0);
     return;
   }
   thread->deadline_ns = NEVER;
@@ -309,32 +324,37 @@ static void expire(struct thread *thread) {
     thread->state = READY;
   } else {
     thread->has_expired = true;
+    thread->awaits_wake = false;
     ptrace(PTRACE_INTERRUPT, thread->tid, 0, 0);
     sched_yield();
   }
 }
 
+/* Runs one thread, or expires one timeout that is due by `horizon_ns`; returns whether there was any. */
+static bool advance(int64_t horizon_ns) {
+  settle();
+  struct thread *owner;
+  int64_t deadline_ns = reply.deadline_ns = earliest_deadline(&owner);
+  int ready = ready_count();
+  /* After a pause, input and timeouts are due together, and either may come first. */
+  if (ready > 0 && (deadline_ns > now_ns || next_random(&schedule_stream) % 2 == 0)) {
+    run(pick_ready(ready));
+  } else if (ready > 0 || deadline_ns <= horizon_ns) {
+    if (now_ns < deadline_ns) now_ns = deadline_ns;
+    expire(owner);
+  } else {
+    return false;
+  }
+  return true;
+}
+
 static void step(const struct request *request) {
   if (now_ns < request->monotonic_ns) now_ns = request->monotonic_ns;
   wall_offset_ns = request->wall_offset_ns;
-  for (;;) {
-    settle();
-    struct thread *owner;
-    int64_t deadline_ns = earliest_deadline(&owner);
-    int ready = ready_count();
-    /* After a pause, input and timeouts are due together, and either may come first. */
-    if (ready > 0 && (deadline_ns > now_ns || next_random(&schedule_stream) % 2 == 0)) {
-      run(pick_ready(ready));
-    } else if (deadline_ns <= now_ns || deadline_ns <= request->monotonic_ns + LEAD_NS) {
-      if (deadline_ns > request->monotonic_ns + LEAD_NS && ready == 0) break; /* clock readings ran ahead */
-      if (now_ns < deadline_ns) now_ns = deadline_ns;
-      expire(owner);
-    } else {
-      break;
-    }
-  }
-  struct thread *owner;
-  reply.deadline_ns = earliest_deadline(&owner);
+  do {
+    while (advance(request->monotonic_ns + LEAD_NS)) {}
+    recheck_sleepers(0);
+  } while (advance(request->monotonic_ns + LEAD_NS));
 }
 
 static void on_watch(int signal) {

@@ -38,6 +38,8 @@ const struct sock_filter filter_rules[] = {
     TRACE(read), TRACE(readv), TRACE(recvfrom), TRACE(recvmsg), TRACE(wait4), TRACE(waitid), TRACE(pause),
     TRACE(rt_sigsuspend), TRACE(connect), TRACE(writev), TRACE(sendmsg), TRACE(sendto),
     TRACE_IF(write, 2, ALL_BITS, BPF_JGT, PIPE_BUF),
+    /* It tells the scheduler which sleepers to check. */
+    TRACE_IF(futex, 1, 0x7f, BPF_JEQ, FUTEX_WAKE),
     /* timers.c */
     TRACE(alarm), TRACE(setitimer), TRACE(timer_create), TRACE(timer_settime), TRACE(timer_delete),
     TRACE(timerfd_settime),
@@ -173,7 +175,11 @@ static bool emulate(struct thread *thread, registers *regs) {
   }
 }
 
-static bool takes_pid(unsigned long long number) {
+bool is_futex_wake(const registers *regs) {
+  return regs->orig_rax == SYS_futex && (regs->rsi & FUTEX_CMD_MASK) == FUTEX_WAKE;
+}
+
+bool takes_pid(unsigned long long number) {
   return number == SYS_kill || number == SYS_tgkill || number == SYS_rt_sigqueueinfo ||
          number == SYS_rt_tgsigqueueinfo || number == SYS_prlimit64 || number == SYS_getpgid || number == SYS_getsid ||
          number == SYS_pidfd_open;
@@ -184,6 +190,7 @@ void enter_call(struct thread *thread) {
   if (ptrace(PTRACE_GETREGS, thread->tid, 0, &regs) != 0) return; /* it was killed */
   thread->at_entry = regs;
   thread->has_expired = false;
+  if (is_futex_wake(&regs)) return;
   const struct timed_call *call = timed_call(regs.orig_rax);
   thread->is_in_call = !emulate(thread, &regs);
   if (call != NULL) {

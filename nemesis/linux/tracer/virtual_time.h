@@ -44,6 +44,7 @@ struct thread {
   bool is_in_call;           /* it must stop when the current call returns */
   bool awaits_call_entry;    /* an interrupted untraced call is about to restart */
   bool has_expired;          /* the tracer interrupted the call for its timeout */
+  bool awaits_wake;          /* it sleeps on a futex, and nothing has happened that could wake it */
   registers at_entry;        /* of the current call, before the tracer changed them */
   int64_t deadline_ns;       /* of the current call, or NEVER */
   int64_t restart_deadline_ns; /* of a call that the kernel is about to restart, or NEVER */
@@ -65,6 +66,8 @@ void enter_call(struct thread *thread);
 void leave_call(struct thread *thread);
 void write_random(pid_t tid, uint64_t address, size_t size);
 bool is_interruption(int64_t result);
+bool is_futex_wake(const registers *regs);
+bool takes_pid(unsigned long long number);
 int64_t duration_ns(int64_t seconds, int64_t nanoseconds);
 
 /* timers.c */

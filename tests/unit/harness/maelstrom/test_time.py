@@ -234,16 +234,15 @@ import select
 def requests():
     while True:
         if select.select([0], [], [], 0)[0]: yield from os.read(0, 1 << 16).splitlines()
-        else: time.sleep(0.001)
 for line in requests():"""
     program = node(HEAD.replace("\nfor line in sys.stdin:", polling), READY, ECHO)
     found = run(program, tmp_path, "--clock", clock, "--availability", "total", seconds=0.5)
     assert found.valid == "valid", found
 
 
-@pytest.mark.parametrize("workload", ["echo", "broadcast"])
+@pytest.mark.parametrize("workload", ["broadcast", "lin-kv"])
 def test_without_load_the_nodes_run_to_the_time_limit_and_nothing_passes(node, tmp_path, workload):
-    idle = '    else: reply(type=t + "_ok", messages=[])\n'
+    idle = '    else: reply(type=t + "_ok")\n'
     found = run(node(HEAD, READY, idle), tmp_path, workload=workload, seconds=7, rate=0)
     assert (found.valid, found.sim_seconds >= 7) == ("unknown", True)
 
