@@ -75,7 +75,9 @@ def load(option: str, place: str, what: str = "CLASS") -> Any:
     where, _, name = place.rpartition(":")
     forms = f"give FILE.py:{what} or MODULE:{what}"
     if not where or not name:
-        raise OwnCodeError(f"{option} {place}: it names no {what.lower()} in a file; {forms}")
+        raise OwnCodeError(
+            f"{option} {place}: the name of the {what.lower()} is missing after the file; {forms}"
+        )
     module = _module(option, place, where, forms)
     found = getattr(module, name, None)
     if found is None:

@@ -5,10 +5,11 @@ from __future__ import annotations
 #: Between a broken invariant and what the nodes did before, which differs from run to run.
 BEFORE = "; before it: "
 _ABBREVIATIONS = {
-    "OTV": "OTV: observed transaction vanishes",
-    "write-co-": "co: causal order",
-    "cyclic-co": "co: causal order",
-    "cyclic-cf": "cf: the order of conflicting writes",
+    "OTV": "OTV means observed transaction vanishes",
+    "write-co-read": "write-co-read means a read of a value that was causally overwritten",
+    "write-co-init-read": "write-co-init-read means a read of the initial value after a causally earlier write",
+    "cyclic-co": "cyclic-co means a cycle in the causal order",
+    "cyclic-cf": "cyclic-cf means that readers disagree on the order of writes",
     "#": "# stands for any number",
 }
 
@@ -26,7 +27,7 @@ def legend(text: str) -> str:
     """Explain the abbreviations in a text that Jepsen's users do not know, as a suffix for it.
 
     >>> legend("OTV-realtime"), legend("G1c")
-    (' [OTV: observed transaction vanishes]', '')
+    (' [OTV means observed transaction vanishes]', '')
     """
     meanings = [meaning for abbreviation, meaning in _ABBREVIATIONS.items() if abbreviation in text]
     return f" [{'; '.join(meanings)}]" if meanings else ""

@@ -198,5 +198,8 @@ def seed_range(text: str) -> tuple[int, int]:
     match = re.fullmatch(r"(?:(\d+):)?(\d+)", text)
     first, last = (int(match[1] or 0), int(match[2])) if match else (0, 0)
     if not first < last <= MAX_SEED:
-        raise ConfigError(f"seeds are {text!r}; give A:B for the seeds from A to B - 1, or a number of seeds")
+        raise ConfigError(
+            f"seeds are {text!r}; "
+            "give A:B, with A below B, for the seeds from A to B - 1, or a number of seeds"
+        )
     return first, last

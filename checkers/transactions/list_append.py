@@ -212,7 +212,7 @@ class Lists:
                 f"{earlier} appended {show_value(one)} to key {key}, and {later} appended "
                 f"{show_value(other)} after it"
             )
-            return f"{told}{self._how_known(edge, other)}"
+            return f"{told}{self._how_known(edge, one, other)}"
         if edge.kind == WR:
             seen = set().union(*_reads(second, key))
             last = next(value for element, value in reversed(wrote.items()) if element in seen)
@@ -228,14 +228,14 @@ class Lists:
             "appended"
         )
 
-    def _how_known(self, edge: Edge, later: Any) -> str:
+    def _how_known(self, edge: Edge, earlier: Any, later: Any) -> str:
         """Whose read tells that an element came later; "" where the two transactions show it themselves."""
         if self.versions.longest[edge.why] < 0:
             return ""
         place, order = self.longest(edge.why)
         span = self.everyone[place].call.span
         if later not in order:
-            return f": the read {span} already had the earlier element, but not yet {show_value(later)}"
+            return f": the read {span} saw {show_value(earlier)} without {show_value(later)}"
         return "" if place in (edge.first, edge.second) else f": the read {span} shows this order"
 
     def _neighbours(self, edge: Edge, wrote: Mapping[Any, Any], writes: Mapping[Any, Any]) -> tuple[Any, Any]:

@@ -19,7 +19,7 @@ _CHARS = 40
 HARMLESS = {
     "recovered": "recovered (not acknowledged, but present later)",
     "stable": "stable (added and never lost)",
-    "never-read": "never-read (no read shows whether it was added)",
+    "never-read": "never-read (no read began after the add)",
     "failed": "failed (the add was rejected)",
     "unseen": "unseen (sent, but not yet polled when the history ends)",
 }

@@ -73,7 +73,9 @@ def check_queue(history: History, *, fifo: bool = False, redelivery: bool = Fals
                 inside[element] -= 1
                 if inside[element] < 0:
                     of = f" from {some([key])}" if key is not None else ""
-                    sentence = f"{some([element])} was dequeued{of} in {call.span}, but was not in the queue"
+                    sentence = (
+                        f"{some([element])} was dequeued{of} in {call.span}, more often than it was enqueued"
+                    )
                     findings.add("not-in-queue", call.complete.index, sentence)
         if fifo:
             _orders(calls, findings)
@@ -146,7 +148,8 @@ def _never_empty(takes: Sequence[Call], inside: Sequence[_Inside], findings: Fin
         if place >= 0 and stretches[place][1] > (call.ret or _NEVER):
             what = some(stretches[place][2])
             sentence = (
-                f"{call.span} of process {call.process} found the queue empty, although it always held one of: "
+                f"{call.span} of process {call.process} found the queue empty, although it always held at "
+                "least one of: "
                 f"{what}"
             )
             findings.add("not-empty", call.complete.index, sentence)

@@ -107,7 +107,11 @@ class _Sessions:
         last = self._last.get(place, _List())
         known = self._read.get(place, last)
         if values[: len(last.values)] != last.values:
-            what = f"is {_end(values)}; the same process had read {_end(last.values)} before"
+            gone = [value for value in last.values if value not in there]
+            change = f"lacks {some(gone)}" if gone else "has its values in another order"
+            what = (
+                f"{change}: it returned {_end(values)}, after the same process had read {_end(last.values)}"
+            )
             self._note("monotonic-reads", call, what)
         elif known is last:
             known = seen

@@ -167,7 +167,7 @@ def _follow(
         f"{meaning}, in ms: " + "  ".join(f"p{q} {_quantile(found, q):.1f}" for q in (50, 95, 100))
         for meaning, found in (
             ("time from an add until all later reads showed the element", stable_ms),
-            ("time from an add until the last read that missed the lost element", lost_ms),
+            ("age of each lost element at the last read that missed it", lost_ms),
         )
         if any(found) and timed
     ]

@@ -55,7 +55,9 @@ def main(args: argparse.Namespace) -> int:
     """Replay and compare; the exit code is the verdict's, or 255 for nondeterminism within one version."""
     source: Path = unpack.stored(args.run_dir)
     if not source.exists():
-        raise ConfigError(f"run {source}: no such directory; give the directory of a stored run, or a plan")
+        raise ConfigError(
+            f"there is no directory {source}; give the directory of a stored run, or a plan.json file"
+        )
     if args.tries is not None and not 1 <= args.tries <= TRIES_MAX:
         raise ConfigError(f"tries is {args.tries}; give a number from 1 to {TRIES_MAX}")
     replay = Replay(source, args.tries)

@@ -89,7 +89,7 @@ def main(args: argparse.Namespace) -> int:
 
 def _read_plan(run_dir: Path) -> Plan:
     if not run_dir.is_dir():
-        raise ConfigError(f"run {run_dir}: no such directory; give the directory of a stored run")
+        raise ConfigError(f"there is no directory {run_dir}; give the directory of a stored run")
     plan = plans.read(run_dir / store.PLAN)
     # For a test that drove a cluster, the operations that it made are shrunk.
     return plan if plan.config.is_scenario else replace(plan, config=replace(plan.config, scenario=None))
@@ -110,7 +110,7 @@ class _Display:
         size = f"{len(plan.ops) + len(plan.final):>6} operations {len(plan.faults):>4} faults"
         if plan.config.cluster != "sim" or (step.fails and size != self._last_size):
             self._last_size = size
-            outcome = f"{'fails' if step.fails else 'does not fail'} (stage: {step.stage})"
+            outcome = f"{'still fails' if step.fails else 'does not fail'} (shrink pass: {step.stage})"
             self.print(f"  attempt {step.number:>4} {size} {plan.config.time_limit_s:>9g} s   {outcome}")
 
     def result(self, original: Plan, reduction: Reduction, execution: Execution, max_tries: int) -> None:

@@ -142,7 +142,7 @@ class SweepDisplay:
         recovery = f", slowest recovery {slowest / 1000:.2f} s" if slowest is not None else ""
         return (
             f"{tally.seeds}{of} seeds, {self._per_minute():.0f} seeds per minute, {tally.faults} faults injected, "
-            f"{tally.ops} operations, {len(tally.reached)} distinct cluster states covered, "
+            f"{tally.ops} operations, {len(tally.reached)} distinct cluster states covered; seeds that failed: "
             f"{tally.by_verdict['invalid']} invalid, {tally.by_verdict['unknown']} unknown{recovery}"
         )
 

@@ -22,7 +22,7 @@ from splitbrain.harness.page import charts, lamport, words
 from splitbrain.harness.page.source import EVENT_US, Source
 from splitbrain.harness.page.timeline import payload
 from splitbrain.harness.record import files
-from splitbrain.harness.timeline.faults import describe_injection
+from splitbrain.nemesis.plan.descriptions import describe_injection
 
 
 def _static(name: str) -> str:

@@ -8,8 +8,8 @@ from typing import Any
 
 from splitbrain.checkers.history import Op
 from splitbrain.checkers.values import freeze, show
-from splitbrain.harness.timeline.faults import describe_injection
 from splitbrain.harness.verdict.plot import Band
+from splitbrain.nemesis.plan.descriptions import describe_injection
 
 _TEXT_CHARS = 160
 #: Older versions of Jepsen print a partition into a string: ``Cut off {:n1 #{:n2 :n3}, :n2 #{:n1}}``.

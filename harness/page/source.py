@@ -21,8 +21,8 @@ from splitbrain.harness.paths import map_name
 from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.record import files
 from splitbrain.harness.timeline.events import Message, Trace
-from splitbrain.harness.timeline.faults import describe_injection
 from splitbrain.harness.verdict.plot import Band, bands_of
+from splitbrain.nemesis.plan.descriptions import describe_injection
 
 LINE_BYTES = 100  # of a history, about
 MESSAGES_LOOKED_AT = 100

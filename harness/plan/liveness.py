@@ -41,6 +41,7 @@ from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
 from splitbrain.harness.seeds import Streams, pick
 from splitbrain.harness.workloads.base import OpTuple, Workload, own_key
 from splitbrain.nemesis.draws import shuffled
+from splitbrain.nemesis.plan.descriptions import describe_injection
 from splitbrain.nemesis.plan.faults import Fault, Kill, Partition, Pause
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -84,7 +85,7 @@ class LivenessRecord:
             return []
         bound_s = self.plan.bound_ms / 1000
         worst = min(self.stuck, key=lambda client: (self.stuck[client], client))
-        outside = "; ".join(self.outside) or "none"
+        outside = "; ".join(map(describe_injection, self.outside)) or "none"
         return [
             (
                 f"no progress: {len(self.stuck)} of {len(self.answered)} clients of a healthy majority did not get "

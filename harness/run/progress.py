@@ -46,7 +46,8 @@ class PlainProgress:
         faults = "; ".join(faults_in_force[:FAULTS_SHOWN]) or "none"
         self._console.print(
             (
-                f"{now_s:7.1f} s of {self._plan.config.time_limit_s:g} s  {_counts(recorder)}  active faults: "
+                f"{now_s:7.1f} s (load ends at {self._plan.config.time_limit_s:g} s)  {_counts(recorder)}  "
+                "active faults: "
                 f"{faults}"
             ),
             highlight=False,

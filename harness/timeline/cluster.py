@@ -23,10 +23,11 @@ from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.plan.search import CLIENT_SETTINGS, nondefault_settings
 from splitbrain.harness.timeline.events import Event, Kind, merge
 from splitbrain.harness.timeline.explanation import explain
-from splitbrain.harness.timeline.faults import describe_injection, fault_events
+from splitbrain.harness.timeline.faults import fault_events
 from splitbrain.harness.timeline.operations import describe_call, operation_events
 from splitbrain.harness.timeline.text import render
 from splitbrain.harness.verdict.violations import LIVENESS, Violation
+from splitbrain.nemesis.plan.descriptions import describe_injection
 
 ELECTIONS_SHOWN = 3
 CRASHES_SHOWN = 3
@@ -119,7 +120,7 @@ class ClusterTimeline:
         size = f"{counted(operations, 'operation')}, {faults}, {config.time_limit_s:g} s"
         lines = [f"{short(config.system)}{bug} on {nodes}, seed {plan.seed}: {size}"]
         if config.bug and config.bug in system.bugs:
-            lines += _wrap(f"the bug: {system.bugs[config.bug].summary}")
+            lines += _wrap(f"the seeded bug: {system.bugs[config.bug].summary}")
         defaults = {name: values[0] for name, values in getattr(system, "tunables", {}).items()}
         defaults |= {name: getattr(Config(), name) for name in CLIENT_SETTINGS}
         settings = [

@@ -14,7 +14,6 @@ Rules of this module
 
 from __future__ import annotations
 
-import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from itertools import pairwise
@@ -23,8 +22,8 @@ import msgspec
 
 from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.verdict.effect import NEVER_NS, Span
+from splitbrain.nemesis.plan.descriptions import describe_injection
 
-_JITTER = re.compile(r"([\d.]+)\+([\d.]+) ms")  # in the description of a latency fault
 # Chosen so that runs of the simulator pass with all workloads and mixes of faults.
 SHARE_OUT_MAX = 0.7  # of the time under load, for one outage
 SHARE_OUT_IN_ALL_MAX = 0.8  # for all that last `LONG_NS` or more
@@ -92,15 +91,12 @@ def too_little(
     else:
         return []
     shares = {fault.event.id: _share_ns(fault, those) / sum(map(_length, those)) for fault in faults}
-    names = {
-        fault.event.id: _JITTER.sub(r"\1 ms with \2 ms of jitter", fault.description or fault.kind)
-        for fault in faults
-    }
+    names = {fault.event.id: describe_injection(fault.description or fault.kind) for fault in faults}
     worst = sorted((one for one in shares if shares[one] > 0), key=lambda one: -shares[one])[:FAULTS_NAMED]
     return [
         what,
-        *(f"the fault {one} was active for {shares[one]:.0%} of the outage ({names[one]})" for one in worst),
-        "use fewer kinds of faults, or a longer --fault-interval",
+        *(f"during {shares[one]:.0%} of the outage: {names[one]} (fault {one})" for one in worst),
+        "if the system was only slow to recover, use fewer kinds of faults, or a longer --fault-interval",
     ]
 
 

@@ -108,9 +108,9 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         parts.append(
             f"unavailable {self.outage_s / self.load_s:.0%} of the time, longest outage {self.longest_outage_s:.1f} s"
             if self.outage_s
-            else "no long outage"
+            else "no outage of 2 s or more"
         )
-        return f"exercised: {'; '.join(parts)}"
+        return f"run statistics: {'; '.join(parts)}"
 
 
 def of_checks(checks: Sequence[Check]) -> Exercise | None:

@@ -185,7 +185,7 @@ def node_time(facts: dict[str, Any]) -> list[str]:
     lines = [
         (
             "virtual time: the seed controls operations, faults, the network, and the nodes' clocks, timers and random "
-            "numbers; it orders their threads only at system calls"
+            "numbers; data races between their threads are outside it"
         )
     ]
     if nodes := facts["connected_nodes"]:

@@ -32,7 +32,9 @@ def test_clients_return_to_a_restarted_node(tmp_path):
     code, summary, said, _ = run(tmp_path, *LOAD, *kill_of_n3(tmp_path, 300, 600), system=STORE)
     assert code == 0, said
     assert any(1 < at_s < 4 for at_s in answers_of_n3(summary))
-    assert "server version: durable\nexercised: 0 leader changes, 1 restart; responses by node: n1 " in said
+    assert (
+        "server version: durable\nrun statistics: 0 leader changes, 1 restart; responses by node: n1 " in said
+    )
 
 
 def test_the_final_reads_find_a_node_that_no_client_asked_after_its_restart(tmp_path):

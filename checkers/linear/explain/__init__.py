@@ -441,6 +441,8 @@ def _headline(window: _Window, count: int, failing: Operation, model: Model, key
     if window.after is None:
         return [*lines, "no order is possible for:"]
     starts = " or ".join(show(start, _VALUE_CHARS) for start in window.starts)
+    if model.name == "mutex":
+        starts = " or ".join("locked" if start else "unlocked" for start in window.starts)
     where = f"index {window.after.complete_index}"
     return [
         *lines,

@@ -175,8 +175,8 @@ def _look_at_commits(book: Book, findings: Findings) -> None:
                 if _is_unread(book, key, message, turn)
             ]
             what = (
-                f"never polled by any client, yet {turn} got the committed offset {end}, which lies beyond it; a "
-                "consumer that resumes there skips it"
+                f"no client polled it, yet it is stored below offset {end}, which {turn} got as the committed "
+                "offset; a consumer that resumes from there skips it"
             )
             findings.several("commit-ahead", skipped, key, turn.call.complete.index, what)
 

@@ -170,7 +170,7 @@ def follow_sends(book: Book, findings: Findings) -> dict[tuple[str, Any], Betwee
                 inside = before[1] is turn
                 since = "" if inside else f" in {before[1].call.span}"
                 sentence = (
-                    f"{turn} sent to offset {offset} of {key} after it had sent to offset {before[0]}{since}"
+                    f"{turn} sent to key {key} and got offset {offset}, after getting {before[0]}{since}"
                 )
                 name = "int-nonmonotonic-send" if inside else "nonmonotonic-send"
                 findings.add(name, turn.call.complete.index, sentence)

@@ -184,9 +184,8 @@ class NodeProcess:
         self.await_exit()
         code = self.ended()
         how = f"with exit code {code}" if code is not None and code >= 0 else f"by signal {-(code or 0)}"
-        return (
-            f"{self.name} exited {how}; a node runs until its standard input is closed; {self.last_words()}"
-        )
+        rule = "a node must keep running until its standard input is closed"
+        return f"{self.name} exited {how}; {rule}; {self.last_words()}"
 
     def last_words(self) -> str:
         """What it said last on standard error, as the end of a sentence."""

@@ -19,12 +19,13 @@ from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.shrinking import timeline
 from splitbrain.harness.systems.raft import simulated
-from splitbrain.harness.timeline import cluster, faults
+from splitbrain.harness.timeline import cluster
 from splitbrain.harness.timeline.events import Event, Kind
 from splitbrain.harness.timeline.explanation import GUARANTEES, INVARIANTS, LINEARIZABILITY, explain
 from splitbrain.harness.timeline.text import ROWS_MAX, render
 from splitbrain.harness.verdict.signature import CRASH
 from splitbrain.harness.verdict.violations import INVARIANT, LIVENESS, Violation
+from splitbrain.nemesis.plan import descriptions
 from splitbrain.nemesis.plan.faults import Kill, Membership, Partition, Pause
 from splitbrain.nemesis.plan.impacts import Now, resolve
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -47,7 +48,10 @@ NODES = ("n1", "n2", "n3", "n4", "n5")
 )  # fmt: skip
 def test_a_fault_is_told_in_words_that_need_no_manual(fault, begins, heals):
     described = resolve(fault, NODES, Now(leader="n2")).description
-    assert (faults.describe_injection(described), faults.describe_heal(described)) == (begins, heals)
+    assert (descriptions.describe_injection(described), descriptions.describe_heal(described)) == (
+        begins,
+        heals,
+    )
 
 
 @pytest.mark.parametrize(
@@ -161,7 +165,7 @@ def test_a_story_names_the_bug_the_settings_and_the_members_and_leaves_out_who_w
         id="m", start_ms=100, stop_ms=300, fault=Membership(change="remove", aim="leader", nodes=("n1",))
     )
     text = timeline(msgspec.structs.replace(plan, faults=(gone,)))
-    assert "the bug: the leader answers reads from its memory" in text
+    assert "the seeded bug: the leader answers reads from its memory" in text
     assert "settings: snapshot_entries 3 (default 500)" in text
     assert "is removed from the cluster" in text
     assert "now has the members n" in text
