@@ -118,7 +118,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
 
 def catalogue_of(config: Config) -> Mapping[str, FaultKind]:
     """Return the kinds of fault that a configuration can name: the built-in ones, and those of its system."""
-    is_ours = config.system == systems.RAFT or config.system.startswith(MAELSTROM)
+    is_ours = config.is_scenario or config.system == systems.RAFT or config.system.startswith(MAELSTROM)
     if is_ours or not isinstance(system := systems.by_name(config.system), ExternalDriver):
         return KINDS
     return {**KINDS, **{name: method.kind(name) for name, method in system.service.faults.items()}}
