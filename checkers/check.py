@@ -22,6 +22,7 @@ from typing import Any
 from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, now_s
 from splitbrain.checkers.choice import Choice, Rival, choose, choose_by_shape, option_of, transaction_checker
 from splitbrain.checkers.etcd import schema as etcd
+from splitbrain.checkers.events import part_with_keys
 from splitbrain.checkers.formats import read_history
 from splitbrain.checkers.formats.records import ALONE
 from splitbrain.checkers.given import Lines, history_of
@@ -155,11 +156,14 @@ def _classified(judged: Judged) -> Judged:
     first, *others = judged.verdicts
     if model is None or history is None or (first.valid, first.checker) != ("invalid", "linearizable"):
         return judged
-    if len(history) > CLASSIFIED_LINES_MAX or not type(model).__module__.startswith("splitbrain."):
+    keys = first.failing_keys[:_CLASSIFIED_KEYS] if first.keys > 1 else None
+    if not type(model).__module__.startswith("splitbrain."):
+        return judged
+    history = part_with_keys(history, keys or ())
+    if len(history) > CLASSIFIED_LINES_MAX:
         return judged
     from splitbrain.checkers.linear import anomalies  # noqa: PLC0415 - only for invalid histories
 
-    keys = first.failing_keys[:_CLASSIFIED_KEYS] if first.keys > 1 else None
     found = anomalies.find_anomalies(history, model, configurations=anomalies.CONFIGURATIONS_MAX, keys=keys)
     return replace(judged, verdicts=[anomalies.with_names(first, found), *others])
 

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from array import array
+from bisect import bisect_left
+from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import Any, overload
 
 from splitbrain.checkers.compiled.events import EventTable
 from splitbrain.checkers.compiled.pairing import Pairs
 from splitbrain.checkers.history import History, Op, collector_paused
-from splitbrain.checkers.values import freeze
+from splitbrain.checkers.values import freeze, show
+from splitbrain.checkers.verdict import KEY_CHARS
+
+#: Cutting out a part is not worth it below so many events.
+PART_FROM = 2_000
 
 
 class Events(Sequence[Op]):
@@ -18,12 +24,14 @@ class Events(Sequence[Op]):
     Attributes:
         table: the columns.
         encoded: by place, the events that the general reader added to them.
+        pairs: kept by `pairs_of`, for equal times that are concurrent and that are not.
     """
 
     def __init__(self, table: EventTable, encoded: dict[int, Op]) -> None:
         self.table = table
         self.encoded = encoded
         self._decoded: list[Op] | None = None
+        self.pairs: dict[bool, Pairs | None] = {}
 
     @cached_property
     def samples(self) -> list[Op]:
@@ -74,11 +82,12 @@ def table_of(history: History) -> EventTable | None:
 
 def pairs_of(history: History) -> Pairs | None:
     """Pair a history on columns; None if it is unusual in any way, so that it must be paired as objects."""
-    table = table_of(history)
-    if table is None:
-        return None
-    pairs = Pairs(table)
-    return pairs if pairs.pair(history.timed) else None
+    kept = history.lines.pairs if isinstance(history.lines, Events) else {}
+    if history.timed not in kept:
+        table = table_of(history)
+        pairs = None if table is None else Pairs(table)
+        kept[history.timed] = pairs if pairs is not None and pairs.pair(history.timed) else None
+    return kept[history.timed]
 
 
 def decode_scalar(table: EventTable, code: int) -> Hashable:
@@ -91,3 +100,41 @@ def part_of(history: History, places: Iterable[int]) -> History:
     lines = history.lines
     with collector_paused():
         return history.with_lines([lines[place] for place in sorted(places)])
+
+
+def part_with_keys(history: History, names: Collection[str]) -> History:
+    """Return a history that has all operations on the keys with these names, as verdicts write them.
+
+    It has others too if the history is short or unusual, or no key is named.
+    """
+    pairs = pairs_of(history) if names and len(history) >= PART_FROM else None
+    if pairs is None:
+        return history
+    every, wanted = pairs.key_codes(), set(names)
+    codes = array(
+        "q", (code for code in every if show(decode_scalar(pairs.table, code), KEY_CHARS) in wanted)
+    )
+    return part_of(history, pairs.places(pairs.with_keys(codes))) if 0 < len(codes) < len(every) else history
+
+
+def part_before(history: History, indexes: Collection[int], operations: int) -> tuple[History, int] | None:
+    """Cut out the span that ends when the operations invoked at these indexes have returned.
+
+    Returns:
+        All operations that may take effect in the span, and the index of the invocation with which it starts, which is
+        so many operations before the last of those. None if the history is unusual, or none of them returns.
+    """
+    pairs = pairs_of(history)
+    if pairs is None:
+        return None
+    invocations, completions, column = (
+        pairs.invocation.column(),
+        pairs.completion.column(),
+        pairs.table.index.column(),
+    )
+    numbers = [bisect_left(invocations, bisect_left(column, index)) for index in indexes]
+    ends = [pairs.rank(completions[n]) for n in numbers if n < len(completions) and completions[n] >= 0]
+    if not ends:
+        return None
+    start = invocations[max(0, min(max(numbers), len(invocations) - 1) - operations)]
+    return part_of(history, pairs.places(pairs.overlapping(pairs.rank(start), max(ends)))), column[start]

@@ -13,6 +13,7 @@ from typing import Any
 
 from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.choice import transaction_checker
+from splitbrain.checkers.events import part_with_keys
 from splitbrain.checkers.history import History, is_mismatch, is_transaction
 from splitbrain.checkers.linear import Budget, check_linearizable
 from splitbrain.checkers.models import Model, model_by_name, register_code
@@ -20,25 +21,27 @@ from splitbrain.checkers.values import show
 
 LINES_MAX = 200_000
 _SECONDS = 5.0
-_SHOWN = 3
+_SHOWN, _KEYS_MAX = 3, 20
 _WRITERS_MAX = 2
 _CHARS = 40
 _READS = frozenset({"read", "get"})
 
 
-def hints(history: History, model: Model | None) -> tuple[str, ...]:
+def hints(history: History, model: Model | None, keys: Sequence[str] = ()) -> tuple[str, ...]:
     """What explains that the history is invalid.
 
     Args:
         history: it has been checked.
         model: what it was checked with; None for another checker.
+        keys: the model's invalid keys, if it checks several; of a long history only these are examined.
     """
-    if len(history.lines) > LINES_MAX:
+    part = part_with_keys(history, keys[:_KEYS_MAX]) if model is not None else history
+    if len(part) > LINES_MAX:
         return ()
-    calls = calls_of(history)
+    calls = calls_of(part)
     found = [*_read_though_failed(calls, bare=history.bare_mismatch)]
     if model is not None and history.initial is None:
-        initial = other_initial(history, model)
+        initial = other_initial(history, model, part)
         found += [] if initial is None else [_on_initial(initial)]
     elif history.initial is None:
         found += _other_initial_of_transactions(history, calls)
@@ -127,9 +130,9 @@ def _on_initial(value: Any) -> str:
     return f"with --initial {show(value, _CHARS)} the history is valid: no client wrote that value"
 
 
-def other_initial(history: History, model: Model) -> Any:
-    """An initial value with which the history would be valid: the one that was read and never written, or None."""
-    operations = history.operations
+def other_initial(history: History, model: Model, part: History | None = None) -> Any:
+    """Return the value that the history, or this part of it, reads and never writes, if it is valid starting so."""
+    operations = (history if part is None else part).operations
     codes = [register_code(model, operation) for operation in operations[:1]]
     if not codes or codes[0] is None or model.initial() is not None:
         return None

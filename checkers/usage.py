@@ -16,6 +16,7 @@ import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from splitbrain.checkers.events import Events, pairs_of
 from splitbrain.checkers.history import History, HistoryError, Op, Unused
 from splitbrain.checkers.values import freeze, show
 
@@ -68,6 +69,8 @@ def unused_parts(history: History, uses: Mapping[str, Use]) -> list[UnusedPart]:
     """
     without_argument = {f for f, use in uses.items() if Use.ARGUMENT not in use}
     without_result = {f for f, use in uses.items() if Use.RESULT not in use}
+    if _columns_show_none(history, without_argument, without_result):
+        return []
     invocations: dict[int | str, Op] = {}
     first_values: dict[tuple[str, str], object] = {}
     parts: dict[str, UnusedPart] = {}
@@ -88,6 +91,21 @@ def unused_parts(history: History, uses: Mapping[str, Use]) -> list[UnusedPart]:
             if first_values.setdefault(("results", op.f), result) != result or _is_substantial(op.f, result):
                 parts.setdefault("results", UnusedPart("results", op))
     return [part for name, part in parts.items() if name not in history.ignored]
+
+
+def _columns_show_none(history: History, without_argument: set[str], without_result: set[str]) -> bool:
+    """Whether the columns of a scanned history show that the unused parts are absent, or repeat the arguments."""
+    if not isinstance(history.lines, Events):
+        return False
+    for op in history.samples:
+        has_argument = op.type == "invoke" and op.f in without_argument and op.value is not None
+        if has_argument or (op.type == "ok" and type(op.process) is not int):
+            return False
+    pairs = pairs_of(history)
+    return pairs is not None and all(
+        pairs.results_repeat_arguments(pairs.table.words.number_of(f))
+        for f in without_result & history.client_fs()
+    )
 
 
 def _is_substantial(f: str, result: object) -> bool:

@@ -32,6 +32,8 @@ _DIRECTIVES = {
     "auto_pickle": False,
     "binding": False,
 }
+#: The functions of the innermost loops.
+_INLINED = {"append", "_next_byte", "_name", "_after", "after", "length", "element", "mix"}
 #: One build serves this Python and all later ones, except those without the global interpreter lock.
 HAS_STABLE_ABI = sys.implementation.name == "cpython" and not sysconfig.get_config_var("Py_GIL_DISABLED")
 
@@ -108,9 +110,14 @@ class _Translator(ast.NodeTransformer):
             for one in ast.walk(node):
                 if isinstance(one, ast.Return):
                     one.value = ast.Constant(0)
-        node.decorator_list = [_expression("cython.cfunc" if node.name.startswith("_") else "cython.ccall")]
-        if ast.unparse(node.returns) == "cython.longlong":  # -1, the default, is a common result
-            node.decorator_list.append(_expression("cython.exceptval(-2147483647, check=True)"))
+        decorators = ["cython.cfunc" if node.name.startswith("_") else "cython.ccall"]
+        if ast.unparse(node.returns) in {"cython.int", "cython.bint"}:
+            decorators.append("cython.exceptval(-1, check=False)")
+        elif ast.unparse(node.returns) == "cython.longlong":  # -1, the default, is a common result
+            decorators.append("cython.exceptval(-2147483647, check=True)")
+        if node.name in _INLINED:
+            decorators.append("cython.inline")
+        node.decorator_list = list(map(_expression, decorators))
         return node
 
 

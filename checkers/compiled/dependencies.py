@@ -17,6 +17,7 @@ from splitbrain.checkers.compiled.arrays import (
     full,
     group_order,
     group_starts,
+    inverse,
     sort_order,
     take,
 )
@@ -25,7 +26,7 @@ from splitbrain.checkers.compiled.passes import OK
 #: The dependencies that are drawn. In a split graph, transaction t is the nodes 2t (it begins) and 2t + 1 (it commits).
 WW_ONLY, WW_AND_WR, ALL_DEPENDENCIES, SPLIT = 0, 1, 2, 3
 #: The anomalies of two transactions that `VersionOrder.suspect_pairs` looks for.
-LOST_UPDATE, FRACTURED_READ, VANISHED_TRANSACTION = 0, 1, 2
+NO_PAIRS, LOST_UPDATE, FRACTURED_READ, VANISHED_TRANSACTION = -1, 0, 1, 2
 
 
 class Digraph:
@@ -69,6 +70,17 @@ class Digraph:
                 if waiting[out[n]] == 0:
                     order.append(out[n])
         return order.column()
+
+    def rank_by_components(self, tie_breaks: Ints) -> Column:
+        """Return each node's place in a topological order of the components; within one, `tie_breaks` decide."""
+        nodes = len(self.start) - 1
+        component: Ints = full(nodes, 0)
+        count = _tarjan(self.start, self.out, component)
+        by_tie_break: Ints = sort_order(tie_breaks)
+        groups: Ints = take(component, by_tie_break)
+        for n in range(nodes):
+            groups[n] = count - 1 - groups[n]  # Tarjan's algorithm finds successors first
+        return inverse(take(by_tie_break, group_order(groups, group_starts(groups, count))))
 
     def cyclic_components(self) -> Any:
         """Return the strongly connected components of more than one node, as lists."""
@@ -138,14 +150,9 @@ def _tarjan(start: Ints, out: Ints, low: Ints) -> int:
 class VersionOrder:
     """All versions of each key in one order: the initial one, the known row, and the free ones by their writers' rank.
 
-    Attributes:
-        start: where each key begins in `sequence`.
-        spot: the place of each version in `sequence`.
+    A version's *spot* is its place in the sequence of all versions, key after key.
     """
 
-    start: Column
-    sequence: Column
-    spot: Column
     _start: Ints
     _sequence: Ints
     _spot: Ints
@@ -162,17 +169,15 @@ class VersionOrder:
     _ret: Ints
 
     def __init__(self, versions: Any) -> None:
-        """Order a `checkers.transactions.versions.Versions`."""
+        """Take a `checkers.transactions.versions.Versions`."""
         self._there, self._of, self._by = versions.there, versions.of, versions.by
         self._read_start, self._reads = versions.read_start, versions.reads
         self._write_start, self._writes = versions.write_start, versions.writes
         self._status, self._process = versions.columns.status, versions.columns.process
         self._call, self._ret = versions.columns.call, versions.columns.ret
-        self._arrange(versions.row_start, versions.row, versions.free_start, versions.free, versions.rank)
-        self.start, self.sequence = column_of(self._start), column_of(self._sequence)
-        self.spot = column_of(self._spot)
 
-    def _arrange(self, row_start: Ints, row: Ints, free_start: Ints, free: Ints, rank: Ints) -> None:
+    def arrange(self, row_start: Ints, row: Ints, free_start: Ints, free: Ints, rank: Ints) -> Column:
+        """Put the versions in order, which `graph` and `suspect_pairs` need; return the spot of each."""
         keys = len(row_start) - 1
         self._start, self._spot = full(keys + 1, 0), full(len(self._of), 0)
         self._sequence = full(keys + row_start[keys] + len(free), 0)
@@ -192,6 +197,7 @@ class VersionOrder:
             next_free[key] += 1
         for at in range(len(self._sequence)):
             self._spot[self._sequence[at]] = at
+        return column_of(self._spot)
 
     def graph(self, kind: int, extra: int) -> Digraph:
         """Draw the dependencies of a kind, with the order of processes if `extra` is 1, and of real time if it is 2."""
@@ -249,6 +255,48 @@ class VersionOrder:
             if ended > 0 and self._there[t]:
                 graph.add_edge(first + ended - 1, size * t)
         return ends.size
+
+    def rank_by_reads(self, anomaly: int, extra: int) -> Column:
+        """Rank the transactions so that, where possible, each read sees the last write among those that it must see.
+
+        These are the writes of the transactions that its own reads from, and if `extra` is 1 of its own process. The
+        constraints are those of Biswas and Enea (OOPSLA 2019); they do not depend on the present order.
+        """
+        graph: Digraph = Digraph()
+        written: Numbering = Numbering()  # processes and keys
+        last_writer: Vector = Vector()  # for each of those
+        for t in range(len(self._there)):
+            for n in range(self._read_start[t], self._read_start[t + 1]):
+                key, writer = self._of[self._reads[n]], self._by[self._reads[n]]
+                if writer < 0:
+                    continue
+                graph.add_edge(writer, t)
+                if anomaly == NO_PAIRS:
+                    continue
+                for m in range(
+                    self._read_start[t], n if anomaly == VANISHED_TRANSACTION else self._read_start[t + 1]
+                ):
+                    other = self._by[self._reads[m]]
+                    if other >= 0 and other != writer and self._writes_key(other, key):
+                        graph.add_edge(other, writer)
+                own = written.find(self._process[t], 4 * key) if extra == 1 else -1
+                if own >= 0 and last_writer.items[own] != writer:
+                    graph.add_edge(last_writer.items[own], writer)
+            if extra == 1 and anomaly != NO_PAIRS and self._status[t] == OK:
+                for n in range(self._write_start[t], self._write_start[t + 1]):
+                    own = written.number(self._process[t], 4 * self._of[self._writes[n]])
+                    last_writer.reserve(own + 1)
+                    last_writer.items[own] = t
+        if extra == 1:
+            self._add_process_order(graph, 1)
+        graph.close(len(self._there))
+        return graph.rank_by_components(self._ret)
+
+    def _writes_key(self, t: int, key: int) -> bool:
+        for n in range(self._write_start[t], self._write_start[t + 1]):
+            if self._of[self._writes[n]] == key:
+                return True
+        return False
 
     def suspect_pairs(self, anomaly: int, extra: int) -> Column:
         """Return triples of a reader, a transaction whose write it missed, and the writer of what it read, or -1."""

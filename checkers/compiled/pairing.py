@@ -114,6 +114,54 @@ class Pairs:
         """Return the order number of an event."""
         return self._ranks[place] if len(self._ranks) > 0 else place
 
+    def key_codes(self) -> Column:
+        """Return the codes of the distinct keys."""
+        keys: Numbering = Numbering()
+        for operation in range(self.invocation.size):
+            keys.number(0, self.table.key.items[self.invocation.items[operation]])
+        return keys.second.column()
+
+    def with_keys(self, codes: Ints) -> Column:
+        """Return the operations whose key has one of these codes."""
+        keys: Numbering = Numbering()
+        for n in range(len(codes)):
+            keys.number(0, codes[n])
+        found: Vector = Vector()
+        for operation in range(self.invocation.size):
+            if keys.find(0, self.table.key.items[self.invocation.items[operation]]) >= 0:
+                found.append(operation)
+        return found.column()
+
+    def overlapping(self, start: int, end: int) -> Column:
+        """Return the operations that may take effect between two order numbers."""
+        found: Vector = Vector()
+        for operation in range(self.invocation.size):
+            if self.rank(self.invocation.items[operation]) > end:
+                break
+            if self.outcome(operation) == INFO or self.rank(self.completion.items[operation]) >= start:
+                found.append(operation)
+        return found.column()
+
+    def places(self, operations: Ints) -> Column:
+        """Return the places of the events of some operations, unsorted."""
+        places: Vector = Vector()
+        for n in range(len(operations)):
+            places.append(self.invocation.items[operations[n]])
+            if self.completion.items[operations[n]] >= 0:
+                places.append(self.completion.items[operations[n]])
+        return places.column()
+
+    def results_repeat_arguments(self, f: int) -> bool:
+        """Whether each ``ok`` of the operation with this word has no value, or the scalar of its invocation."""
+        values: Ints = self.table.value.column()
+        for operation in range(self.invocation.size):
+            first, last = self.invocation.items[operation], self.completion.items[operation]
+            if (self.table.label.items[first] >> F_SHIFT) & WORD_MASK != f or self.outcome(operation) != OK:
+                continue
+            if values[last] != NIL and (values[last] != values[first] or not is_scalar(values[last])):
+                return False
+        return True
+
     def outcome(self, operation: int) -> int:
         """Return `OK`, `FAIL` or `INFO`."""
         end = self.completion.items[operation]
@@ -211,17 +259,6 @@ class OperationColumns:
         if self._kind == STRINGS:
             return EMPTY_TEXT if code == NIL else code >> 2 if code & 3 == TEXT else -1
         return COUNTER_ZERO + (code >> 2) if code & 3 == INTEGER and abs(code >> 2) < _AMOUNTS_MAX else -1
-
-
-def event_places(pairs: Pairs, origin: Ints, operations: Ints) -> Column:
-    """Return the places of the events of some operations of `OperationColumns`, unsorted."""
-    places: Vector = Vector()
-    for n in range(len(operations)):
-        operation = origin[operations[n]]
-        places.append(pairs.invocation.items[operation])
-        if pairs.completion.items[operation] >= 0:
-            places.append(pairs.completion.items[operation])
-    return places.column()
 
 
 def operations_on(form: Ints, a: Ints, b: Ints, is_marked: Ints) -> Column:

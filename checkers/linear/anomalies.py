@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
+from itertools import takewhile
 from typing import Any
 
 from splitbrain.checkers.history import History, Op, Operation
@@ -112,7 +113,7 @@ def _register_anomaly(failing: Operation, history: History, model: Register, loa
 
 def _has_failed_write(history: History, read: Operation) -> bool:
     """Whether a write or cas of the value that was read had been reported as failed."""
-    for op in history.lines[: read.complete_index]:
+    for op in takewhile(lambda op: op.index != read.complete_index, history.lines):
         if op.type == "fail" and freeze(op.key) == read.key:
             value = freeze(op.value)
             if read.result == (value[-1] if op.f == "cas" and isinstance(value, tuple) else value):

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 
 from splitbrain.checkers.budget import Budget, OverBudget, guarded, now_s
 from splitbrain.checkers.compiled import IS_COMPILED
-from splitbrain.checkers.compiled.arrays import Column, full
-from splitbrain.checkers.compiled.pairing import REGISTERS, event_places
+from splitbrain.checkers.compiled.arrays import Column, full, take
+from splitbrain.checkers.compiled.pairing import REGISTERS
 from splitbrain.checkers.compiled.zones import FITS, VIOLATION
 from splitbrain.checkers.events import part_of
 from splitbrain.checkers.history import History, Operation
@@ -210,7 +210,7 @@ class Check:
         if columns.pairs is None:
             every = [operation for group in self.groups.values() for operation in group]
             return [every[columns.origin[place]] for place in places]
-        part = part_of(self.history, event_places(columns.pairs, columns.origin, places))
+        part = part_of(self.history, columns.pairs.places(take(columns.origin, places)))
         return next(iter(groups_of(part, self.model).values()), [])
 
     def _by_containers(self) -> list[Hashable]:

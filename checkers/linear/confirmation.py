@@ -21,14 +21,16 @@ Theory of operation
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from splitbrain.checkers.events import PART_FROM, part_before, part_with_keys
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.linear.graph import Window, search
 from splitbrain.checkers.models import Model, by_key, effect_of, uses_mismatch
 from splitbrain.checkers.models.effects import Effect, Inconsistent
-from splitbrain.checkers.models.vetted import ImpureError
+from splitbrain.checkers.models.vetted import ImpureError, OwnModel
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import KEY_CHARS, Confirmation, ConfirmationScope, Verdict
 
@@ -37,6 +39,8 @@ STEPS_PER_OPERATION = 20
 #: Further steps that all keys share, and that the key of the counterexample has for itself.
 SHARED_STEPS, COUNTEREXAMPLE_STEPS = 200_000, 1_000_000
 BYTES_MAX = 1 << 28
+#: In a long history, the first windows are looked for among so many operations before the counterexample.
+EXCERPT_OPERATIONS = 1_000
 
 
 def confirmed(verdict: Verdict, history: History, model: Model, scope: ConfirmationScope) -> Verdict:
@@ -45,6 +49,11 @@ def confirmed(verdict: Verdict, history: History, model: Model, scope: Confirmat
     Raises:
         ImpureError: a user's model is not deterministic, so that no verdict stands.
     """
+    shown = {box.index for box in verdict.figure.boxes} if verdict.figure else set()
+    if scope == "counterexample" and by_key(model):
+        if _is_refuted_by_an_excerpt(verdict, history, model, shown):
+            return replace(verdict, confirmation=Confirmation(1, 1, scope=scope, counterexample=True))
+        history = part_with_keys(history, verdict.failing_keys)
     objects = operations_by_object(history, model)
     names = {key: show(key, KEY_CHARS) for key in objects}
     failing, undecided = set(verdict.failing_keys), set(verdict.unknown_keys)
@@ -56,7 +65,6 @@ def confirmed(verdict: Verdict, history: History, model: Model, scope: Confirmat
         objects = {key: objects[key] for key in objects if key in suspects or names[key] not in undecided}
     else:
         objects = {key: objects[key] for key in objects if key in suspects}
-    shown = {box.index for box in verdict.figure.boxes} if verdict.figure else set()
     example_keys = [key for key in objects if any(op.invoke_index in shown for op in objects[key])]
     try:
         results = _decide(objects, model, example_keys[:1], shown)
@@ -118,9 +126,26 @@ def _decide(
     return results
 
 
-def _is_refuted_by_a_window(operations: Sequence[Operation], model: Model, shown: Collection[int]) -> bool:
+def _is_refuted_by_an_excerpt(
+    verdict: Verdict, history: History, model: Model, shown: Collection[int]
+) -> bool:
+    """Try the windows of a long history's only invalid key without making objects of all its operations."""
+    is_worth_it = (
+        len(verdict.failing_keys) == 1 and len(history) >= PART_FROM and not isinstance(model, OwnModel)
+    )
+    excerpt = part_before(history, shown, EXCERPT_OPERATIONS) if is_worth_it else None
+    return excerpt is not None and any(
+        _is_refuted_by_a_window(operations, model, shown, excerpt[1])
+        for key, operations in operations_by_object(excerpt[0], model).items()
+        if show(key, KEY_CHARS) in verdict.failing_keys
+    )
+
+
+def _is_refuted_by_a_window(
+    operations: Sequence[Operation], model: Model, shown: Collection[int], first_index: float = -math.inf
+) -> bool:
     steps_left = COUNTEREXAMPLE_STEPS
-    for window in _windows(operations, model, shown):
+    for window in _windows(operations, model, shown, first_index):
         result = search(window, model, steps_max=steps_left, bytes_max=BYTES_MAX)
         if not result.is_linearizable:
             return result.is_linearizable is False
@@ -128,11 +153,14 @@ def _is_refuted_by_a_window(operations: Sequence[Operation], model: Model, shown
     return False
 
 
-def _windows(operations: Sequence[Operation], model: Model, shown: Collection[int]) -> Iterator[Window]:
-    """Windows that end with the counterexample, from the 1st, 2nd, 4th, ... anchor before its end."""
+def _windows(
+    operations: Sequence[Operation], model: Model, shown: Collection[int], first_index: float
+) -> Iterator[Window]:
+    """Windows that end with the counterexample, from the 1st, 2nd, 4th, ... anchor invoked from `first_index` on."""
     completed = [(op.ret, op) for op in operations if op.ret is not None]
     end = max((ret for ret, op in completed if op.invoke_index in shown), default=-1)
     anchors = [op for ret, op in completed if ret < end and effect_of(model, op) is Effect.OVERWRITE]
+    anchors = [op for op in anchors if op.invoke_index >= first_index]
     distance = 1
     while distance <= len(anchors):
         anchor = anchors[-distance]

@@ -44,15 +44,9 @@ CLOCK_ENTRIES_MAX = 50_000_000
 _ANOMALY = "causality-violation"
 
 
-def is_consistent(versions: Versions, history: History) -> bool:
+def is_consistent(versions: Versions) -> bool:
     """Whether the columns alone show causal consistency, by rule 1; if not, `with_causality` decides and explains."""
-    if 1 in versions.odd:
-        return False
-    if (
-        not history.timed and not versions.forced and not versions.early
-    ):  # with ties, a session may be out of order
-        return True
-    if versions.lists:
+    if versions.lists or 1 in versions.odd:
         return False
     check = CausalCheck(versions)
     return len(versions.there) * check.sessions <= CLOCK_ENTRIES_MAX and check.is_consistent()

@@ -38,6 +38,7 @@ from splitbrain.checkers.transactions.decide import (
     NotDecided,
     Violation,
     broken_at,
+    is_weak,
     violations,
 )
 from splitbrain.checkers.transactions.events import from_events
@@ -149,24 +150,19 @@ def check_transactions(
                 read, checker=checker, model=" and ".join(names) if causal.MODEL in names else model
             )
         everyone, versions = read
-
-        def verdict_of(
-            models: Sequence[str], *, searches: bool, allowed: frozenset[str] = frozenset()
-        ) -> Verdict:
-            check = _Check(everyone, versions, models, checker, data, {})
-            return check.verdict(notes=has_real_time, allowed=allowed, seconds=seconds, searches=searches)
-
-        # Without real time the search is slow, and causal consistency, which implies these levels, needs none.
-        if not has_real_time and not versions.lists and all(level.kind <= Kind.ATOMIC for level in levels):
-            stronger = verdict_of([causal.BASE], searches=False)
-            if stronger.valid == "valid" and causal.is_consistent(versions, history):
-                return replace(stronger, model=" and ".join(names))
-        verdict = verdict_of(bases, searches=names != [causal.MODEL] or versions.lists, allowed=allowed)
+        if has_real_time or not all(
+            map(is_weak, levels)
+        ):  # without real time, a serial order is slow to find
+            versions.perform()
+        searches = names != [causal.MODEL] or versions.lists
+        verdict = _Check(everyone, versions, bases, checker, data, {}).verdict(
+            notes=has_real_time, allowed=allowed, seconds=seconds, searches=searches
+        )
         if causal.MODEL not in names:
             return verdict
         notes = tuple(note.replace(causal.BASE, causal.MODEL) for note in verdict.notes)
         verdict = replace(verdict, model=" and ".join(names), notes=notes)
-        if verdict.valid != "valid" or causal.is_consistent(versions, history):
+        if verdict.valid != "valid" or causal.is_consistent(versions):
             return verdict
         return causal.with_causality(verdict, history)
 
@@ -194,6 +190,7 @@ def check_models(
         if isinstance(read, Verdict):
             return [replace(read, checker=checker, model=model) for model in models]
         everyone, versions = read
+        versions.perform()
         known: _Known = {}
         return [
             _Check(
@@ -209,13 +206,12 @@ def check_models(
 
 
 def _read(history: History, write: str) -> tuple[Sequence[Transaction], Versions] | Verdict:
-    """Return the transactions and their versions, in a first order; or the verdict if they cannot be checked."""
+    """Return the transactions and their versions, or the verdict if they cannot be checked."""
     read = from_events(history, write) or _read_objects(history, write)
     if isinstance(read, Verdict):
         return read
     versions = versions_of(read[1], lists=write == "append")
     versions.initial = history.initial
-    versions.perform()
     return read[0], versions
 
 

@@ -3,7 +3,8 @@
 Theory of operation
     `Versions.perform` has put all transactions into an order. If none had to be forced, that order is the answer: the
     history is serializable, and what is weaker too. Where real time does not count it is tried once more without, which
-    explains stale reads. Else the versions of each key are taken in that order, the graph of
+    explains stale reads; at weak levels the reads of registers give the order instead.
+    Else the versions of each key are taken in that order, the graph of
     all dependencies is drawn, and its strongly connected components are looked at: a circle that the model forbids lies
     within one. An order that was only guessed may be to blame, so each component is handed to
     `checkers.transactions.parts`, which tries all orders. Either none fits, and the component is a violation,
@@ -20,7 +21,7 @@ Rules of this module
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from splitbrain.checkers.compiled import dependencies
 from splitbrain.checkers.compiled.arrays import Column
@@ -106,6 +107,11 @@ class _Graph:
         return -1 if node >= self.size else node // 2 if self.split else node
 
 
+def is_weak(level: Level) -> bool:
+    """Whether the reads of registers alone say which orders of versions fit the level."""
+    return level.kind <= Kind.ATOMIC and level.extra < 2
+
+
 def violations(versions: Versions, level: Level, meter: Meter) -> list[Violation]:
     """The parts of a history that break the level; none where it fits.
 
@@ -122,6 +128,9 @@ def violations(versions: Versions, level: Level, meter: Meter) -> list[Violation
             rings = written_over_each_other(versions, range(len(versions.there)))
             return [Violation(level, members, proof) for members, proof in rings]
         versions = acknowledged(versions)
+    elif is_weak(level) and not versions.lists:
+        anomaly = _ANOMALY_OF_PAIRS.get(level.kind, dependencies.NO_PAIRS)
+        versions = replace(versions, rank=VersionOrder(versions).rank_by_reads(anomaly, level.extra))
     elif level.extra < 2:
         versions = _without_time(versions, level.extra)
         if not versions.forced and not versions.early:
@@ -236,11 +245,12 @@ def _renumbered(step: Step, members: Sequence[int]) -> Step:
 def _suspects(versions: Versions, level: Level, meter: Meter) -> Iterator[tuple[list[int], tuple[Edge, ...]]]:
     """Transactions among which there is a forbidden circle by the present order, and the circle if it is certain."""
     order = VersionOrder(versions)
+    spot = order.arrange(versions.row_start, versions.row, versions.free_start, versions.free, versions.rank)
     drawn = order.graph(_FOLLOW[level.kind], level.extra)
     split = _FOLLOW[level.kind] == SPLIT
     graph = _Graph(split, (2 if split else 1) * len(versions.there), drawn.start, drawn.out)
     meter.step(len(graph.out))
-    look = _Look(versions, graph, level, order.spot, meter)
+    look = _Look(versions, graph, level, spot, meter)
     cyclic = False
     for nodes in drawn.cyclic_components():
         if level.kind == Kind.VIEW:

@@ -41,7 +41,8 @@ class Versions:
         initial: the value with which registers begin.
         lists: whether they are of lists.
         rank: a place for each transaction, by which free versions stand.
-        forced, early: how many transactions cannot stand there, or not in real time; see `passes.replay`.
+        forced, early: how many transactions cannot stand there, or not in real time; see `passes.replay`. Before
+            `perform`, no order is proved.
     """
 
     columns: Columns
@@ -62,7 +63,7 @@ class Versions:
     initial: Any = None
     lists: bool = True
     rank: Column = field(default_factory=lambda: full(0, 0))
-    forced: int = 0
+    forced: int = 1
     early: int = 0
 
     def perform(self, extra: int = 2) -> None:

@@ -136,9 +136,10 @@ def _hinted(verdicts: Sequence[Verdict], history: History, model: Model | None) 
         return list(verdicts)
     from splitbrain.checkers.hints import hints  # noqa: PLC0415 - only for these
 
-    return [
-        replace(one, notes=(*one.notes, *hints(history, model))) if one is wrong else one for one in verdicts
-    ]
+    found = hints(
+        history, model, wrong.failing_keys if wrong.checker == "linearizable" and wrong.keys > 1 else ()
+    )
+    return [replace(one, notes=(*one.notes, *found)) if one is wrong else one for one in verdicts]
 
 
 def _order(history: History, model: Model | None, budget: Budget) -> Iterator[str]:
