@@ -215,7 +215,7 @@ def row_of(path, found):
 
 
 def version_of(binary):
-    """What the program says, else the commit of the checkout that it lies in, else its digest."""
+    """Return the version that the program prints, else the commit of the checkout that it lies in, else its digest."""
     commit = ["git", "-C", Path(binary).parent, "log", "-1", "--format=commit %h of %as"]
     for command in ([binary, "--version"], commit):
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)

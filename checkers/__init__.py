@@ -18,6 +18,7 @@ from splitbrain._lazily import found_at
 if TYPE_CHECKING:
     from splitbrain.checkers import drawing, fast
     from splitbrain.checkers.budget import Budget
+    from splitbrain.checkers.choice import default_model
     from splitbrain.checkers.fast import warm_up
     from splitbrain.checkers.formats import (
         encode_header,
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.history import History, HistoryError, Op, Operation
     from splitbrain.checkers.linear import ALGORITHMS, check_linearizable
     from splitbrain.checkers.linear.linearization import linearizations
-    from splitbrain.checkers.models import MODELS, Model, default_model, model_by_name
+    from splitbrain.checkers.models import MODELS, Model, model_by_name
     from splitbrain.checkers.models.effects import Effect, Inconsistent
     from splitbrain.checkers.verdict import Verdict, merge
     from splitbrain.checkers.workloads.stats import check_stats
@@ -77,7 +78,7 @@ _PLACES = {
     "Verdict": "checkers.verdict",
     "check_linearizable": "checkers.linear",
     "check_stats": "checkers.workloads.stats",
-    "default_model": "checkers.models",
+    "default_model": "checkers.choice",
     "drawing": "checkers.drawing:",
     "encode_header": "checkers.formats",
     "encode_op": "checkers.formats",

@@ -39,7 +39,7 @@ class _DefaultBytes(int):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Budget:
-    """What a check may use, once the history is read, before it answers ``unknown``.
+    """The limits of a check, once the history is read; beyond them it answers ``unknown``.
 
     Attributes:
         configurations: how many configurations a search may expand, over all keys.

@@ -25,20 +25,20 @@ from splitbrain.checkers.calls import calls_of
 from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.etcd.check import check_etcd
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
-from splitbrain.checkers.own_checker import GivenChecker, is_own, run_own
 from splitbrain.checkers.synonyms import in_terms_of
 from splitbrain.checkers.transactions.isolation import ANOMALIES
 from splitbrain.checkers.transactions.list_append import check_list_append
 from splitbrain.checkers.transactions.rw_register import check_rw_register
 from splitbrain.checkers.usage import Use
+from splitbrain.checkers.user_checker import CheckerObject, is_own, run_own
 from splitbrain.checkers.values import freeze, show
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
-from splitbrain.checkers.workloads.answered import check_answered
+from splitbrain.checkers.workloads.availability import check_answered
 from splitbrain.checkers.workloads.bank import check_bank
 from splitbrain.checkers.workloads.causal import check_causal
+from splitbrain.checkers.workloads.convergence import check_eventual_counter, check_eventual_set
 from splitbrain.checkers.workloads.counters import check_counter, check_unique_ids
 from splitbrain.checkers.workloads.echoes import check_echo
-from splitbrain.checkers.workloads.eventual import check_eventual_counter, check_eventual_set
 from splitbrain.checkers.workloads.forks import check_causal_reverse, check_g2, check_long_fork
 from splitbrain.checkers.workloads.groups import check_multi_register
 from splitbrain.checkers.workloads.leases import check_lease
@@ -276,7 +276,7 @@ def run_checker(
 
 
 def _run(call: CheckerCall, history: History, confirm: ConfirmationScope, budget: Budget) -> Verdict:
-    if isinstance(call, GivenChecker) or is_own(call.name):
+    if isinstance(call, CheckerObject) or is_own(call.name):
         return run_own(call, history)
     entry = CHECKERS.get(call.name)
     if entry is None:

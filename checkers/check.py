@@ -25,17 +25,17 @@ from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.events import part_with_keys
 from splitbrain.checkers.formats import read_history
 from splitbrain.checkers.formats.records import ALONE
-from splitbrain.checkers.given import Lines, history_of
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History, HistoryError, Unused
+from splitbrain.checkers.in_memory import Lines, history_of
 from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.models import MODELS, Model, Register, StringKv, model_by_name, uses_of
-from splitbrain.checkers.models.vetted import vetted
-from splitbrain.checkers.own_checker import given_checker, is_own
+from splitbrain.checkers.models.validation import vetted
 from splitbrain.checkers.own_code import absolute, is_place, made
-from splitbrain.checkers.recorded import compared_with_test, said_of_the_run
+from splitbrain.checkers.stored_verdict import compared_with_test, verdicts_of_run
 from splitbrain.checkers.synonyms import empty_as_absent, in_terms_of
-from splitbrain.checkers.touching import apart
+from splitbrain.checkers.ties import apart
 from splitbrain.checkers.usage import NOTHING_ANSWERED, UnusedPart, notes_on, refusal, settle, unused_parts
+from splitbrain.checkers.user_checker import given_checker, is_own
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import Verdict, merge
 
@@ -92,7 +92,7 @@ _CLASSIFIED_KEYS = 4
 
 
 @dataclass(frozen=True, slots=True)
-class Judged:
+class Judgement:
     """What was said of a history.
 
     Attributes:
@@ -107,14 +107,14 @@ class Judged:
     why: str = ""
     history: History | None = None
 
-    def noting(self, notes: Sequence[str]) -> Judged:
+    def noting(self, notes: Sequence[str]) -> Judgement:
         """Return the same with notes added to the first verdict."""
         first, *others = self.verdicts
         return replace(self, verdicts=[replace(first, notes=(*first.notes, *notes)), *others])
 
     def verdict(self, history: History) -> Verdict:
         """All of them together, as far as the history tells enough, with what the run said of itself."""
-        return merge([*(as_known(one, history) for one in self.verdicts), *said_of_the_run(history.source)])
+        return merge([*(as_known(one, history) for one in self.verdicts), *verdicts_of_run(history.source)])
 
 
 def judge(
@@ -124,7 +124,7 @@ def judge(
     checkers: Sequence[CheckerCall] = (),
     budget: Budget | None = None,
     algorithm: str = "auto",
-) -> Judged:
+) -> Judgement:
     """Checks the history with what the user names, else with what its header names, else as `checkers.choice` decides.
 
     Raises:
@@ -150,7 +150,7 @@ def judge(
     return _classified(judged.noting(settle(history, judged.verdict(history).valid, recheck)))
 
 
-def _classified(judged: Judged) -> Judged:
+def _classified(judged: Judgement) -> Judgement:
     """Name the anomalies of the first keys that violate a built-in model; a user's model is not run again."""
     model, history = judged.model, judged.history
     first, *others = judged.verdicts
@@ -178,7 +178,7 @@ class _Request:
     algorithm: str
 
 
-def _needs_processes(judged: Judged) -> bool:
+def _needs_processes(judged: Judgement) -> bool:
     """Whether a verdict rests on the order of each client's operations, rather than on real time."""
     names = (name for verdict in judged.verdicts for name in (verdict.checker, verdict.model))
     return any("session" in name or name.endswith("causal") for name in names)
@@ -198,7 +198,7 @@ def _as_checker(request: _Request, name: str, history: History) -> _Request:
     return replace(request, model=None, checkers=(call,))
 
 
-def _judge(history: History, request: _Request, *, is_brief: bool = False) -> Judged:
+def _judge(history: History, request: _Request, *, is_brief: bool = False) -> Judgement:
     """Check one reading of a history; `is_brief` leaves out the work that only adds notes."""
     history = apart(history)
     model, checkers = request.model, request.checkers
@@ -209,28 +209,28 @@ def _judge(history: History, request: _Request, *, is_brief: bool = False) -> Ju
         )  # as where every read found nothing
     verdicts = [_by_checker(call, history, request.budget) for call in calls]
     if verdicts and (checkers or history.model is None or etcd.stands_for_checker(history.model, history)):
-        return Judged(verdicts if checkers else _told(verdicts))
+        return Judgement(verdicts if checkers else _told(verdicts))
     if model is None and history.model is None:
         return _by_choice(history, choose(history), request, is_brief=is_brief)
     judged = _by_named_model(history, history.model if model is None else model, request)
     why = choose(history).why if model is None else ""
-    return Judged(_told([*judged.verdicts, *verdicts]), judged.model, why, judged.history)
+    return Judgement(_told([*judged.verdicts, *verdicts]), judged.model, why, judged.history)
 
 
-def _by_target(history: History, target: Any, request: _Request) -> Judged:
+def _by_target(history: History, target: Any, request: _Request) -> Judgement:
     """Check with one checker or one model, which may be a name."""
     if isinstance(target, CheckerCall):
-        return Judged([_by_checker(target, history, request.budget)])
+        return Judgement([_by_checker(target, history, request.budget)])
     if isinstance(target, str):
         target = own_model(target) if is_place(target) else model_by_name(target, history.initial)
     history = in_terms_of(history, uses_of(target) or (), history.client_fs())
     verdict = check_linearizable(
         history, target, budget=request.budget, algorithm=request.algorithm, confirm="counterexample"
     )
-    return Judged([verdict], target, history=history)
+    return Judgement([verdict], target, history=history)
 
 
-def _parts_unused_by(judged: Judged) -> list[UnusedPart]:
+def _parts_unused_by(judged: Judgement) -> list[UnusedPart]:
     """The arguments and results that the model left out.
 
     Raises:
@@ -256,7 +256,7 @@ def _note_on(parts: Sequence[UnusedPart]) -> tuple[str, ...]:
     return notes_on([Unused(part.subject) for part in parts])
 
 
-def _by_named_model(history: History, model: Any, request: _Request) -> Judged:
+def _by_named_model(history: History, model: Any, request: _Request) -> Judgement:
     """Check with a model. If it leaves out arguments or results that another model checks, that one must agree.
 
     Raises:
@@ -287,7 +287,7 @@ _FULLER_MODELS = {
 }
 
 
-def _decided(history: History, choice: Choice, request: _Request) -> Judged:
+def _decided(history: History, choice: Choice, request: _Request) -> Judgement:
     """Check with the chosen target, or with its other convention or its fallback where those apply."""
     judged = replace(_by_target(history, choice.target, request), why=choice.why)
     verdict = judged.verdicts[0]
@@ -303,7 +303,7 @@ def _decided(history: History, choice: Choice, request: _Request) -> Judged:
     return judged
 
 
-def _by_choice(history: History, choice: Choice, request: _Request, *, is_brief: bool) -> Judged:
+def _by_choice(history: History, choice: Choice, request: _Request, *, is_brief: bool) -> Judgement:
     """Check with what the evidence suggests, and with its rivals.
 
     Raises:
@@ -337,7 +337,9 @@ def _by_choice(history: History, choice: Choice, request: _Request, *, is_brief:
     return judged.noting(_note_on(_parts_unused_by(judged)))
 
 
-def _with_initial_of_test(history: History, choice: Choice, judged: Judged, request: _Request) -> Judged:
+def _with_initial_of_test(
+    history: History, choice: Choice, judged: Judgement, request: _Request
+) -> Judgement:
     """Jepsen does not store a register's initial value. If Knossos passed the run, it is the value never written."""
     test = choice.test
     if (

@@ -26,7 +26,7 @@ from splitbrain.checkers.history import (
     Op,
     is_mismatch,
     is_transaction,
-    nobody_asked,
+    why_empty,
 )
 from splitbrain.checkers.models import MODELS, model_by_name, uses_of
 from splitbrain.checkers.synonyms import FINAL_READ, SPELLINGS, in_terms_of
@@ -154,7 +154,7 @@ def choose_by_shape(history: History) -> Choice:
     return _Shape(history).choice()
 
 
-def model_for(history: History) -> tuple[str, str]:
+def default_model(history: History) -> tuple[str, str]:
     """Return the best model for a history and the reason, for callers that only check linearizability.
 
     Raises:
@@ -205,7 +205,7 @@ class _Shape:
         self.names = {SPELLINGS.get(f, f) for f in self.fs}
 
     def choice(self) -> Choice:
-        if not self.fs and nobody_asked(self.history) is not None:
+        if not self.fs and why_empty(self.history) is not None:
             return Choice("register", "")  # with any model the answer is that nothing was checked
         if self._is_of_transactions():
             return self._transactions()

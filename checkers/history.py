@@ -7,7 +7,7 @@ Rules of this module
        (nobody knows: it may take effect at any later time, or never). An invocation without a completion
        counts as ``info``.
     3. Lines of a process that is not an integer (the nemesis) are notes: checkers skip them.
-    4. Equal times are concurrent, but for two operations of one process (`checkers.touching`); where times are absent
+    4. Equal times are concurrent, but for two operations of one process (`checkers.ties`); where times are absent
        the order of the lines is the order of events.
 
 Theory of operation
@@ -451,7 +451,7 @@ def _stands_twice(history: History, operations: Sequence[Operation]) -> HistoryE
     )
 
 
-def nobody_asked(history: History) -> str | None:
+def why_empty(history: History) -> str | None:
     """Why there is nothing to check: no line is of a client; None where one is.
 
     Raises:

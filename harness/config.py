@@ -110,7 +110,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         online: a register's history is checked while it is recorded, and the run ends with the first violation.
         stop_when_broken: the run ends at the very moment at which nodes break an invariant of their protocol; without,
             it goes on, to show what clients see of it.
-        with_log: the committed log is stored, and a second verdict trusts it (`checkers.linear.committed`).
+        with_log: the committed log is stored, and a second verdict trusts it (`checkers.linear.commit_log`).
         via: how clients find the leader: `nodes` (each is bound to a node, and goes where that one sends it), `leader`
             (each keeps to whoever answered last), `lb` (all ask the load balancer), `own` (each asks its node and no
             other) or `mixed` (some as in `own`, some as in `nodes`, and some leave a node that does not answer).

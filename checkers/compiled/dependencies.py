@@ -1,6 +1,6 @@
 """The dependency graph of transactions for one order of versions, and the places where it may break a model.
 
-`checkers.transactions.decide` says how these are used; the columns are those of `checkers.compiled.passes`.
+`checkers.transactions.violations` says how these are used; the columns are those of `checkers.compiled.passes`.
 """
 
 from __future__ import annotations

@@ -274,7 +274,7 @@ class EventTable:
         return shape + 32 + appends
 
     def split_keys(self) -> None:
-        """Move keys out of values, as `checkers.formats.keyed` does."""
+        """Move keys out of values, as `checkers.formats.keyed_values` does."""
         cas = self.words.number_of("cas")
         for place in range(self.label.size):
             code = self.value.items[place]

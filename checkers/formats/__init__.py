@@ -130,7 +130,7 @@ def read_history(
 
 
 def read_files(
-    files: Sequence[stores.Place],
+    files: Sequence[unpack.Place],
     format: str = "auto",  # noqa: A002
     *,
     order: str = "auto",
@@ -161,7 +161,7 @@ def read_files(
 
 
 def _stream(
-    path: stores.Place, form: str, source: str, order: str, mapping: FieldMapping
+    path: unpack.Place, form: str, source: str, order: str, mapping: FieldMapping
 ) -> tuple[History | None, bool]:
     """Scan a plain file without holding its text; return the history, if that gave one, and whether it was tried."""
     try:
@@ -196,11 +196,11 @@ def _scan(
         return None if reading is None else _history_of(reading, source, order, mapping)
 
 
-def _short_name(file: stores.Place) -> str:
+def _short_name(file: unpack.Place) -> str:
     return "/".join(Path(str(file)).parts[-2:])
 
 
-def _texts(files: Sequence[stores.Place], source: str) -> list[unpack.Text]:
+def _texts(files: Sequence[unpack.Place], source: str) -> list[unpack.Text]:
     texts = []
     for file in files:
         try:
@@ -213,9 +213,9 @@ def _texts(files: Sequence[stores.Place], source: str) -> list[unpack.Text]:
 
 
 def _read_report(
-    files: Sequence[stores.Place],
+    files: Sequence[unpack.Place],
     texts: Sequence[unpack.Text],
-    watches: Sequence[stores.Place],
+    watches: Sequence[unpack.Place],
     mapping: FieldMapping,
 ) -> History:
     """Read a report of etcd's robustness tests, of which `texts` are the contents of `files`."""
@@ -225,7 +225,7 @@ def _read_report(
             f"{source}: is one client of an etcd report, and cannot be checked alone: give the report's directory"
         )
 
-    def records(names: Sequence[stores.Place], contents: Sequence[unpack.Text]) -> Iterator[etcd.Located]:
+    def records(names: Sequence[unpack.Place], contents: Sequence[unpack.Text]) -> Iterator[etcd.Located]:
         for file, text in zip(names, contents, strict=True):
             if text.cut:
                 raise HistoryError(f"{file}: is cut off, and a part of an etcd report cannot be checked")

@@ -20,7 +20,7 @@ import msgspec
 
 from splitbrain.checkers.etcd import schema
 from splitbrain.checkers.etcd.schema import OperationRecord, WatchRecord
-from splitbrain.checkers.formats.reading import Reading, Told
+from splitbrain.checkers.formats.reading import Metadata, Reading
 from splitbrain.checkers.formats.records import field_of
 from splitbrain.checkers.history import CheckerCall, HistoryError, Op, OpType
 
@@ -125,7 +125,7 @@ def read_report(
     # Old reports never record IsCreate, later ones always do, and the latest ones leave it out where it is false.
     spans += [_watch(watch, place, omits_false=flags == {True, None}) for watch, place in recorded]
     lines, places = _lines(spans)
-    told = Told(model=schema.MODEL, checkers=(CheckerCall(schema.CHECKER),))
+    told = Metadata(model=schema.MODEL, checkers=(CheckerCall(schema.CHECKER),))
     return Reading(lines, FORMAT, where=places.__getitem__, regular=True, told=told)
 
 

@@ -27,7 +27,7 @@ from splitbrain.checkers.formats.extras import column_for
 from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
 from splitbrain.checkers.formats.maps import add_extras, read_maps, told_times
 from splitbrain.checkers.formats.positions import Where, json_offsets, line_of_record
-from splitbrain.checkers.formats.reading import Reading, Told
+from splitbrain.checkers.formats.reading import Metadata, Reading
 from splitbrain.checkers.formats.records import (
     FIELDS,
     READS,
@@ -344,7 +344,7 @@ def read_json(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> R
 def with_header(reading: Reading, header: Header) -> Reading:
     """Override the format's defaults with the values in the header."""
     implied = reading.told
-    told = Told(
+    told = Metadata(
         model=header.model or (None if header.checkers else implied.model),
         initial=implied.initial if header.initial is None else header.initial,
         checkers=header.checkers or (() if header.model else implied.checkers),

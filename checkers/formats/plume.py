@@ -15,7 +15,7 @@ from itertools import pairwise
 from typing import Any
 
 from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
-from splitbrain.checkers.formats.reading import Reading, Told
+from splitbrain.checkers.formats.reading import Metadata, Reading
 from splitbrain.checkers.formats.unpack import text_of
 from splitbrain.checkers.history import HistoryError, Op, OpType
 
@@ -59,7 +59,7 @@ def read_plume(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> 
     lines, owners = _lines(order, steps)
     numbers = [first_lines[name] for name in owners]
     return Reading(
-        lines, FORMAT, where=lambda place: f"line {numbers[place]}", regular=True, told=Told(initial=0)
+        lines, FORMAT, where=lambda place: f"line {numbers[place]}", regular=True, told=Metadata(initial=0)
     )
 
 

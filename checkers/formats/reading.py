@@ -11,7 +11,7 @@ from splitbrain.checkers.formats.clients import number_clients
 from splitbrain.checkers.formats.extras import interpret
 from splitbrain.checkers.formats.field_table import Columns
 from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
-from splitbrain.checkers.formats.keyed import KEYED, by_key
+from splitbrain.checkers.formats.keyed_values import KEYED, by_key
 from splitbrain.checkers.formats.order import Ordered, in_order
 from splitbrain.checkers.formats.positions import Where, locate
 from splitbrain.checkers.formats.records import complete, named_txn
@@ -23,7 +23,7 @@ _SAMPLE = 100
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Told:
+class Metadata:
     """What a file says of its history beside the operations."""
 
     model: str | None = None
@@ -66,7 +66,7 @@ class Reading:
     bare_mismatch: bool = False
     notes: tuple[str, ...] = ()
     truncated: bool = False
-    told: Told = Told()
+    told: Metadata = Metadata()
     extras: Columns = field(default_factory=dict)
     is_whole: bool = False
     names_processes: bool = True

@@ -18,13 +18,13 @@ from splitbrain.checkers.compiled.events import EventTable
 from splitbrain.checkers.compiled.plume import PlumeScanner
 from splitbrain.checkers.compiled.scanner import Scanner
 from splitbrain.checkers.events import Events
-from splitbrain.checkers.formats import jsonl, keyed, plume
+from splitbrain.checkers.formats import jsonl, keyed_values, plume
 from splitbrain.checkers.formats.clients import may_be_client
 from splitbrain.checkers.formats.edn import read_forms
 from splitbrain.checkers.formats.extras import needs_interpretation
 from splitbrain.checkers.formats.maps import add_extras
 from splitbrain.checkers.formats.positions import Where
-from splitbrain.checkers.formats.reading import Reading, Told
+from splitbrain.checkers.formats.reading import Metadata, Reading
 from splitbrain.checkers.formats.records import FIELDS, field_of, is_client, named_txn, operation, plain
 from splitbrain.checkers.formats.spans import is_span
 from splitbrain.checkers.formats.times import column_of
@@ -106,12 +106,12 @@ class _PlumeReader(_Reader):
         if not self.table.label.size:
             raise _UnusualError
         return Reading(
-            Events(self.table, {}), plume.FORMAT, where=self.where, regular=True, told=Told(initial=0)
+            Events(self.table, {}), plume.FORMAT, where=self.where, regular=True, told=Metadata(initial=0)
         )
 
 
 class _MapReader(_Reader):
-    """What JSON lines and EDN have in common."""
+    """The part that JSON lines and EDN share."""
 
     def __init__(self, where: Where, *, is_edn: bool) -> None:
         super().__init__(where)
@@ -146,11 +146,13 @@ class _MapReader(_Reader):
             or needs_interpretation(samples)
         ):
             return None
-        if keyed.by_key(samples) is None:
+        if keyed_values.by_key(samples) is None:
             return replace(reading, regular=True) if list(named_txn(samples)) == samples else None
         table.split_keys()
-        encoded = {place: keyed.apart(op) if is_client(op) else op for place, op in self.encoded.items()}
-        return replace(reading, lines=Events(table, encoded), regular=True, notes=(keyed.KEYED,))
+        encoded = {
+            place: keyed_values.apart(op) if is_client(op) else op for place, op in self.encoded.items()
+        }
+        return replace(reading, lines=Events(table, encoded), regular=True, notes=(keyed_values.KEYED,))
 
 
 class _JsonReader(_MapReader):

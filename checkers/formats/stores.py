@@ -19,9 +19,7 @@ from splitbrain.checkers.formats.unpack import PACKED
 from splitbrain.checkers.history import HistoryError, NoHistoryError
 
 if TYPE_CHECKING:
-    import zipfile
-
-    Place = Path | zipfile.Path
+    from splitbrain.checkers.formats.unpack import Place
 
 #: Where a run keeps its history, the best first.
 _HISTORIES = ("history.jsonl", "history.edn", "history.json", "history.csv", "history.txt", "jepsen.log")

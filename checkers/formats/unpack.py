@@ -23,7 +23,9 @@ from typing import IO, TYPE_CHECKING, Any, NamedTuple
 from splitbrain.checkers.history import HistoryError
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.formats.stores import Place
+    import zipfile
+
+    Place = Path | zipfile.Path
 
 TEXT_BYTES_MAX = 4 << 30
 LINE_BYTES_MAX = 64 << 20

@@ -26,12 +26,12 @@ from typing import Any
 
 from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, OverBudget, guarded
 from splitbrain.checkers.etcd import schema as etcd
-from splitbrain.checkers.history import History, HistoryError, Op, collector_paused, nobody_asked
+from splitbrain.checkers.history import History, HistoryError, Op, collector_paused, why_empty
 from splitbrain.checkers.linear import transactions
 from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.models import Model, MultiRegister, Register, StringKv, model_by_name
 from splitbrain.checkers.models.objects import Counter
-from splitbrain.checkers.models.vetted import ModelError, ProcessUsedError, returning, vetted
+from splitbrain.checkers.models.validation import ModelError, ProcessUsedError, returning, vetted
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 
 #: Configurations of transactions that are searched before their dependencies are looked at.
@@ -81,7 +81,7 @@ def check_linearizable(
     budget = (budget or Budget()).started()
     if etcd.stands_for_checker(model.name, history):
         return _check_etcd_report(history, budget)
-    nothing = nobody_asked(history)
+    nothing = why_empty(history)
     if nothing is not None:
         return Verdict(
             valid="unknown", model=model.name, algorithm="none", cause=nothing, notes=history.notes

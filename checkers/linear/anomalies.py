@@ -20,7 +20,7 @@ from itertools import takewhile
 from typing import Any
 
 from splitbrain.checkers.history import History, Op, Operation
-from splitbrain.checkers.linear.first import first_violations
+from splitbrain.checkers.linear.first_violation import first_violations
 from splitbrain.checkers.models import Model, Register
 from splitbrain.checkers.values import freeze
 from splitbrain.checkers.verdict import Verdict

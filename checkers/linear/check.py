@@ -27,11 +27,11 @@ from splitbrain.checkers.linear.registers import OrderError, solve
 from splitbrain.checkers.linear.search import Outcome, search
 from splitbrain.checkers.linear.witness import WitnessError, replay, verify
 from splitbrain.checkers.models import Model, by_key, reaches_of, uses_revisions
-from splitbrain.checkers.models.vetted import (
-    Endless,
+from splitbrain.checkers.models.validation import (
     ImpureError,
-    OwnModel,
+    ModelTimeout,
     ProcessUsedError,
+    UserModel,
     look_back,
     remarks_of,
 )
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 #: Configurations of the search that asks the model as it goes, before the model is explored for the compiled one.
 _PLAIN_SHARE = 4_000
-#: The guard leaves `checkers.models.endless` the time to name a call of a user's model that does not return.
+#: The guard leaves `checkers.models.watchdog` the time to name a call of a user's model that does not return.
 _USER_MODEL_PATIENCE_S = 3.0
 #: The clash of a key with more operations is cut out before it is explained.
 _EXPLAINED_WHOLE_MAX = 4_000
@@ -105,7 +105,7 @@ class Check:
 
     def run(self) -> Verdict:
         """The verdict."""
-        patience_s = _USER_MODEL_PATIENCE_S if isinstance(self.model, OwnModel) else 0.0
+        patience_s = _USER_MODEL_PATIENCE_S if isinstance(self.model, UserModel) else 0.0
         try:
             with guarded(self.budget, len(self.history), patience_s):
                 self._decide()
@@ -381,7 +381,7 @@ class Check:
             return self._searched(key, name, outcome)
         except (ImpureError, ProcessUsedError, OrderError):  # then the verdict does not stand either
             raise
-        except (Exception, Endless) as error:  # noqa: BLE001  (the verdict stands, even if it cannot be explained)
+        except (Exception, ModelTimeout) as error:  # noqa: BLE001  (the verdict stands, even if it cannot be explained)
             return Explanation((f"the counterexample could not be built: {type(error).__name__}: {error}",))
 
     def _searched(self, key: Hashable, name: Hashable, outcome: Outcome) -> Explanation:

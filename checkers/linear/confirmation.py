@@ -30,7 +30,7 @@ from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.linear.graph import Window, search
 from splitbrain.checkers.models import Model, by_key, effect_of, uses_mismatch
 from splitbrain.checkers.models.effects import Effect, Inconsistent
-from splitbrain.checkers.models.vetted import ImpureError, OwnModel
+from splitbrain.checkers.models.validation import ImpureError, UserModel
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import KEY_CHARS, Confirmation, ConfirmationScope, Verdict
 
@@ -131,7 +131,7 @@ def _is_refuted_by_an_excerpt(
 ) -> bool:
     """Try the windows of a long history's only invalid key without making objects of all its operations."""
     is_worth_it = (
-        len(verdict.failing_keys) == 1 and len(history) >= PART_FROM and not isinstance(model, OwnModel)
+        len(verdict.failing_keys) == 1 and len(history) >= PART_FROM and not isinstance(model, UserModel)
     )
     excerpt = part_before(history, shown, EXCERPT_OPERATIONS) if is_worth_it else None
     return excerpt is not None and any(

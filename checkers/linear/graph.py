@@ -37,7 +37,7 @@ import networkx as nx
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.models import Model, effect_of
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
-from splitbrain.checkers.models.vetted import OwnModel
+from splitbrain.checkers.models.validation import UserModel
 
 Limit = Literal["configurations", "bytes", "seconds"]
 
@@ -269,7 +269,7 @@ def _pending_at_each_return(required: Sequence[Operation]) -> Iterator[list[int]
 
 def _interchangeable(optional: Sequence[Operation], model: Model) -> list[list[int]]:
     """Indexes of optional operations that differ only in process and time. Some models read those too."""
-    if isinstance(model, OwnModel) or getattr(model, "uses_process", False):
+    if isinstance(model, UserModel) or getattr(model, "uses_process", False):
         return [[index] for index in range(len(optional))]
     groups: dict[Hashable, list[int]] = {}
     for index, op in enumerate(optional):

@@ -19,7 +19,7 @@ from splitbrain.checkers.linear.problem import groups_of
 from splitbrain.checkers.linear.registers import solve
 from splitbrain.checkers.linear.witness import WitnessError, verify
 from splitbrain.checkers.models import Model, by_key, model_by_name
-from splitbrain.checkers.models.vetted import look_back, returning, vetted
+from splitbrain.checkers.models.validation import look_back, returning, vetted
 
 
 def linearizations(

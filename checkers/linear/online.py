@@ -54,8 +54,8 @@ from splitbrain.checkers.history import (
     backwards,
     check_answer,
     invoked_twice,
-    nobody_asked,
     unpaired,
+    why_empty,
 )
 from splitbrain.checkers.linear.problem import NEVER
 from splitbrain.checkers.models import Register, model_by_name
@@ -393,7 +393,7 @@ class _Stream:
         verdict = replace(verdict, notes=(*self.notes, *notes_on(unused)))
         if verdict.valid != "valid" or check.answers:
             return verdict
-        cause = NOTHING_ANSWERED if check.operations else nobody_asked(History([]))
+        cause = NOTHING_ANSWERED if check.operations else why_empty(History([]))
         return replace(verdict, valid="unknown", cause=cause)
 
 

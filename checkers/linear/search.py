@@ -29,7 +29,7 @@ Theory of operation
     R6  Of configurations equal but for ``infos`` only the minimal ones are kept; more generally one is
         dropped if another one in the same state can do all that it can.
 
-    Objects that only grow (`Problem.grows`) have two more, in `Ahead`, and R3 holds for what is blind as for
+    Objects that only grow (`Problem.grows`) have two more, in `Lookahead`, and R3 holds for what is blind as for
     overwrites:
 
     R7  A configuration is dropped if something pure that is still to come cannot be reached from its state: not
@@ -54,8 +54,8 @@ from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
+from splitbrain.checkers.linear.lookahead import Lookahead
 from splitbrain.checkers.linear.problem import OVERWRITE, PURE, Exhausted, Levels, Meter, Problem
-from splitbrain.checkers.linear.reads_to_come import Ahead
 
 _FIRST_SHARE = 2_000
 _DOMINANCE_GROUP_MAX = 48
@@ -114,7 +114,7 @@ class Searcher:
         self.levels = Levels(problem)
         self.meter = meter
         self.held = 0
-        self.ahead = Ahead(problem, self.levels) if problem.grows is not None else None
+        self.ahead = Lookahead(problem, self.levels) if problem.grows is not None else None
         self.start = Config(problem.initial, 0, 0, (0,) * len(self.levels.info_kinds), None)
 
     # -- one level ---------------------------------------------------------------------------------------
@@ -261,7 +261,7 @@ class Searcher:
         return any(self.problem.next(kind, state) >= 0 for kind in watchers)
 
     def _worthwhile(
-        self, ahead: Ahead, moves: Sequence[tuple[int, Config]], level: int
+        self, ahead: Lookahead, moves: Sequence[tuple[int, Config]], level: int
     ) -> list[tuple[int, Config]]:
         """Those that R7 and R8 leave."""
         returning = self.levels.rets[level]

@@ -15,7 +15,7 @@ from splitbrain.checkers.linear.problem import ILLEGAL, OVERWRITE, PURE, Levels,
 from splitbrain.checkers.linear.search import Trail
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.effects import Inconsistent
-from splitbrain.checkers.models.vetted import OwnModel
+from splitbrain.checkers.models.validation import UserModel
 
 
 class WitnessError(Exception):
@@ -106,7 +106,7 @@ def verify(order: Sequence[Operation], operations: Sequence[Operation], model: M
     for operation in operations:
         if operation.ret is not None and operation.invoke_index not in included:
             raise WitnessError(f"{operation} is not in the order")
-    own = model if isinstance(model, OwnModel) else None
+    own = model if isinstance(model, UserModel) else None
     state = model.initial()
     latest_call = -1
     for operation in order:

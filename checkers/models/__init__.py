@@ -36,9 +36,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass
-from typing import Any, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
-from splitbrain.checkers.history import History, Operation
+from splitbrain._lazily import found_at
+from splitbrain.checkers.history import Operation
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
 from splitbrain.checkers.models.locks import LOCKS
 from splitbrain.checkers.models.objects import OBJECTS
@@ -452,14 +453,8 @@ def model_by_name(name: str, initial: Any = None) -> Model:
     return make(initial)
 
 
-def default_model(history: History) -> tuple[str, str]:
-    """The name of the model to check a history with when the user named none, and why, in a sentence.
+if not TYPE_CHECKING:  # which would accept any name
 
-    `checkers.check.check` makes a wider choice, which includes the checkers.
-
-    Raises:
-        HistoryError: no model fits the operations.
-    """
-    from splitbrain.checkers.choice import model_for  # noqa: PLC0415 - it imports the models
-
-    return model_for(history)
+    def __getattr__(name: str) -> Any:
+        """Keep the name that `checkers.choice.default_model` had here."""
+        return found_at(__name__, {"default_model": "checkers.choice"}, name)

@@ -26,7 +26,7 @@ import msgspec
 
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.models.effects import Inconsistent, State
-from splitbrain.checkers.models.hidden import FAILED, answered, ask, suggested
+from splitbrain.checkers.models.hidden_state import FAILED, answered, ask, suggested
 from splitbrain.checkers.values import FALSE, TRUE, freeze
 
 _NOBODY_SAYS: tuple[Hashable, ...] = ("an impossible result", 987_654_321_987)

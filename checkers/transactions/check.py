@@ -31,16 +31,6 @@ from splitbrain.checkers.transactions import (
 from splitbrain.checkers.transactions.columns import Columns, columns_of
 from splitbrain.checkers.transactions.cycle_report import told
 from splitbrain.checkers.transactions.cycles import Edge
-from splitbrain.checkers.transactions.decide import (
-    PART_MAX,
-    STEPS_MAX,
-    Level,
-    NotDecided,
-    Violation,
-    broken_at,
-    is_weak,
-    violations,
-)
 from splitbrain.checkers.transactions.events import from_events
 from splitbrain.checkers.transactions.graph import PROCESS, REALTIME, RW
 from splitbrain.checkers.transactions.isolation import (
@@ -53,6 +43,16 @@ from splitbrain.checkers.transactions.isolation import (
 )
 from splitbrain.checkers.transactions.parts import PAIRS, Kind, Meter, Undecided
 from splitbrain.checkers.transactions.versions import Versions, versions_of
+from splitbrain.checkers.transactions.violations import (
+    PART_MAX,
+    STEPS_MAX,
+    Level,
+    NotDecided,
+    Violation,
+    broken_at,
+    is_weak,
+    violations,
+)
 from splitbrain.checkers.verdict import Verdict
 
 _KINDS = {

@@ -10,7 +10,8 @@ Theory of operation
 
     An element that was appended for certain and is in no list that was read comes after the longest list. Elle leaves
     this out; it finds acknowledged writes that are gone. Where several transactions appended such elements to a key,
-    their order is open, and all orders are tried (`checkers.transactions.decide`). A transaction of unknown outcome has
+    their order is open, and all orders are tried (`checkers.transactions.violations`). A transaction of
+    unknown outcome has
     happened, as a whole, if anything of it was read.
 
     Beside circles, single reads can be wrong: of elements of failed transactions (G1a), of lists between two appends

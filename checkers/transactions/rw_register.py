@@ -3,7 +3,7 @@
 Theory of operation
     Every value is written once to a key, so who read it depends on who wrote it (wr). The order of the versions of a
     key is not in the reads, as it is with lists; it follows from what else the transactions did, with this key and
-    with others, and where it does not follow all orders are tried (`checkers.transactions.decide`). A history is
+    with others, and where it does not follow all orders are tried (`checkers.transactions.violations`). A history is
     invalid only if none of them fits the model.
 
     Single reads can be wrong as in `checkers.transactions.list_append`. Where each version of a key was written by

@@ -4,7 +4,7 @@ Theory of operation
     Of lists the longest read of a key shows the order of all versions before it; what was appended and that nobody read
     came after it. Of registers nothing is shown but that the initial value was there first. What is left open is
     the order of *free* versions (`checkers.compiled.passes`). `Versions.rank` is a guess: a place for each
-    transaction, by which free versions stand. `checkers.transactions.decide` corrects it where it does not fit.
+    transaction, by which free versions stand. `checkers.transactions.violations` corrects it where it does not fit.
 """
 
 from __future__ import annotations

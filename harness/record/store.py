@@ -31,7 +31,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.linear.committed import LoggedRequest, encode_log
+from splitbrain.checkers.linear.commit_log import LoggedRequest, encode_log
 from splitbrain.harness import plan as plans
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.own_code import short

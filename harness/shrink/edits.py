@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from splitbrain.checkers import Op
-from splitbrain.checkers.workloads.eventual import FINAL
+from splitbrain.checkers.workloads.convergence import FINAL
 from splitbrain.harness import systems
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan import Plan

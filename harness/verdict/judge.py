@@ -12,7 +12,7 @@
     liveness       where it was asked for: a healed majority made progress in time, see `harness.plan.liveness`
     online         the same, as far as it was seen while the history was recorded (`--online`)
     linearizable-with-log
-                   the history fits the model and the system's own log (`--with-log`, `checkers.linear.committed`)
+                   the history fits the model and the system's own log (`--with-log`, `checkers.linear.commit_log`)
     harness        the harness did all it was asked to: faults injected and healed, final reads made, no node died by
                    itself, not interrupted
     faults         every kind of fault had an effect; unknown otherwise, if that is required (`harness.requirements`)
@@ -34,7 +34,7 @@ from splitbrain.checkers import (
     check_stats,
 )
 from splitbrain.checkers.catalogue import CheckerCall, run_checker
-from splitbrain.checkers.linear.committed import CHECKER, LoggedRequest, check_with_log
+from splitbrain.checkers.linear.commit_log import CHECKER, LoggedRequest, check_with_log
 from splitbrain.checkers.verdict import ConfirmationScope
 from splitbrain.harness.components import Components, resolve
 from splitbrain.harness.config import Config

@@ -20,7 +20,7 @@ from splitbrain.checkers.catalogue import run_checker
 from splitbrain.checkers.check import call_of
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
 from splitbrain.checkers.models import model_by_name
-from splitbrain.checkers.own_checker import check_at, is_own, line_of
+from splitbrain.checkers.user_checker import check_at, is_own, line_of
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, SplitbrainError
 from splitbrain.harness.seeds import Streams

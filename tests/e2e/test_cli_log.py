@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.checkers.linear.committed import encode_log, read_log
+from splitbrain.checkers.linear.commit_log import encode_log, read_log
 from splitbrain.harness.cli import main
 
 SHORT = ("--time-limit=8", "--seed=3", "--nodes=3")

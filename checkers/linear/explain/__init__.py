@@ -36,7 +36,7 @@ from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.drawing import START, Arrow, Box, Figure
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.linear.explain.clashing_writes import clashing
-from splitbrain.checkers.linear.explain.weaken import between, first_impossible, give_up
+from splitbrain.checkers.linear.explain.weakening import between, first_impossible, give_up
 from splitbrain.checkers.linear.problem import (
     Exhausted,
     Levels,

@@ -20,7 +20,7 @@ Theory of operation
     nonmonotonic-send      successive sends of a process to one log get falling offsets (with ``int-`` likewise)
     G1c                    operations that cannot be put in an order: each polled what the next one sent, or sent behind
                            it after a poll. Looked for where all else is right, since it rests on the order of the logs
-    malformed              an answer that is none (`splitbrain.checkers.workloads.logs.turns`)
+    malformed              an answer that is none (`splitbrain.checkers.workloads.logs.operations`)
     unseen                 see rule 4
     commit-ahead           see rule 5
 
@@ -49,10 +49,10 @@ from collections.abc import Mapping
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings, some
-from splitbrain.checkers.workloads.logs.book import Book
 from splitbrain.checkers.workloads.logs.cycles import find_cycle
-from splitbrain.checkers.workloads.logs.places import Between, follow_polls, follow_sends
-from splitbrain.checkers.workloads.logs.turns import OPERATIONS, Turn, turns_of
+from splitbrain.checkers.workloads.logs.messages import Book
+from splitbrain.checkers.workloads.logs.operations import OPERATIONS, Turn, turns_of
+from splitbrain.checkers.workloads.logs.positions import Between, follow_polls, follow_sends
 
 __all__ = ["NAME", "OPERATIONS", "check_log"]
 

@@ -19,9 +19,9 @@ import itertools
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from splitbrain.checkers.workloads.logs.book import Book
-from splitbrain.checkers.workloads.logs.places import Between
-from splitbrain.checkers.workloads.logs.turns import Polled, Turn
+from splitbrain.checkers.workloads.logs.messages import Book
+from splitbrain.checkers.workloads.logs.operations import Polled, Turn
+from splitbrain.checkers.workloads.logs.positions import Between
 
 _STARTS = 32  # events of a cycle from which a shorter one is looked for
 _SHOWN = 6

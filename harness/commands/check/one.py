@@ -23,7 +23,7 @@ from splitbrain.checkers import (
     fast,
     read_history,
 )
-from splitbrain.checkers.check import Judged, call_of, judge, lacks_real_time
+from splitbrain.checkers.check import Judgement, call_of, judge, lacks_real_time
 from splitbrain.checkers.formats import read_files
 from splitbrain.checkers.history import CheckerCallError
 from splitbrain.checkers.own_code import is_place
@@ -32,7 +32,7 @@ from splitbrain.checkers.values import show
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_CODES, EXIT_INTERNAL, ConfigError
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.formats.stores import Place
+    from splitbrain.checkers.formats.unpack import Place
 
 DRAWINGS = (".svg", ".dot", ".graphml")
 #: For longer histories, the user is told if the kernels are not compiled.
@@ -169,7 +169,7 @@ def _order(history: History, model: Model | None, budget: Budget) -> Iterator[st
         yield "no order was found within the budget"
 
 
-def _judged(args: argparse.Namespace, task: Task, history: History, budget: Budget) -> Judged:
+def _judged(args: argparse.Namespace, task: Task, history: History, budget: Budget) -> Judgement:
     """What the checkers or the model say that the user names, or the table of expectations, or the history."""
     named = args.model if args.model is not None else task.model
     if args.checker is not None and named is not None:
@@ -195,7 +195,7 @@ def _judged(args: argparse.Namespace, task: Task, history: History, budget: Budg
 
 def _with_log(args: argparse.Namespace, history: History, model: Model | None, budget: Budget) -> Verdict:
     """The narrower verdict."""
-    from splitbrain.checkers.linear.committed import check_with_log, read_log  # noqa: PLC0415 - most have no log
+    from splitbrain.checkers.linear.commit_log import check_with_log, read_log  # noqa: PLC0415 - most have no log
 
     if model is None or (args.model is None and history.model is None):
         raise ConfigError("--with-log needs a model; name one with --model, without --checker")

@@ -11,7 +11,7 @@ from pathlib import Path
 from splitbrain.checkers import HistoryError, merge
 from splitbrain.checkers.formats.unpack import lines_of, stored
 from splitbrain.checkers.linear.online import check_stream
-from splitbrain.checkers.recorded import said_of_the_run
+from splitbrain.checkers.stored_verdict import verdicts_of_run
 from splitbrain.harness.commands.check.one import json_value
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
 
@@ -53,7 +53,7 @@ def check_online(args: argparse.Namespace, path: Path) -> int:
         raise
     except ValueError as error:
         raise ConfigError(str(error)) from None
-    verdict = merge([verdict, *said_of_the_run(str(path))])
+    verdict = merge([verdict, *verdicts_of_run(str(path))])
     stream = sys.stderr if args.json else sys.stdout
     stream.writelines(f"{line}\n" for line in verdict.lines())
     if args.json:

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from splitbrain.checkers.catalogue import CheckerCall
-from splitbrain.checkers.workloads.eventual import FINAL
+from splitbrain.checkers.workloads.convergence import FINAL
 from splitbrain.harness.config import Config
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.workloads.base import OpTuple, Settings

@@ -5,7 +5,13 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.checkers import History, HistoryError, Op, check_linearizable, model_by_name
-from splitbrain.checkers.linear.committed import LoggedRequest, check_with_log, encode_log, narrowed, read_log
+from splitbrain.checkers.linear.commit_log import (
+    LoggedRequest,
+    check_with_log,
+    encode_log,
+    narrowed,
+    read_log,
+)
 
 REGISTER = model_by_name("etcd-register")
 

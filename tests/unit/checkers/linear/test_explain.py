@@ -11,7 +11,7 @@ import pytest
 from splitbrain.checkers import History, Op, check_linearizable, model_by_name
 from splitbrain.checkers.linear import explain, oracle
 from splitbrain.checkers.linear.explain import LINES_MAX
-from splitbrain.checkers.linear.explain.weaken import weaken
+from splitbrain.checkers.linear.explain.weakening import weaken
 from splitbrain.checkers.linear.problem import groups_of
 from splitbrain.checkers.models import effect_of
 from splitbrain.checkers.models.effects import Effect

@@ -6,10 +6,10 @@ import time
 import pytest
 
 from splitbrain.checkers import Budget, Effect, History, Inconsistent, Op, check_linearizable, model_by_name
-from splitbrain.checkers.linear.explain.weaken import first_impossible
+from splitbrain.checkers.linear.explain.weakening import first_impossible
+from splitbrain.checkers.linear.lookahead import Lookahead
 from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.problem import Levels, Meter, compile_exact, compile_problem
-from splitbrain.checkers.linear.reads_to_come import Ahead
 from splitbrain.checkers.linear.search import Searcher
 
 _F = {"string-kv": ("get", "append", "put"), "append-list": ("read", "append")}
@@ -88,7 +88,7 @@ def test_it_agrees_with_brute_force():
 )
 def test_each_rule_is_needed_as_it_is(monkeypatch, rule, broken):
     """A mutant of it is caught by the same histories."""
-    monkeypatch.setattr(Ahead, rule, broken)
+    monkeypatch.setattr(Lookahead, rule, broken)
     assert next(wrong_answers(range(3_000)), None) is not None
 
 

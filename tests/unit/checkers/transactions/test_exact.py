@@ -17,7 +17,7 @@ from splitbrain.checkers.drawing import dot, svg
 from splitbrain.checkers.formats import read_history
 from splitbrain.checkers.history import CheckerCall, HistoryError
 from splitbrain.checkers.own_code import module_from_file
-from splitbrain.checkers.transactions import check, decide, parts, shown, transactions_of, versions
+from splitbrain.checkers.transactions import check, parts, shown, transactions_of, versions, violations
 from splitbrain.checkers.transactions.columns import columns_of
 from splitbrain.checkers.transactions.events import from_events
 from splitbrain.checkers.transactions.isolation import MODELS
@@ -63,21 +63,21 @@ def test_brute_force_knows_what_stores_promise(lists):
 
 MUTANTS = {
     "anti-dependencies close no circle": (
-        decide,
+        violations,
         "fits",
         parts,
         "return bool(kind >= Kind.VIEW and back)",
         "return False",
     ),
     "choices are made without looking ahead": (
-        decide,
+        violations,
         "fits",
         parts,
         "return any(self._closes(edge) for edge in edges)",
         "return False",
     ),
     "anti-dependencies may follow each other": (
-        decide,
+        violations,
         "fits",
         parts,
         "self._reach(2 * first, 2 * second + 1)",
@@ -230,9 +230,9 @@ def test_a_long_circle_that_rests_on_the_order_of_registers_is_found(model):
 @pytest.mark.parametrize(("part", "steps"), [(2, None), (3, None), (150, 60)])
 def test_what_is_too_large_to_be_tried_is_never_answered_wrongly(part, steps, lists, monkeypatch):
     """Bounds as low as these make a large history of each small one."""
-    for module in (check, decide):
+    for module in (check, violations):
         monkeypatch.setattr(module, "PART_MAX", part)
-    monkeypatch.setattr(decide, "TRIED_MAX", part)
+    monkeypatch.setattr(violations, "TRIED_MAX", part)
     if steps is not None:
         monkeypatch.setattr(check, "STEPS_MAX", steps)
     module = fuzz()

@@ -7,7 +7,7 @@ import pytest
 
 from splitbrain.checkers import History, Op
 from splitbrain.checkers.catalogue import CheckerCall, run_checker
-from splitbrain.checkers.workloads import eventual
+from splitbrain.checkers.workloads import convergence
 from tests.mutants import mutant
 
 
@@ -146,8 +146,8 @@ def disagreements(check, draw, by_trying, seeds=400):
 
 
 def test_the_checkers_agree_with_trying_all_outcomes():
-    assert disagreements(eventual.check_eventual_counter, drawn_counter, counter_by_trying) == 0
-    assert disagreements(eventual.check_eventual_set, drawn_set, set_by_trying) == 0
+    assert disagreements(convergence.check_eventual_counter, drawn_counter, counter_by_trying) == 0
+    assert disagreements(convergence.check_eventual_set, drawn_set, set_by_trying) == 0
 
 
 MUTANTS = {
@@ -163,7 +163,7 @@ MUTANTS = {
 
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_mistake_in_a_checker_is_noticed(name):
-    broken = mutant(eventual, *MUTANTS[name])
+    broken = mutant(convergence, *MUTANTS[name])
     assert disagreements(broken.check_eventual_counter, drawn_counter, counter_by_trying) or disagreements(
         broken.check_eventual_set, drawn_set, set_by_trying
     )

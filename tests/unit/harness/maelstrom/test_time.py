@@ -10,7 +10,7 @@ import time
 import pytest
 
 from splitbrain.checkers import History, Op
-from splitbrain.checkers.workloads.answered import check_answered
+from splitbrain.checkers.workloads.availability import check_answered
 from splitbrain.harness.clusters.maelstrom import cluster, real_time
 from splitbrain.harness.clusters.maelstrom import node as node_process
 from splitbrain.harness.clusters.maelstrom.virtual_time import find_tracer

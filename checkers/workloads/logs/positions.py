@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from splitbrain.checkers.workloads.findings import Findings
-from splitbrain.checkers.workloads.logs.book import Book
-from splitbrain.checkers.workloads.logs.turns import Polled, Turn
+from splitbrain.checkers.workloads.logs.messages import Book
+from splitbrain.checkers.workloads.logs.operations import Polled, Turn
 
 
 @dataclass(slots=True)

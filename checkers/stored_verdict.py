@@ -38,7 +38,7 @@ _INVALID: dict[Any, Validity] = {False: "invalid", "unknown": "unknown"}
 _LINES = 20
 
 
-def said_of_the_run(source: str) -> Iterator[Verdict]:
+def verdicts_of_run(source: str) -> Iterator[Verdict]:
     """The checks that were not valid, of the run whose history that file is; none where it is of no run."""
     history = place_of(Path(source))
     run: Any = history.parent

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from splitbrain.checkers.workloads.findings import some
-from splitbrain.checkers.workloads.logs.turns import Turn
+from splitbrain.checkers.workloads.logs.operations import Turn
 
 
 class Place(NamedTuple):

@@ -23,9 +23,7 @@ PATIENCE_S = 1.0
 
 
 @contextmanager
-def ended_if_endless(
-    codes: frozenset[CodeType], seconds: float, end: Callable[[FrameType], None]
-) -> Iterator[None]:
+def watchdog(codes: frozenset[CodeType], seconds: float, end: Callable[[FrameType], None]) -> Iterator[None]:
     """Ends a call that goes on although the budget has run out.
 
     Args:

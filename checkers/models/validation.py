@@ -25,7 +25,7 @@ from splitbrain.checkers.models.effects import Effect, Inconsistent, State
 from splitbrain.checkers.values import show
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.models.hidden import Kept
+    from splitbrain.checkers.models.hidden_state import Kept
 
 _SHOWN = 60
 _LOOKS = 16
@@ -46,7 +46,7 @@ class ProcessUsedError(Exception):
 
 
 def vetted(model: Any) -> Model:
-    """The model, wrapped in `OwnModel` where it is a user's.
+    """The model, wrapped in `UserModel` where it is a user's.
 
     Raises:
         TypeError: it is none.
@@ -61,7 +61,7 @@ def vetted(model: Any) -> Model:
             "an object with name, initial() and step(state, operation), see docs/own-model.md"
         )
     ours = type(model).__module__.partition(".")[0] == __name__.partition(".")[0]
-    return model if ours else OwnModel(model)
+    return model if ours else UserModel(model)
 
 
 class _At:
@@ -79,7 +79,7 @@ class _At:
         return f"at {asked.f}{argument} (index {asked.invoke_index}) in the state {_text(self.state)}"
 
 
-class OwnModel:
+class UserModel:
     """A user's model that looks at what its steps answer.
 
     Attributes:
@@ -87,7 +87,7 @@ class OwnModel:
     """
 
     def __init__(self, model: Model) -> None:
-        from splitbrain.checkers.models.hidden import Sample  # noqa: PLC0415  (rule 4)
+        from splitbrain.checkers.models.hidden_state import Sample  # noqa: PLC0415  (rule 4)
 
         self._model = model
         self.name = str(model.name)
@@ -114,7 +114,7 @@ class OwnModel:
         self._look_at(state, None)
         self._first = [state]
         if self._kept is None:
-            from splitbrain.checkers.models.hidden import Kept  # noqa: PLC0415  (rule 4)
+            from splitbrain.checkers.models.hidden_state import Kept  # noqa: PLC0415  (rule 4)
 
             self._kept = Kept(self._model)
         return state
@@ -199,7 +199,7 @@ class OwnModel:
         Raises:
             ImpureError: one is not.
         """
-        from splitbrain.checkers.models.hidden import Sample, dependence  # noqa: PLC0415  (rule 4)
+        from splitbrain.checkers.models.hidden_state import Sample, dependence  # noqa: PLC0415  (rule 4)
 
         if self._kept is None:
             return
@@ -292,7 +292,7 @@ class OwnModel:
             )
 
 
-class Endless(BaseException):
+class ModelTimeout(BaseException):
     """A call of a model does not return; no `Exception`, which the model might catch in its loop."""
 
 
@@ -303,28 +303,28 @@ def returning(model: Model, seconds: float) -> Iterator[None]:
     Raises:
         ModelError: there was one; it names the operation.
     """
-    if not isinstance(model, OwnModel):
+    if not isinstance(model, UserModel):
         yield
         return
-    from splitbrain.checkers.models.endless import PATIENCE_S, ended_if_endless  # noqa: PLC0415  (rule 4)
+    from splitbrain.checkers.models.watchdog import PATIENCE_S, watchdog  # noqa: PLC0415  (rule 4)
 
     own = [inspect.unwrap(getattr(model, name)) for name in _OPTIONAL if callable(getattr(model, name, None))]
-    codes = {OwnModel.step.__code__, OwnModel.initial.__code__}
+    codes = {UserModel.step.__code__, UserModel.initial.__code__}
     codes.update(one.__code__ for one in own if hasattr(one, "__code__"))
 
     def end(frame: FrameType) -> None:
         given = frame.f_locals
         operation = next((one for one in given.values() if isinstance(one, Operation)), None)
         at = "" if operation is None else f" {_At(given.get('state'), operation)}"
-        raise Endless(
+        raise ModelTimeout(
             f"{frame.f_code.co_name} of the model {model.name} does not return{at}: it still worked {PATIENCE_S:g} s "
             f"after the budget of {seconds:g} s had run out; look for a loop in it that never ends"
         )
 
     try:
-        with ended_if_endless(frozenset(codes), seconds, end):
+        with watchdog(frozenset(codes), seconds, end):
             yield
-    except Endless as endless:
+    except ModelTimeout as endless:
         raise ModelError(str(endless)) from None
 
 
@@ -334,13 +334,13 @@ def look_back(model: Model) -> None:
     Raises:
         ImpureError: it may not.
     """
-    if isinstance(model, OwnModel):
+    if isinstance(model, UserModel):
         model.look_back()
 
 
 def remarks_of(model: Model) -> tuple[str, ...]:
     """What is to be said about the model beside the verdict."""
-    return tuple(model.remarks.values()) if isinstance(model, OwnModel) else ()
+    return tuple(model.remarks.values()) if isinstance(model, UserModel) else ()
 
 
 def _words(error: BaseException) -> str:

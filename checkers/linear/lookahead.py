@@ -19,7 +19,7 @@ from itertools import accumulate, chain
 from splitbrain.checkers.linear.problem import NEVER, OVERWRITE, PURE, Levels, Problem
 
 
-class Ahead:
+class Lookahead:
     """What is still to come at a level, for objects that only grow: R7 and R8."""
 
     def __init__(self, problem: Problem, levels: Levels) -> None:

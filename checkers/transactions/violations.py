@@ -33,10 +33,10 @@ from splitbrain.checkers.compiled.dependencies import (
     VersionOrder,
 )
 from splitbrain.checkers.compiled.passes import FREE
-from splitbrain.checkers.transactions.acknowledged import acknowledged, written_over_each_other
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import RW, WR, WW, find_cycle, path_finder, sorted_by
 from splitbrain.checkers.transactions.parts import PAIRS, Kind, Meter, Step, Undecided, fits
+from splitbrain.checkers.transactions.read_uncommitted import acknowledged, written_over_each_other
 from splitbrain.checkers.transactions.versions import Versions
 
 PART_MAX = 150  # transactions of a component that are tried as a whole, and not by a circle in it

@@ -24,13 +24,13 @@ EVIDENCE_LINES = 20
 MANUAL = "docs/own-workload.md"
 
 
-class GivenChecker(CheckerCall, frozen=True):
+class CheckerObject(CheckerCall, frozen=True):
     """A checker that a program gives as an object, and not by name."""
 
     check: Callable[..., Any] | None = None
 
 
-def given_checker(checker: Any) -> GivenChecker:
+def given_checker(checker: Any) -> CheckerObject:
     """The call of that object or function.
 
     Raises:
@@ -40,7 +40,7 @@ def given_checker(checker: Any) -> GivenChecker:
         name = checker.__name__
         raise CheckerCallError(f"the checker {name} is a class: pass an instance, {name}()")
     name = getattr(checker, "__name__", type(checker).__name__)
-    return GivenChecker(name, check=_check_of(checker, f"the checker {name}"))
+    return CheckerObject(name, check=_check_of(checker, f"the checker {name}"))
 
 
 def is_own(text: str) -> bool:
@@ -93,7 +93,7 @@ def run_own(call: CheckerCall, history: History) -> Verdict:
         HistoryError: the history is malformed.
     """
     name = short(call.name)
-    check = call.check if isinstance(call, GivenChecker) and call.check else check_at(call.name)
+    check = call.check if isinstance(call, CheckerObject) and call.check else check_at(call.name)
     try:
         answer = check(history, **call.options)
     except HistoryError:
