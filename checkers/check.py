@@ -86,8 +86,8 @@ BESIDE = frozenset({"revisions"})
 #: Longer histories are not checked a second time for the sake of a note.
 RIVAL_LINES_MAX = 50_000
 _RIVAL_SECONDS = 5.0
-#: Longer histories are not searched a second time to name their anomaly.
-CLASSIFIED_LINES_MAX = 200_000
+#: Invalid keys with more events are not searched a second time to name their anomaly.
+CLASSIFIED_LINES_MAX = 50_000
 _CLASSIFIED_KEYS = 4
 
 

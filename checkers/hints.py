@@ -2,7 +2,7 @@
 
 Rules of this module
     1. A hint never changes a verdict. It says what would, where one of the usual mistakes explains the finding.
-    2. It looks at histories of up to `LINES_MAX` lines, and spends little on each.
+    2. It looks at up to `LINES_MAX` lines of the invalid keys, and spends little on each.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from splitbrain.checkers.linear import Budget, check_linearizable
 from splitbrain.checkers.models import Model, model_by_name, register_code
 from splitbrain.checkers.values import show
 
-LINES_MAX = 200_000
+LINES_MAX = 50_000
 _SECONDS = 5.0
 _SHOWN, _KEYS_MAX = 3, 20
 _WRITERS_MAX = 2

@@ -154,7 +154,7 @@ def _is_refuted_by_a_window(
 
 
 def _windows(
-    operations: Sequence[Operation], model: Model, shown: Collection[int], first_index: float
+    operations: Sequence[Operation], model: Model, shown: Collection[int], first_index: float = -math.inf
 ) -> Iterator[Window]:
     """Windows that end with the counterexample, from the 1st, 2nd, 4th, ... anchor invoked from `first_index` on."""
     completed = [(op.ret, op) for op in operations if op.ret is not None]

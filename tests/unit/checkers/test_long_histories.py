@@ -73,7 +73,7 @@ def test_a_part_has_the_failed_operations_of_its_keys():
     lines = MADE.register_lines(events.PART_FROM, 5, keys=10)
     rows = [
         ("invoke", "write", "x", 7),
-        ("fail", "write", None, 7),
+        ("fail", "write", "x", 7),
         ("invoke", "read", "x"),
         ("ok", "read", "x", 7),
     ]
