@@ -442,7 +442,7 @@ def _headline(window: _Window, count: int, failing: Operation, model: Model, key
         return [*lines, "no order is possible for:"]
     starts = " or ".join(show(start, _VALUE_CHARS) for start in window.starts)
     if model.name == "mutex":
-        starts = " or ".join("locked" if start else "unlocked" for start in window.starts)
+        starts = " or ".join("locked" if bool(start) else "unlocked" for start in window.starts)
     where = f"index {window.after.complete_index}"
     return [
         *lines,
