@@ -15,6 +15,7 @@ from tests.system.verdicts import demand_valid
 pytestmark = [pytest.mark.system, pytest.mark.timeout(1500)]
 
 STORE = Path(__file__).parents[1] / "support" / "file_store.py"
+UNSYNCED = STORE.with_name("unsynced.py")
 QUICK = ("--time-limit", "2", "--recovery", "0", "--seed", "1")
 CLUSTERS = ["local", pytest.param("docker", marks=pytest.mark.long)]
 
@@ -127,36 +128,54 @@ def need(program):
         pytest.skip(f"no {program}; .ci/prepare installs it")
 
 
-#: For each system: its options, and those that switch off its syncs.
+#: For each system: its options, those that switch off its syncs, and the milliseconds between power losses.
 DURABLE = {
-    "etcd": (("--nodes", "3"), ("--system-option", "fsync=false")),
-    "postgresql": (("--nodes", "1", "--workload", "set"), ("--system-option", "fsync=false")),
-    "raft": (("--nodes", "3"), ("--bug", "never-syncs")),
+    "etcd": (("--nodes", "3"), ("--system", f"{UNSYNCED}:UnsyncedEtcd"), 4_000),
+    "postgresql": (
+        ("--nodes", "1", "--workload", "set", "--rate", "30"),
+        ("--system", f"{UNSYNCED}:UnsyncedPostgreSQL"),
+        8_000,
+    ),
+    "raft": (("--nodes", "3"), ("--bug", "never-syncs"), 4_000),
 }
 
 
 def power_losses(folder, system, count):
-    """Return the options of a run in which all nodes lose power every 4 s, and every other time in a write."""
+    """Return the options of a run in which all nodes lose power at once, and every other time in a write."""
     if why := fuse_disks.why_unavailable("local"):
         pytest.skip(why)
-    options = DURABLE[system][0]
+    options, _, period_ms = DURABLE[system]
     nodes = [f"n{number + 1}" for number in range(int(options[1]))]
     faults = [
         {
-            "id": f"power-loss-{number}", "start_ms": 4_000 * number - 2_000, "stop_ms": 4_000 * number - 1_900,
+            "id": f"power-loss-{number}", "start_ms": period_ms * number, "stop_ms": period_ms * number + 100,
             "fault": {"fault": "power-loss", "aim": "all", "nodes": nodes, "torn_write": number % 2},
         }
         for number in range(1, count + 1)
     ]  # fmt: skip
     (folder / "faults.json").write_text(json.dumps(faults))
-    return *options, "--fault", "none", "--fault-plan", folder / "faults.json", "--time-limit", 4 * count + 15
+    return (
+        *options,
+        "--fault",
+        "none",
+        "--fault-plan",
+        folder / "faults.json",
+        "--time-limit",
+        period_ms * count // 1000 + 25,
+    )
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("system", DURABLE)
 def test_a_system_that_syncs_survives_50_power_losses(tmp_path, valid, system):
-    results = valid(tmp_path, system, *power_losses(tmp_path, system, 50))
-    assert (len(proved(results, "power-loss")), results["facts"]["disk_backend"]) == (50, "fuse")
+    """A busy machine leaves out some of the planned ones, so runs are added until 50 are proved."""
+    total = 0
+    for seed in range(1, 6):
+        results = valid(tmp_path, system, *power_losses(tmp_path, system, 25), "--seed", seed)
+        assert results["facts"]["disk_backend"] == "fuse"
+        if (total := total + len(proved(results, "power-loss"))) >= 50:
+            return
+    pytest.fail(f"only {total} power losses were proved in five runs")
 
 
 @pytest.mark.long

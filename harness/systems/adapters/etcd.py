@@ -30,7 +30,6 @@ class Etcd(Coordination, Guarded, System):
 
     Attributes:
         serializable: whether any member answers reads from its own state.
-        fsync: false starts etcd with --unsafe-no-fsync.
     """
 
     port = 2379
@@ -39,7 +38,6 @@ class Etcd(Coordination, Guarded, System):
     calls_kernel = True
     log_patterns = (*PANICS, r"\bC \| .*(?:corrupt|mismatch|out of range)", r'"level":"panic"')
     serializable = False
-    fsync = True
 
     def start(self, node: Node) -> list[str]:
         members = ",".join(f"{name}=http://{address}:2380" for name, address in node.nodes.items())
@@ -53,7 +51,6 @@ class Etcd(Coordination, Guarded, System):
             f"--initial-advertise-peer-urls={peer_url}",
             f"--listen-client-urls={client_url}",
             f"--advertise-client-urls={client_url}",
-            *([] if self.fsync else ["--unsafe-no-fsync"]),
         ]
 
     def start_empty(self, node: Node) -> list[str]:

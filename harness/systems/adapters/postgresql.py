@@ -9,11 +9,7 @@ DEBIAN_PLACES = tuple(f"/usr/lib/postgresql/{version}/bin" for version in range(
 
 
 class PostgreSQL(Sql, System):
-    """A commit waits for one standby, if there are any. Clients are served by the primary.
-
-    Attributes:
-        fsync: PostgreSQL's setting of that name.
-    """
+    """A commit waits for one standby, if there are any. Clients are served by the primary."""
 
     port = 5432
     log_patterns = (*PANICS, r"\bPANIC: ", r"^TRAP: ", r"was terminated by signal (?:6|11)\b")
@@ -23,7 +19,6 @@ class PostgreSQL(Sql, System):
     failover_s = 0.0
     isolation = "serializable"
     servers = "read-write"
-    fsync = True
 
     def files(self, _node: Node) -> dict[str, str]:
         return {"hba.conf": "host all all all trust\nhost replication all all trust\n"}
@@ -36,7 +31,7 @@ class PostgreSQL(Sql, System):
 
     def start(self, node: Node) -> list[str]:
         standbys = ",".join(name for name, address in node.nodes.items() if address != node.first)
-        own = ["--hba_file=hba.conf", "--unix_socket_directories=", f"--fsync={self.fsync}"]
+        own = ["--hba_file=hba.conf", "--unix_socket_directories="]
         waits = f"--synchronous_standby_names={standbys and f'ANY 1 ({standbys})'}"
         return ["postgres", "-D", "db", *own, f"--listen_addresses={node.address}", waits]
 
