@@ -50,6 +50,7 @@ def proved(results, kind):
     return [event for event in results["fault_events"] if (event["kind"], event["proof"]) == (kind, "proved")]
 
 
+@pytest.mark.long
 def test_a_store_that_survives_its_own_faults_is_valid(tmp_path, valid):
     results = valid(tmp_path, f"{STORE}:Maintained", *QUICK, "--fault", "compact", "--fault", "checkpoint")
     assert proved(results, "compact")
@@ -104,7 +105,8 @@ def test_an_upgrade_and_a_downgrade_are_proved_and_on_the_timeline(request, tmp_
     assert [version for _, _, version in drawn] == ["1.0", "2.0", "1.0"]
 
 
-@pytest.mark.parametrize(("new", "code"), [("forgetful", 1), pytest.param("1.0", 2, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize(("new", "code"), [("forgetful", 1), ("1.0", 2)])
 def test_an_upgrade_that_loses_data_is_invalid_and_one_to_the_same_version_unknown(tmp_path, new, code):
     assert run(tmp_path, *versions(tmp_path, new), "--fault", "upgrade")[0] == code
 

@@ -308,7 +308,7 @@ def verdict(*arguments):
     return done.returncode, json.loads(done.stdout.splitlines()[-1])
 
 
-@pytest.mark.parametrize("cluster", ["local", "docker"])
+@pytest.mark.parametrize("cluster", ["local", pytest.param("docker", marks=pytest.mark.long)])
 def test_a_mapped_store_that_never_syncs_is_invalid(request, tmp_path, cluster):
     if cluster == "docker":
         request.getfixturevalue("engine")
