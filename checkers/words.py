@@ -10,6 +10,7 @@ _ABBREVIATIONS = {
     "write-co-init-read": "write-co-init-read means a read of the initial value after a causally earlier write",
     "cyclic-co": "cyclic-co means a cycle in the causal order",
     "cyclic-cf": "cyclic-cf means that readers disagree on the order of writes",
+    "not-in-queue": "not-in-queue means that a dequeue returned an element that the queue did not hold",
     "#": "# stands for any number",
 }
 

@@ -35,6 +35,8 @@ def told(name: str, proof: Sequence[Step], everyone: Sequence[Transaction], reas
     lines = [_arrows(main, names)]
     if len(members) > _MEMBERS_MAX:
         lines[0] = _arrows(main[:_MEMBERS_MAX], names).rsplit(" -> ", 1)[0] + f" ... ({len(main)} steps)"
+    if len(proof) > 1:
+        lines[0] += " (the anomaly also includes the cycles below, which force this order of writes)"
     lines += [f"{names[place]} = {shown(everyone[place])}" for place in members[:_MEMBERS_MAX]]
     known: set[Edge] = set()
     for edge in main[:_MEMBERS_MAX]:

@@ -192,7 +192,7 @@ def _summary(
         reasons = [line.strip() for line in endings[1:] if _NOT_FIRST not in line]
         if len(reasons) != 1:
             return "no order of these operations explains the results"
-        did = reasons[0].partition(": it ")[2] or reasons[0].removeprefix("it ")  # without what came before
+        did = reasons[0].partition(f"[{failing.invoke_index}] ")[2]  # without what came before
         return f"process {failing.process} {did}, whatever the order of these operations"
     forced = [arrow for arrow in circle if arrow.kind == "forced"]
     if (
@@ -549,7 +549,10 @@ def _dead_ends(
                 paths.setdefault(after.reason, _path(problem, end.trail))
                 misfits.append(_misfits(searcher, end, returning, model, shown))
     lines = [f"{what} is impossible in any order of these operations:"]
-    lines += [_dead_end(reason, path) for reason, path in list(paths.items())[:_REASONS_SHOWN]]
+    lines += [
+        _dead_end(f"[{failing.invoke_index}] {reason}", path)
+        for reason, path in list(paths.items())[:_REASONS_SHOWN]
+    ]
     if len(paths) > _REASONS_SHOWN:
         lines.append(f"  and likewise in {len(paths) - _REASONS_SHOWN} more states")
     always = [
@@ -592,10 +595,10 @@ def _path(problem: Problem, trail: Trail | None) -> list[str]:
 
 def _dead_end(reason: str, path: Sequence[str]) -> str:
     """A line, with as much of the path as there is room for."""
-    line = f"  it {reason}"
+    line = f"  {reason}"
     for count in range(1, min(len(path), _STEPS_SHOWN) + 1):
         more = "..., " if count < len(path) else ""
-        longer = f"  after {more}{', '.join(reversed(path[:count]))}: it {reason}"
+        longer = f"  after {more}{', '.join(reversed(path[:count]))}: {reason}"
         if len(longer) > _LINE_CHARS:
             break
         line = longer

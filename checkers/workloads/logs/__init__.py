@@ -175,8 +175,8 @@ def _look_at_commits(book: Book, findings: Findings) -> None:
                 if _is_unread(book, key, message, turn)
             ]
             what = (
-                f"no client polled it, yet it is stored below offset {end}, which {turn} got as the committed "
-                "offset; a consumer that resumes from there skips it"
+                f"never polled, and skipped by any consumer that resumes from the committed offset {end} (the "
+                f"system returned that offset to {turn})"
             )
             findings.several("commit-ahead", skipped, key, turn.call.complete.index, what)
 

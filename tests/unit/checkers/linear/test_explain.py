@@ -93,16 +93,16 @@ def test_what_leads_to_a_dead_end_is_told(monkeypatch):
     lines = [Op(n, n + 1, process, kind, f, None, value) for n, (process, kind, f, value) in enumerate(rows)]
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
     assert evidence[-3:] == (
-        "  it got 8 instead of null",
-        "  after [0] push 0: it got 8 instead of 0",
-        "  after [1] push 1: it got 8 instead of 1",
+        "  [2] got 8 instead of null",
+        "  after [0] push 0: [2] got 8 instead of 0",
+        "  after [1] push 1: [2] got 8 instead of 1",
     )
     monkeypatch.setattr(explain, "_STEPS_SHOWN", 1)
     rows[3:3] = [(0, "ok", "push", 0), (3, "invoke", "push", 0), (1, "ok", "push", 1), (3, "ok", "push", 0)]
     monkeypatch.setattr(explain, "_minimal", lambda window, *_: window.operations)
     lines = [Op(n, n + 1, process, kind, f, None, value) for n, (process, kind, f, value) in enumerate(rows)]
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
-    assert "  after ..., [1] push 1: it got 8 instead of 1" in evidence
+    assert "  after ..., [1] push 1: [2] got 8 instead of 1" in evidence
     monkeypatch.setattr(explain, "_LINE_CHARS", 40)
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
     assert "  it got 8 instead of 1" in evidence, "where there is no room for the path"
@@ -117,7 +117,7 @@ def test_a_set_is_told_by_the_values_that_matter():
     text = "\n".join(verdict.evidence)
     assert "read -> [3,4]" in text.partition("ignoring values other than 4 in each read:")[0], "as recorded"
     assert "ignoring values other than 4" in text
-    assert "it got [4] instead of []" in text
+    assert "[2] got [4] instead of []" in text
 
 
 def test_what_was_answered_later_is_not_forgotten():
@@ -132,7 +132,7 @@ def test_what_was_answered_later_is_not_forgotten():
     assert verdict.valid == "invalid"
     text = "\n".join(verdict.evidence)
     assert "push 7" in text
-    assert "it got null instead of 7" in text
+    assert "[4] got null instead of 7" in text
 
 
 def test_rows_give_way_to_reasons(monkeypatch):

@@ -230,7 +230,7 @@ def test_a_model_of_ten_lines():
     assert check_linearizable(history(*rows, *read), Counter()).valid == "valid"
     wrong = check_linearizable(history(*rows, *read[:3], (2, "ok", "read", 4)), Counter())
     assert wrong.valid == "invalid"
-    assert any("it the count is" in line for line in wrong.evidence)
+    assert any("] the count is" in line for line in wrong.evidence)
 
 
 def test_merging():
