@@ -208,7 +208,9 @@ class Verdict:
         doubt = "perhaps " if self.valid == "unknown" else ""
         means = f"checker {self.checker}" if self._is_isolation_violation else f"model {self.model}"
         keys = f" on {self.keys} keys" if self.keys > 1 else ""
-        by = f" (algorithm: {self.algorithm})" if self.algorithm else ""
+        algorithms = self.algorithm.split("+") if self.algorithm else []
+        label = "algorithm" if len(algorithms) == 1 else "algorithms used"
+        by = f" ({label}: {', '.join(algorithms)})" if algorithms else ""
         return f"{doubt}{subject} with {means}: {counted(self.operations, 'operation')}{keys}{by}"
 
     def _lines(self) -> list[str]:
