@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import difflib
+import gc
 import io
 import os
 import re
@@ -91,6 +92,17 @@ def parser(names: Sequence[str] = tuple(COMMANDS)) -> argparse.ArgumentParser:
     return top
 
 
+def _parser_of_command(names: Sequence[str]) -> argparse.ArgumentParser:
+    """Build the parser without the garbage collector: imports make many objects and little garbage."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        return parser(names)
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
 def _listing(group: str) -> str:
     return f"\n{group}:\n" + "".join(f"    {name:<11}{summary}\n" for name, summary in GROUPS[group].items())
 
@@ -107,7 +119,7 @@ def main(argv: Sequence[str] | None = None) -> int:
                 require_unix(f"the command `{given[0]}`")
             if (typed := completion.typed_words()) is not None:
                 completion.complete(parser(typed[1:2] if len(typed) > 2 else ()))
-            args = parser(given[:1]).parse_args(given)
+            args = _parser_of_command(given[:1]).parse_args(given)
             if getattr(args, "run_dir", None) == LATEST and not LATEST.exists():
                 args.run_dir = Path("store") / LATEST
             with escaped_output():

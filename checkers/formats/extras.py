@@ -99,11 +99,11 @@ def interpret(
 
 
 def needs_interpretation(lines: Sequence[Op]) -> bool:
-    """Whether an ``ok`` has an error or the value false, or a write has no value."""
+    """Whether an ``ok`` has an error or the value false, or a write is invoked without a value."""
     return any(
         (op.error is not None or op.value is False)
         if op.type == "ok"
-        else op.value is None and op.f in WRITES
+        else op.type == "invoke" and op.value is None and op.f in WRITES
         for op in lines
     )
 

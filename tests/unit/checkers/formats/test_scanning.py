@@ -102,6 +102,11 @@ def test_late_errors_in_edn_cost_one_general_record_each():
     assert history.lines[-1].type == "info"
 
 
+def test_a_timeout_that_does_not_repeat_the_written_value_is_scanned():
+    text = as_edn(writes(1)[:1]) + b"{:index 1, :process 0, :type :info, :f :write, :error :timeout}"
+    assert isinstance(parse_history(text).lines, Events)
+
+
 def test_events_behave_like_a_list():
     history = parse_history(as_edn(writes(3)))
     lines = history.lines
