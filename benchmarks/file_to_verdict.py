@@ -6,9 +6,9 @@
 
 Peers are ready binaries: AWDIT's own, and for Porcupine, which is a library, `porcupine.go` compiled against it. The
 files are made from a seed, each valid and with one violation; `--folder` keeps them. The programs take turns, and each
-figure is the median of its rounds. A peer that does not decide within `--seconds` or 10 GiB is run once, and its ratio
-is a lower bound. Ratios leave out the graph checker's confirmation of a counterexample, which has its own column.
-The exit code is 1 if any program gives a wrong verdict.
+figure is the median of its rounds. A peer that crashes, or does not decide within `--seconds` or 10 GiB is run
+once, and its ratio is a lower bound. Ratios leave out the graph checker's confirmation of a counterexample, which has
+its own column. The exit code is 1 if any program gives a wrong verdict.
 """
 
 from __future__ import annotations
