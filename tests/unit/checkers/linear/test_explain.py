@@ -68,7 +68,7 @@ def test_what_is_told_is_a_proof():
         if "contradict each other" in text:
             continue
         assert re.search(
-            r"in any order of these operations:\n  (it|after) |which is a cycle: |no operation can have written",
+            r"in any order of these operations:\n  (\[\d+\]|after) |which is a cycle: |no operation can have written",
             text,
         ), (
             seed,
@@ -105,7 +105,7 @@ def test_what_leads_to_a_dead_end_is_told(monkeypatch):
     assert "  after ..., [1] push 1: [2] got 8 instead of 1" in evidence
     monkeypatch.setattr(explain, "_LINE_CHARS", 40)
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
-    assert "  it got 8 instead of 1" in evidence, "where there is no room for the path"
+    assert "  [2] got 8 instead of 1" in evidence, "where there is no room for the path"
 
 
 def test_a_set_is_told_by_the_values_that_matter():
