@@ -66,3 +66,11 @@ def test_every_kind_occurs_and_heals_in_time_however_short_the_run(duration_ms):
 def test_a_triggered_fault_is_held_for_a_failover_too():
     events = plan(("isolate-new-leader",), 600_000, 0)
     assert max(event.when.hold_ms for event in events) > SLOW.failover_ms
+
+
+def test_after_a_kill_of_all_nodes_a_minority_returns_once_the_others_have_served_clients():
+    for seed in range(10):
+        everyone, late = sorted(plan(["kill-all"], 300_000, seed)[:2], key=lambda event: event.stop_ms)
+        assert (len(everyone.fault.nodes), len(late.fault.nodes)) == (5, 2)
+        assert abs(late.start_ms - everyone.start_ms) <= 1
+        assert late.stop_ms - everyone.stop_ms > SLOW.restart_ms + SLOW.failover_ms
