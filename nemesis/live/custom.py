@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from splitbrain.nemesis.plan.impacts import Impact
 from splitbrain.nemesis.target import CustomTarget
 
-PROBES_MAX, PROBE_PAUSE_S = 10, 0.2
+PROBES_MAX, PROBE_PAUSE_S, PROBING_S_MAX = 10, 0.2, 10.0
 RETRY_PAUSE_S = 0.3
 SETTLE_S_MAX = 30.0
 
@@ -78,15 +78,18 @@ class CustomDriver:
         return result
 
     async def _probe(self, call: _Call) -> tuple[str, str]:
-        result = "refused", ""
-        for _ in range(PROBES_MAX):
-            try:
-                if await self._target.call_custom(call.name, "probe", call.node, self._active[call]):
-                    return "done", f"the probe of {call.name} confirmed it"
-                result = "refuted", f"{call.name} returned, but its probe finds no effect"
-            except Exception as error:  # noqa: BLE001 - a probe that fails proves nothing
-                return "refused", f"the probe of {call.name} raised {error}"
-            await asyncio.sleep(PROBE_PAUSE_S)
+        """Probe until the fault is confirmed; else the last try decides. It may have to outlast an election."""
+        result = "refused", f"the probe of {call.name} did not return"
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(PROBING_S_MAX):
+                for _ in range(PROBES_MAX):
+                    try:
+                        if await self._target.call_custom(call.name, "probe", call.node, self._active[call]):
+                            return "done", f"the probe of {call.name} confirmed it"
+                        result = "refuted", f"{call.name} returned, but its probe finds no effect"
+                    except Exception as error:  # noqa: BLE001 - a probe that fails proves nothing
+                        result = "refused", f"the probe of {call.name} raised {error}"
+                    await asyncio.sleep(PROBE_PAUSE_S)
         return result
 
     async def heal(self, event: str | None = None) -> None:

@@ -114,7 +114,7 @@ def test_an_upgrade_that_loses_data_is_invalid_and_one_to_the_same_version_unkno
 @pytest.mark.long
 @pytest.mark.parametrize("cluster", ["local", "docker"])
 def test_etcd_survives_compaction_defragmentation_and_new_members_under_partitions(
-    request, tmp_path, valid, cluster
+    request, tmp_path, cluster
 ):
     request.getfixturevalue("engine") if cluster == "docker" else need("etcd")
     faults = [
@@ -122,7 +122,11 @@ def test_etcd_survives_compaction_defragmentation_and_new_members_under_partitio
         for kind in ("compact", "defragment", "replace-member", "partition")
         for word in ("--fault", kind)
     ]
-    valid(tmp_path, "etcd", "--nodes", "3", *faults, cluster=cluster)
+    _, results = run(tmp_path, "etcd", "--nodes", "3", *faults, cluster=cluster)
+    assert [results["checks"][name]["valid"] for name in ("linearizable", "replicas")] == [True, True]
+    assert proved(results, "compact") + proved(results, "defragment") + proved(results, "replace-member")
+    # etcd 3.4 can panic if a member that has just been removed is asked for its status.
+    assert results["checks"]["logs"]["valid"] is True or "failed to find local ID" in results["signature"]
 
 
 def need(program):

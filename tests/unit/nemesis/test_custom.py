@@ -126,3 +126,9 @@ def test_an_undo_that_never_succeeds_is_an_error_and_the_node_keeps_its_files(mo
     (error,) = asyncio.run(main())
     assert (error.node, error.message) == ("n1", "own was not undone within 0.01 s: no quorum")
     assert target.calls == [("inject", "n1"), ("start", "n1")]
+
+
+def test_a_probe_that_raises_is_tried_again():
+    steps = iter((fails, fails, lambda _target: True))
+    target = Target(CustomTraits(has_probe=True), probe=lambda _target: next(steps)(None))
+    assert "done" in asyncio.run(Nemesis(target).inject(event())).details
