@@ -39,7 +39,7 @@ class LogWorkload:
     options: Mapping[str, Option] = {
         "txn_length": Option(3, "maximum number of sends and polls in a transaction; 0 for none", 0, 20),
         "whole": Option(
-            default=False, help="a final poll returns the whole log, with every acknowledged message"
+            default=True, help="a final poll must return the whole log; false misses the loss of a log's end"
         ),
     }
 

@@ -44,7 +44,7 @@ class Nats(System):
     search_path = ("/usr/sbin",)
     calls_kernel = True
     refusals = (KeyWrongLastSequenceError,)  # the key changed between the read and the update
-    workload_defaults = {"log": {"txn_length": 0, "whole": True}}  # noqa: RUF012 - JetStream has no transactions
+    workload_defaults = {"log": {"txn_length": 0}}  # noqa: RUF012 - JetStream has no transactions
     direct = True
     sync_interval = ""
 
