@@ -32,9 +32,9 @@ def test_how_many_there_are():
 def test_the_headline_figures_are_those_of_the_measurements():
     """A million operations, in the table of the first page; a simulated minute, on the second."""
     checked, run = re.search(
-        r"million reads and writes are checked in ([\d.]+) s.*? takes ([\d.]+) s", README
+        r"million reads and writes is checked in ([\d.]+) CPU s.*? takes ([\d.]+) s", README
     ).groups()
-    table = (ROOT / "docs" / "measurements.md").read_text().partition("| values written once, 10 clients")[2]
+    table = (ROOT / "docs" / "measurements.md").read_text().partition("| values written once |")[2]
     assert f"{float(re.search(r'1,000,000 . ([0-9.]+)', table)[1]):.1f}" == checked
     measured = (ROOT / "docs" / "measurements.md").read_text().partition("benchmarks/run_speed.py")[2]
     assert re.search(r"It takes\s([\d.]+) s", measured)[1] == run
