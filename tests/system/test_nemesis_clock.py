@@ -206,6 +206,12 @@ def test_only_what_the_system_was_told_is_felt(library, tmp_path, is_system):
         process.stdin.close()
 
 
+#: The default seccomp profile of Docker 20.10 allows ptrace, but not these two calls.
+DENIAL_C = """
+#include <errno.h>
+long process_vm_readv() { errno = EPERM; return -1; }
+long process_vm_writev() { errno = EPERM; return -1; }
+"""
 PRINTS_TIME_C = r"""
 #include <stdio.h>
 #include <time.h>
@@ -218,10 +224,15 @@ int main(void) {
 
 
 @pytest.mark.skipif(not shim.CAN_TRACE, reason="the clock of a static program is shifted only on x86-64")
+@pytest.mark.parametrize("is_denied", [False, True], ids=["process_vm_readv", "only ptrace"])
 @pytest.mark.parametrize("linking", ["-static", "-pie"], ids=["bypasses the shim", "is not shifted twice"])
-def test_the_tracer_shifts_any_program_and_leaves_its_signals_alone(tmp_path, library, linking):
+def test_the_tracer_shifts_any_program_and_leaves_its_signals_alone(tmp_path, library, linking, is_denied):
     program, file = tmp_path / "now", tmp_path / "clock"
     subprocess.run(["cc", linking, "-xc", "-o", program, "-"], input=PRINTS_TIME_C, text=True, check=True)
+    denial = tmp_path / "denial.so"
+    subprocess.run(
+        ["cc", "-shared", "-fPIC", "-xc", "-o", denial, "-"], input=DENIAL_C, text=True, check=True
+    )
     clock.write_offset(file, 1_000_000)
     order = programs.Order(str(tmp_path), [[str(program)]], calls_kernel=linking == "-pie")
     with subprocess.Popen(
@@ -229,7 +240,7 @@ def test_the_tracer_shifts_any_program_and_leaves_its_signals_alone(tmp_path, li
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
-        env=os.environ | shim.preload([library]) | clock.environment(file),
+        env=os.environ | shim.preload([library, *[denial] * is_denied]) | clock.environment(file),
     ) as process:
         wall_s, seconds, _, before_s, after_s = ask(process)
         assert before_s + 998 < min(wall_s, seconds) <= max(wall_s, seconds) <= after_s + 1000

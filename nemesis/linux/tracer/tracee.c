@@ -76,14 +76,36 @@ void exit_like(int status) {
   _exit(WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status));
 }
 
+/* Copies word by word with ptrace alone, which is slower. Docker 20.10 allows that, but not process_vm_readv. */
+static bool copy_words(pid_t tid, uint64_t address, char *local, size_t size, bool is_write) {
+  for (size_t done = 0, part; done < size; done += part) {
+    uint64_t offset = (address + done) % sizeof(long), aligned = address + done - offset;
+    part = sizeof(long) - offset < size - done ? sizeof(long) - offset : size - done;
+    errno = 0;
+    long word = ptrace(PTRACE_PEEKDATA, tid, aligned, 0);
+    if (errno != 0) return false;
+    if (is_write) {
+      memcpy((char *)&word + offset, local + done, part);
+      if (ptrace(PTRACE_POKEDATA, tid, aligned, word) != 0) return false;
+    } else {
+      memcpy(local + done, (char *)&word + offset, part);
+    }
+  }
+  return true;
+}
+
+static bool is_unavailable(ssize_t result) { return result < 0 && (errno == EPERM || errno == ENOSYS); }
+
 bool read_memory(pid_t tid, uint64_t address, void *into, size_t size) {
   struct iovec local = {into, size}, remote = {(void *)address, size};
-  return process_vm_readv(tid, &local, 1, &remote, 1, 0) == (ssize_t)size;
+  ssize_t copied = process_vm_readv(tid, &local, 1, &remote, 1, 0);
+  return is_unavailable(copied) ? copy_words(tid, address, into, size, false) : copied == (ssize_t)size;
 }
 
 bool write_memory(pid_t tid, uint64_t address, const void *from, size_t size) {
   struct iovec local = {(void *)from, size}, remote = {(void *)address, size};
-  return process_vm_writev(tid, &local, 1, &remote, 1, 0) == (ssize_t)size;
+  ssize_t copied = process_vm_writev(tid, &local, 1, &remote, 1, 0);
+  return is_unavailable(copied) ? copy_words(tid, address, (char *)from, size, true) : copied == (ssize_t)size;
 }
 
 static uint64_t word_at(pid_t tid, uint64_t address) {
