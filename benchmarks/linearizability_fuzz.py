@@ -371,7 +371,7 @@ def compiled(history, model):
 
 
 def quick(history, model):
-    """What the quick search says; None for models that it does not know."""
+    """Return the verdict of the quick search; None for models that it does not know."""
     columns = from_events(history, model)
     if columns is None or not columns.keys:
         return None

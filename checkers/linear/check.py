@@ -324,7 +324,7 @@ class Check:
             return search(problem, meter, self.orders)
 
     def _meter(self, key: Hashable, configurations: int) -> Meter | None:
-        """What a search of the key may use; None where nothing is left, which is then said."""
+        """Return the budget for a search of the key, or None if it is spent; that is then reported."""
         left = self.budget.configurations - self.spent
         late = now_s() > self.deadline_s
         if late or (left <= 0 and key in self.undecided):

@@ -18,7 +18,7 @@ from types import CodeType, FrameType
 
 from splitbrain.checkers.budget import cpu_timer
 
-#: Processor time between two looks at the call that goes on.
+#: CPU time between two checks of the running call.
 PATIENCE_S = 1.0
 
 
@@ -28,7 +28,7 @@ def watchdog(codes: frozenset[CodeType], seconds: float, end: Callable[[FrameTyp
 
     Args:
         codes: the functions whose calls are watched.
-        seconds: of processor time, the budget.
+        seconds: of CPU time, the budget.
         end: is given the frame of the call, and raises.
     """
     last: FrameType | None = None

@@ -227,8 +227,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
 
     def _is_ready(self, machine: Machine, early: list[tuple[Machine, bytes]]) -> bool:
         """Whether it has answered ``init``; what it says besides is kept for later."""
-        life = machine.life
-        assert life is not None, "it was started"
+        life = machine.process
         has_ended = life.ended() is not None
         is_ready = False
         for line in life.lines():
@@ -251,8 +250,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
         return is_ready
 
     def _never_ready(self, machine: Machine) -> None:
-        life = machine.life
-        assert life is not None, "it was started"
+        life = machine.process
         said = f"it wrote {shown(life.last)}" if life.last else "it wrote nothing"
         raise SetupError(
             f'{machine.name} did not answer "init" within {INIT_S:g} s: {said}; answer with '
