@@ -195,7 +195,7 @@ def _sample_invocations(history: History) -> Iterator[Op]:
 
 def _fits(target: Target, fs: Sequence[str], more: str = "") -> str:
     kind, _, name = option_of(target).removeprefix("--").partition(" ")
-    return f"{kind} {name} fits the operations ({', '.join(fs)}){more}; --{kind} chooses another"
+    return f"{kind} {name} was chosen because it fits the operations ({', '.join(fs)}){more}; --{kind} chooses another"
 
 
 class _Shape:

@@ -500,7 +500,7 @@ def unpaired(history: History, op: Op) -> HistoryError:
         )
     return HistoryError(
         f"{_where(history, op)}: process {op.process} completes {op.f!r} with {op.type!r} but has "
-        "nothing open: "
+        "no pending invocation: "
         "write the invocation of each operation before its completion"
     )
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from splitbrain.checkers.drawing import Figure
 from splitbrain.checkers.text import one_line
-from splitbrain.checkers.words import counted, legend
+from splitbrain.checkers.words import counted, legend, notation
 
 if TYPE_CHECKING:
     import networkx as nx
@@ -56,20 +56,21 @@ class Confirmation:
         """The confirmation as a line of a report.
 
         >>> Confirmation(53, 53).line()
-        'confirmed by the graph checker on 53 of 53 keys'
+        'an independent graph checker reached the same verdict on 53 of 53 keys'
         >>> Confirmation(3, 2, "counterexample", counterexample=True, reason="its search reached the bound").line()
-        'confirmed by the graph checker on 2 of 3 invalid keys; the counterexample is confirmed too; on the other keys its search reached the bound'
+        'an independent graph checker reached the same verdict on 2 of 3 failing keys, and confirmed the counterexample; on the other keys its search reached the bound'
         """  # noqa: E501 - one line of output
-        total = counted(self.keys, "key" if self.scope == "all" else "invalid key")
+        total = counted(self.keys, "key" if self.scope == "all" else "failing key")
         if self.keys and not self.confirmed_keys:
-            return f"not confirmed by the graph checker: on {total} {self.reason}"
+            return f"an independent graph checker could not confirm the verdict: on {total} {self.reason}"
         example = {
             None: "",
-            True: "; the counterexample is confirmed too",
-            False: "; the counterexample is not confirmed",
-        }
+            True: ", and confirmed the counterexample",
+            False: ", but could not confirm the counterexample",
+        }[self.counterexample]
         rest = f"; on the other keys {self.reason}" if self.reason else ""
-        return f"confirmed by the graph checker on {self.confirmed_keys} of {total}{example[self.counterexample]}{rest}"
+        scope = f"{self.confirmed_keys} of {total}"
+        return f"an independent graph checker reached the same verdict on {scope}{example}{rest}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -175,21 +176,29 @@ class Verdict:
             return self.checker
         if self.parts:
             return next((part.summary() for part in self.parts if part.valid == "invalid"), self.checker)
-        shown = (
-            name
-            for line in self.evidence
-            for name in self.anomalies
-            if line.startswith((f"{name}: ", f"{name} ("))
-        )
-        names = self.anomaly_names or tuple(dict.fromkeys(shown))
+        names = self._named_anomalies
         more = ", ..." if len(names) > _ANOMALIES_SHOWN else ""
         found = f" ({', '.join(names[:_ANOMALIES_SHOWN])}{more})" if names else ""
         if self._is_isolation_violation:
             return f"violates {self.model}{found}"
         if self.model and self.checker.startswith("linearizable"):
             return f"not {self.checker}{found}"
-        # Without evidence a failure's signature is made from this line, so its text must not change.
-        return f"{self.checker} check failed{found}" if self.evidence else self.checker
+        return f"{self.checker} check failed{found}" if self._has_reason else self.checker
+
+    @property
+    def _named_anomalies(self) -> tuple[str, ...]:
+        shown = (
+            name
+            for line in self.evidence
+            for name in self.anomalies
+            if line.startswith((f"{name}: ", f"{name} ("))
+        )
+        return self.anomaly_names or tuple(dict.fromkeys(shown))
+
+    @property
+    def _has_reason(self) -> bool:
+        """Without a reason, a failure's signature is made from the headline, so its text must not change."""
+        return bool(self.evidence or self.cause)
 
     @property
     def _is_isolation_violation(self) -> bool:
@@ -201,20 +210,24 @@ class Verdict:
         subject = self.summary()
         if self.parts:
             return subject
+        operations = counted(self.operations, "operation")
         if not self.model:
+            if self.valid == "valid":
+                subject += " check passed"
+            elif self.valid == "unknown" and self._has_reason and " " not in subject:  # a name, not a phrase
+                subject += " check was inconclusive"
             # A verdict that the run reported, or of a history that could not be read, counts none.
-            count = f", {counted(self.operations, 'operation')}" if self.operations or not self.cause else ""
-            return f"{subject}{count}"
-        doubt = "perhaps " if self.valid == "unknown" else ""
+            return f"{subject}, {operations}" if self.operations or not self.cause else subject
         means = f"checker {self.checker}" if self._is_isolation_violation else f"model {self.model}"
+        if self.valid != "invalid" and self.algorithm == "dependency graph":
+            subject, means = f"satisfies {self.model}", f"checker {self.checker}"
+        doubt = "perhaps " if self.valid == "unknown" else ""
         keys = f" on {self.keys} keys" if self.keys > 1 else ""
-        algorithms = self.algorithm.split("+") if self.algorithm else []
-        label = "algorithm" if len(algorithms) == 1 else "algorithms used"
-        by = f" ({label}: {', '.join(algorithms)})" if algorithms else ""
-        return f"{doubt}{subject} with {means}: {counted(self.operations, 'operation')}{keys}{by}"
+        return f"{doubt}{subject} with {means}: {operations}{keys}"
 
     def _lines(self) -> list[str]:
-        out = [f"{self.valid}: {self._headline()}{legend(' '.join(self.anomalies))}"]
+        names = self._named_anomalies[:_ANOMALIES_SHOWN]
+        out = [f"{self.valid}: {self._headline()}{legend(self.checker, names)}"]
         if self.parts:
             return [*out, *(f"  {line}" for part in self.parts for line in part.lines())]
         if self.cause:
@@ -225,7 +238,7 @@ class Verdict:
             for what, keys in (("failing", self.failing_keys), ("undecided", self.unknown_keys))
             if len(keys) > 1
         ]
-        out += [f"  {line}" for line in self.evidence]
+        out += [f"  {line}" for line in (*self.evidence, *notation(self.evidence))]
         if self.confirmation and not self.confirmation.is_disagreement:
             out.append(f"  {self.confirmation.line()}")
         out += [f"  note: {note}" for note in self.notes]

@@ -1,17 +1,77 @@
-"""Numbers in sentences, and what joins sentences."""
+"""Shared wording of verdicts: plurals, the meanings of anomaly names, and the notation of counterexamples."""
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterable
+
 #: Between a broken invariant and what the nodes did before, which differs from run to run.
 BEFORE = "; before it: "
-_ABBREVIATIONS = {
-    "OTV": "OTV means observed transaction vanishes",
-    "write-co-read": "write-co-read means a read of a value that was causally overwritten",
-    "write-co-init-read": "write-co-init-read means a read of the initial value after a causally earlier write",
-    "cyclic-co": "cyclic-co means a cycle in the causal order",
-    "cyclic-cf": "cyclic-cf means that readers disagree on the order of writes",
-    "not-in-queue": "not-in-queue means that a dequeue returned an element that the queue did not hold",
-    "#": "# stands for any number",
+#: What the name of an anomaly means. ``CHECKER NAME`` is for a name that has another meaning in that checker.
+_MEANINGS = {
+    "G0": "a cycle of writes that overwrite each other",
+    "G1a": "a read of an aborted write",
+    "G1b": "a read of a transaction's intermediate write",
+    "G1c": "a cycle of transactions that read or overwrite each other's writes",
+    "G-single": "a dependency cycle in which one transaction misses a write",
+    "G-nonadjacent": "a dependency cycle in which non-adjacent transactions miss writes",
+    "G2-item": "a dependency cycle in which several transactions miss writes, as in write skew",
+    "G2": "two inserts succeeded, although each required the other's row to be absent",
+    "OTV": "observed transaction vanishes",
+    "fractured-read": "a transaction saw only some writes of another",
+    "internal": "a read contradicts earlier operations of its own transaction",
+    "future-read": "a transaction read its own later write",
+    "incompatible-order": "reads disagree on the order of a list",
+    "cyclic-versions": "no order of a key's values fits all transactions",
+    "dirty-update": "a committed write builds on an aborted one",
+    "write-co-read": "a read of a value that was causally overwritten",
+    "write-co-init-read": "a read of the initial value after a causally earlier write",
+    "cyclic-co": "a cycle in the causal order",
+    "cyclic-cf": "readers disagree on the order of writes",
+    "thin-air-read": "a read of a value that was never written",
+    "missing-cause": "a read saw a write, but not one that completed before it",
+    "lost": "an acknowledged element disappeared",
+    "stale": "a read missed an element that had already been added",
+    "duplicated": "an element appeared more often than it was added",
+    "unexpected": "a value appeared that no client had sent",
+    "diverged": "two clients saw different data",
+    "malformed": "a response has the wrong form",
+    "not-in-queue": "a dequeue returned an element that the queue did not hold",
+    "not-empty": "a dequeue found nothing although the queue held elements",
+    "queue order": "elements were dequeued out of order",
+    "watch order": "a watch delivered changes out of order",
+    "gap": "a watch missed changes",
+    "out-of-range": "a watch delivered changes outside its range of revisions",
+    "not-resumed": "a watch did not start where the client's previous one ended",
+    "repeated": "two changes got the same revision",
+    "backwards": "a response has an older revision than an earlier response",
+    "wrong-total": "the balances do not add up to the bank's total",
+    "negative-value": "a balance is negative",
+    "wrong-sum": "a counter does not equal the sum of the additions",
+    "out-of-bounds": "a counter has a value that the additions cannot explain",
+    "alive-after-drop": "a lease was still held after its release",
+    "expired-early": "a lease ended before its time",
+    "altered": "a reply differs from its request",
+    "inconsistent-offsets": "one offset holds different messages",
+    "log duplicate": "one message is at several offsets",
+    "commit-ahead": "a committed offset is beyond a message that was never polled",
+    "unseen": "an acknowledged message is missing from the final poll",
+    "precommitted-read": "a transaction polled its own uncommitted message",
+    "poll-skip": "a consumer skipped messages between two polls",
+    "int-poll-skip": "a consumer skipped messages within one transaction",
+    "nonmonotonic-poll": "a consumer went back to earlier offsets",
+    "int-nonmonotonic-poll": "a consumer went back to earlier offsets within one transaction",
+    "nonmonotonic-send": "a producer's later message got an earlier offset",
+    "int-nonmonotonic-send": "a later message of one transaction got an earlier offset",
+}
+_ORDERS = {"-process": ", given each client's order", "-realtime": ", given real-time order"}
+_SPAN = re.compile(r"\[(\d+)\.\.(\d+)\]")
+_EDGES = {
+    "-[ww]->": "is overwritten by",
+    "-[wr]->": "is read by",
+    "-[rw]->": "misses a write of",
+    "-[process]->": "is run by the same client before",
+    "-[realtime]->": "ends before the start of",
 }
 
 
@@ -24,11 +84,43 @@ def counted(count: int, noun: str, plural: str | None = None) -> str:
     return f"{count} {noun if count == 1 else plural or f'{noun}s'}"
 
 
-def legend(text: str) -> str:
-    """Explain the abbreviations in a text that Jepsen's users do not know, as a suffix for it.
+def meaning(checker: str, anomaly: str) -> str:
+    """Return what the name of a checker's anomaly means, or "" if the name says it.
 
-    >>> legend("OTV-realtime"), legend("G1c")
-    (' [OTV means observed transaction vanishes]', '')
+    >>> meaning("list-append", "OTV-realtime"), meaning("linearizable", "stale read")
+    ('observed transaction vanishes, given real-time order', '')
     """
-    meanings = [meaning for abbreviation, meaning in _ABBREVIATIONS.items() if abbreviation in text]
-    return f" [{'; '.join(meanings)}]" if meanings else ""
+    order = next((suffix for suffix in _ORDERS if anomaly.endswith(suffix)), "")
+    text = _MEANINGS.get(f"{checker} {anomaly}") or _MEANINGS.get(anomaly.removesuffix(order))
+    return text + _ORDERS.get(order, "") if text else ""
+
+
+def legend(checker: str, anomalies: Iterable[str]) -> str:
+    """Explain the names of anomalies, as a suffix for the line that shows them.
+
+    >>> legend("watch", ["gap"])
+    ' [gap: a watch missed changes]'
+    """
+    entries = [f"{name}: {text}" for name in anomalies if (text := meaning(checker, name))]
+    return f" [{'; '.join(entries)}]" if entries else ""
+
+
+def notation(evidence: Iterable[str]) -> list[str]:
+    """Explain the notation that a counterexample uses, with its own first operation as the example.
+
+    >>> notation(["[3..7] process 1 read -> 2"])
+    ['notation: [3..7] or [3] is the operation invoked at history index 3 and completed at 7; a process is a client']
+    >>> notation(["T1 -[rw]-> T2 -[wr]-> T1"])
+    ['notation: A -[wr]-> B: A is read by B; A -[rw]-> B: A misses a write of B']
+    """
+    text = "\n".join(evidence)
+    lines = []
+    if span := _SPAN.search(text):
+        start, end = span.groups()
+        lines.append(
+            f"{span[0]} or [{start}] is the operation invoked at history index {start} and completed at {end}; "
+            "a process is a client"
+        )
+    if edges := [f"A {arrow} B: A {verb} B" for arrow, verb in _EDGES.items() if arrow in text]:
+        lines.append("; ".join(edges))
+    return [f"notation: {line}" for line in lines]

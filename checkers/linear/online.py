@@ -31,7 +31,7 @@ Theory of operation
 ... ):
 ...     online.add(op)
 >>> print(*online.verdict().lines(), sep="\n")
-invalid: not linearizable (stale read) with model register: 3 operations (algorithm: zones-online)
+invalid: not linearizable (stale read) with model register: 3 operations
   no order is possible at index 5: the value 1 must have been written both before and after the value 2
 """
 

@@ -136,7 +136,7 @@ def _text(operation: Operation, code: RegisterCode) -> str:
     """For example ``write 3 [4..7] of process 2``."""
     values = " to ".join(show(value, _SHOWN) for value in code[1:])
     end = "" if operation.complete_index is None else operation.complete_index
-    what = "cas refused, expecting" if code[0] == "differs" else operation.f
+    what = "failed cas from" if code[0] == "differs" else operation.f
     return f"{what} {values} [{operation.invoke_index}..{end}] of process {operation.process}"
 
 
@@ -238,7 +238,7 @@ class _Check:
             if len(infos) < len(places):
                 read = self.slots[places[len(infos)]].reads[0]
                 times = "" if not infos else f" more than {len(infos)} times"
-                why = f"{self.text(read)} saw revision {read.revision}, but no client can have written that{times}"
+                why = f"{self.text(read)} saw revision {read.revision}, but no client wrote that value{times}"
                 raise _Clash(why, read)
             self.spare[value] = len(infos) - len(places)
             if any(self.code(info)[0] == "cas" for info in infos):
@@ -304,9 +304,13 @@ class _Check:
                 latest = read if latest is None else max(latest, read, key=_call)
 
     def _backwards(self, operation: Operation, revision: int, later: Operation) -> _Clash:
-        first = f"{self.text(operation)} had returned, with revision {revision}, before"
+        first = f"{self.text(operation)} returned revision {revision}"
         told = self.given.get(later.invoke_index, later.revision)
-        return _Clash(f"{first} {self.text(later)} was called, which has revision {told}", operation, later)
+        return _Clash(
+            f"{first}, but {self.text(later)}, which was called after that, has revision {told}",
+            operation,
+            later,
+        )
 
     def place_loose(self) -> tuple[Operation, ...]:
         """Puts those without a revision into slots; the order of all."""

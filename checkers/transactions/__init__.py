@@ -170,9 +170,9 @@ def shown(transaction: Transaction) -> str:
 
 def _shown_op(op: Micro, *, known: bool) -> str:
     f, key, value = op
-    if f == "r" and not known:
-        return f"r {key} ?"
-    return f"{f} {key} {show_value(value)}"
+    if f == "r":
+        return f"read key {key}" + (f" -> {show_value(value)}" if known else "")
+    return f"{'write' if f == 'w' else f} {show_value(value)} to key {key}"
 
 
 def show_value(value: Any) -> str:

@@ -454,7 +454,7 @@ def _evidence(
     """Return the violated models and the simplest example of each anomaly that fits, and the first cycle's figure."""
     figure = None
     lines = [
-        f"weakest violated models: {', '.join(weakest)}; anomalies: "
+        f"weakest consistency models violated: {', '.join(weakest)}; anomalies found: "
         + ", ".join(f"{name} ({counts[name]})" for name in sorted(bad)),
     ]
     before: dict[tuple[str, ...], str] = {}

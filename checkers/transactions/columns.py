@@ -142,8 +142,8 @@ def columns_of(  # noqa: C901
 
 def _other_kind(one: Transaction, f: str) -> str:
     if f == "w":
-        return f"{shown(one)} writes; --checker rw-register is for that"
-    return f"{shown(one)} appends; --checker list-append is for that"
+        return f"{shown(one)}; this transaction writes registers, so use --checker rw-register"
+    return f"{shown(one)}; this transaction appends to lists, so use --checker list-append"
 
 
 def _operations(

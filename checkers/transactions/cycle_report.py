@@ -32,11 +32,11 @@ def told(name: str, proof: Sequence[Step], everyone: Sequence[Transaction], reas
     others = (edge for step in reversed(proof[:-1]) for edge in step.circle)
     members = list(dict.fromkeys(edge.first for edge in (*main, *others)))
     names = {place: f"T{number}" for number, place in enumerate(members, 1)}
-    lines = [_arrows(main, names)]
+    lines = [f"cycle {_arrows(main, names)}"]
     if len(members) > _MEMBERS_MAX:
-        lines[0] = _arrows(main[:_MEMBERS_MAX], names).rsplit(" -> ", 1)[0] + f" ... ({len(main)} steps)"
+        lines[0] = f"cycle {_arrows(main[:_MEMBERS_MAX], names).rpartition(' ')[0]} ... ({len(main)} steps)"
     if len(proof) > 1:
-        lines[0] += " (the anomaly also includes the cycles below, which force this order of writes)"
+        lines[0] += " (other orders of the writes create the cycles below; the name covers all these cycles)"
     lines += [f"{names[place]} = {shown(everyone[place])}" for place in members[:_MEMBERS_MAX]]
     known: set[Edge] = set()
     for edge in main[:_MEMBERS_MAX]:
@@ -63,9 +63,7 @@ def _turned(circle: Sequence[Edge]) -> Sequence[Edge]:
 
 
 def _arrows(circle: Sequence[Edge], names: dict[int, str]) -> str:
-    return (
-        " -> ".join(f"{names[edge.first]} -{edge.name}" for edge in circle) + f" -> {names[circle[0].first]}"
-    )
+    return "".join(f"{names[edge.first]} -[{edge.name}]-> " for edge in circle) + names[circle[0].first]
 
 
 def _settled(

@@ -78,22 +78,25 @@ class Lists:
                 (known if key in known else mine).setdefault(key, []).append(value)
                 continue
             if not isinstance(value, list | tuple | None):
-                told = f"{key} was read as {show_value(value)}, which is not a list"
+                told = f"key {key} was read as {show_value(value)}, which is not a list"
                 self._note("unexpected-element", one, told)
                 continue
             there = list(value or ())
             own = mine.get(key, [])
             if key in known:
                 if there != known[key]:
-                    self._internal(one, key, there, known[key], "")
+                    self._internal(one, key, there, known[key], "must be ")
             elif own and there[-len(own) :] != own:
-                self._internal(one, key, there, own, "ends in ")
+                self._internal(one, key, there, own, "must end in ")
             known[key] = list(there)
             later = {hashable(what) for g, of, what in one.ops[at:] if g == "append" and of == key}
             self._external(place, key, [hashable(element) for element in there], later)
 
     def _internal(self, one: Transaction, key: Any, there: list[Any], expected: list[Any], how: str) -> None:
-        told = f"{key} was read as {show_value(there)}, but by its own operations before it {how}{show_value(expected)}"
+        told = (
+            f"a transaction read key {key} as {show_value(there)}, but after its own earlier operations the list "
+            f"{how}{show_value(expected)}"
+        )
         self._note("internal", one, told)
 
     def _external(self, place: int, key: Any, elements: list[Any], later: set[Any]) -> None:
@@ -102,18 +105,20 @@ class Lists:
         number = self._number(key)
         if len(set(elements)) != len(elements):
             again = next(e for n, e in enumerate(elements) if e in elements[:n])
-            self._note("duplicate-elements", one, f"{show_value(again)} is in {key} twice")
+            self._note("duplicate-elements", one, f"{show_value(again)} is in key {key} twice")
         for element in elements:
             if element in later:
-                self._note("future-read", one, f"{show_value(element)} was read before it was appended")
+                self._note(
+                    "future-read", one, f"a transaction read {show_value(element)} before appending it"
+                )
                 continue
             by = self._writer(number, element)
             if by is None:
                 self._note(
-                    "unexpected-element", one, f"no transaction appended {show_value(element)} to {key}"
+                    "unexpected-element", one, f"no transaction appended {show_value(element)} to key {key}"
                 )
             elif by.call.status == "fail":
-                told = f"{show_value(element)} of {key} was read, but its append failed"
+                told = f"{show_value(element)} was read from key {key}, but its append failed"
                 self._note("G1a", one, told, by)
         self._incompatible(place, key, number, elements)
         while elements and self._writer(number, elements[-1]) is one:
@@ -122,7 +127,10 @@ class Lists:
         if by is not None:
             final = hashable(_appended(by, key)[-1])
             if final != elements[-1]:
-                told = f"{key} was read up to {show_value(elements[-1])}, but {show_value(final)} was appended with it"
+                told = (
+                    f"a read of key {key} ends with {show_value(elements[-1])}, but the transaction that appended it "
+                    f"went on to append {show_value(final)}"
+                )
                 self._note("G1b", one, told, by)
 
     def _incompatible(self, place: int, key: Any, number: int, elements: list[Any]) -> None:
@@ -130,7 +138,7 @@ class Lists:
         if order[: len(elements)] != elements:
             one, other = self.everyone[place], self.everyone[longest]
             at = max(one.call.complete.index, other.call.complete.index)
-            told = f"no order of the appends to {key} explains both reads"
+            told = f"no order of the appends to key {key} explains both reads"
             self.findings.add("incompatible-order", at, told, shown(one), shown(other))
 
     def _own_order(self, place: int) -> None:
@@ -169,9 +177,7 @@ class Lists:
                 if by is not None and by.call.status == "fail":
                     aborted = element
                 elif by is not None and aborted is not None:
-                    told = (
-                        f"{show_value(element)} of {key} follows {show_value(aborted)}, whose append failed"
-                    )
+                    told = f"{show_value(element)} in key {key} follows {show_value(aborted)}, whose append failed"
                     self._note("dirty-update", self.everyone[place], told, by)
                     break
 

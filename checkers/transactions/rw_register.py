@@ -67,7 +67,10 @@ class Registers:
             if number in had and had[number] != version:
                 due = had[number]
                 expected = "a value never written" if due == NOBODY else show_value(self.value(due))
-                told = f"{key} was read as {show_value(value)}, by its own operations it is {expected}"
+                told = (
+                    f"a transaction read key {key} as {show_value(value)}, but its own earlier operations "
+                    f"imply {expected}"
+                )
                 self._note("internal", one, told)
             had[number] = version
             if version not in wrote:
@@ -77,15 +80,19 @@ class Registers:
         if version == INITIAL:
             return
         if version == NOBODY:
-            self._note("unexpected-element", one, f"no transaction wrote {show_value(value)} to {key}")
+            self._note("unexpected-element", one, f"no transaction wrote {show_value(value)} to key {key}")
             return
         writer = self.everyone[self.versions.by[version]]
         if writer is one:
-            self._note("future-read", one, f"{show_value(value)} was read before it was written")
+            self._note("future-read", one, f"a transaction read {show_value(value)} before writing it")
         elif writer.call.status == "fail":
-            self._note("G1a", one, f"{show_value(value)} of {key} was read, but its write failed", writer)
+            self._note(
+                "G1a", one, f"key {key} was read as {show_value(value)}, but that write failed", writer
+            )
         elif not self.versions.columns.last[version]:
-            told = f"{show_value(value)} of {key} was read, but its writer wrote another value after it"
+            told = (
+                f"key {key} was read as {show_value(value)}, which the writing transaction itself overwrote"
+            )
             self._note("G1b", one, told, writer)
 
     def look_at_keys(self) -> None:
@@ -115,15 +122,13 @@ class Registers:
                 f"{earlier} wrote {self._written(edge.first, edge.why)} to key {key}, and {later} overwrote "
                 f"it with {writes}"
             )
-        read = next(
-            version
+        reads = [
+            show_value(self.value(version))
             for version in v.reads[v.read_start[edge.first] : v.read_start[edge.first + 1]]
             if v.of[version] == edge.why
-        )
-        return (
-            f"{earlier} read key {key} as {show_value(self.value(read))}, and {later} overwrote it with "
-            f"{writes}"
-        )
+        ]
+        read = next((value for value in reads if value != writes), reads[0])
+        return f"{earlier} read key {key} as {read}, and {later} overwrote it with {writes}"
 
     def _written(self, place: int, number: int) -> str:
         key = self.versions.columns.keys[number]

@@ -90,7 +90,7 @@ def _judge(call: Call, findings: Findings, total: int, accounts: int, *, negativ
     if strange:
         findings.add("unexpected-key", at, f"{where} has the accounts {some(strange)}")
     elif any(not isinstance(balance, int | float) for balance in balances.values()):
-        findings.add("null-balance", at, f"{where} has {_shown(balances)}")
+        findings.add("null-balance", at, f"{where} has these balances by account: {_shown(balances)}")
     elif sum(balances.values()) != total:
         findings.add(
             "wrong-total",
@@ -98,7 +98,7 @@ def _judge(call: Call, findings: Findings, total: int, accounts: int, *, negativ
             f"{where} adds up to {sum(balances.values())}, not {total}; balances by account: {_shown(balances)}",
         )
     elif not negative and min(balances.values(), default=0) < 0:
-        findings.add("negative-value", at, f"{where} has {_shown(balances)}")
+        findings.add("negative-value", at, f"{where} has these balances by account: {_shown(balances)}")
 
 
 def _shown(balances: dict[str, Any]) -> str:

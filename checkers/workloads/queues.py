@@ -201,8 +201,8 @@ def _total(key: Any, calls: Sequence[Call], findings: Findings, *, redelivery: b
         (call.complete.index for call in calls if call.f != "enqueue" and call.status == "ok"), default=0
     )
     for name, what in (
-        ("unexpected", "was dequeued before it was enqueued"),
-        ("duplicated", "was dequeued more often than it was enqueued"),
+        ("unexpected", "dequeued before being enqueued"),
+        ("duplicated", "dequeued more often than enqueued"),
     ):
         findings.several(name, list(dict.fromkeys(strange[name])), key, last, what)
     findings.count("recovered", recovered)

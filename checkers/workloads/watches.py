@@ -169,11 +169,11 @@ def _compare(watch: _Watch, changes: _Changes, findings: Findings) -> None:
     span = f"{watch}, from revision {watch.first + 1} to {watch.last},"
     outside = [revision for revision in revisions if not watch.first < revision <= watch.last]
     if outside:
-        findings.add("out-of-range", at, f"{span} has {some(outside)}")
+        findings.add("out-of-range", at, f"{span} has the revisions {some(outside)}")
     missing, count = changes.missing(watch)
     if missing:
         more = f" and {count - len(missing)} more" if count > len(missing) else ""
-        findings.add("gap", at, f"{span} misses {some(missing)}{more}, which others saw")
+        findings.add("gap", at, f"{span} misses the revisions {some(missing)}{more}, which other clients saw")
 
 
 def _resumes(calls: Sequence[Call], watches: Sequence[_Watch], findings: Findings) -> None:

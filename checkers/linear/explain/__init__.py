@@ -61,6 +61,7 @@ _STATES_MAX = 6
 #: A history of fewer completions is told from its start.
 _SHORT_LEVELS = 12
 _READS = frozenset({"read", "get"})
+_LOCKS = frozenset({"acquire", "release", "lock", "unlock"})  # for these, null is no result
 _WINDOWS = (1, 2, 3, 4, 6, 8, 12, 16, 24, 32, 48, 64, 96, 128, 192, 255)
 _OPERATIONS_SHOWN, _OPERATIONS_MIN = 9, 5
 _EARLIER_SHOWN = 2
@@ -348,7 +349,7 @@ def stale_words(seen: Operation, writer: Operation | None, shown: Operation | No
     other = f"[{shown.invoke_index}]"
     if writer is None:
         lines.append(
-            f"  {what} is the initial value, and no write of it had been called when {name} returned"
+            f"  {what} is the initial value, and no client had begun to write it again when {name} returned"
         )
     else:
         last = f"[{writer.invoke_index}]"
@@ -509,7 +510,9 @@ def call_text(operation: Operation) -> str:
         return f"cas {show(old, _VALUE_CHARS)} to {show(new, _VALUE_CHARS)}{refused}"
     argument = "" if operation.argument is None else f" {show(operation.argument, _VALUE_CHARS)}"
     if operation.status != "ok" or operation.result == operation.argument:
-        return operation.f + (argument or (" -> null" if operation.status == "ok" else ""))
+        return operation.f + (
+            argument or (" -> null" if operation.status == "ok" and operation.f not in _LOCKS else "")
+        )
     return f"{operation.f}{argument} -> {show(operation.result, _VALUE_CHARS)}"
 
 

@@ -189,7 +189,9 @@ def _told(graph: nx.DiGraph, cycle: Sequence[tuple[int, int]], initial_name: str
     )
     lines = [f"  {text[edge]}" for edge in told]
     ring = " before ".join(_name(before) for before, _ in cycle)
-    tail = f"which is a cycle: {ring} before {_name(cycle[0][0])}".replace(_INITIAL_NAME, initial_name)
+    tail = f"these constraints form a cycle: {ring} before {_name(cycle[0][0])}".replace(
+        _INITIAL_NAME, initial_name
+    )
     if len(lines) > _LINES_MAX:
         lines = [*lines[: _LINES_MAX - 1], f"  and {len(lines) - _LINES_MAX + 1} more steps"]
     return Told(("because", *lines, tail), arrows)

@@ -98,7 +98,7 @@ def _look_at_messages(book: Book, findings: Findings) -> None:
     for turn in book.turns:
         for key, _, message in turn.polls:
             sender = book.senders.get((key, message))
-            what = f"{turn} polled {some([message])} from {key}"
+            what = f"{turn} polled message {some([message])} from key {key}"
             at = turn.call.complete.index
             if sender is None:
                 findings.add("unexpected", at, f"{what}, which no client sent")
@@ -129,7 +129,9 @@ def _look_at_offsets(book: Book, findings: Findings) -> None:
                 if before != offset:
                     at = max(place.turn.call.complete.index, log[before][message].turn.call.complete.index)
                     where = f"{before} ({log[before][message]}) and {offset} ({place})"
-                    findings.add("duplicate", at, f"{some([message])} of {key} is at the offsets {where}")
+                    findings.add(
+                        "duplicate", at, f"message {some([message])} of key {key} is at the offsets {where}"
+                    )
 
 
 def _look_for_lost(book: Book, between: Mapping[tuple[str, object], Between], findings: Findings) -> None:
@@ -153,7 +155,7 @@ def _look_for_lost(book: Book, between: Mapping[tuple[str, object], Between], fi
             continue
         where = f"offset {offset}" if offset is not None else f"an offset below {before}"
         sentence = (
-            f"message {some([message])} was sent to {where} of {key} in {sender.call.span} and never polled, "
+            f"message {some([message])} was sent to {where} of key {key} in {sender.call.span} and never polled, "
             f"although {end[1]} polled up to offset {end[0]}"
         )
         at = max(sender.call.complete.index, end[1].call.complete.index)

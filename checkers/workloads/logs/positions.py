@@ -96,13 +96,11 @@ def _follow_poll(
                 offsets = book.offsets[key]
                 name = "nonmonotonic-poll" if number <= before else "poll-skip"
                 left_out = (
-                    f", without offset {_some_offsets(offsets[before + 1 : number])}"
+                    f", skipping offset {_some_offsets(offsets[before + 1 : number])}"
                     if number > before
                     else ""
                 )
-                sentence = (
-                    f"{turn} polled {key} at offset {offset} after offset {offsets[before]}{since}{left_out}"
-                )
+                sentence = f"{turn} polled key {key} at offset {offset} after offset {offsets[before]}{since}{left_out}"
                 findings.add(inside + name, turn.call.complete.index, sentence, wrong=not (free and between))
             here[key] = number
             between = False

@@ -227,7 +227,7 @@ def test_several_paths_are_checked_one_by_one(tmp_path, capsys):
     bad.write_text(LOST_UPDATE)
     other.write_text("no history\n")
     assert main(["check", str(good), str(store(tmp_path, "lin-kv", NULL_READ))]) == 0
-    assert "checker eventual-counter fits" in capsys.readouterr().out
+    assert "checker eventual-counter was chosen" in capsys.readouterr().out
     assert main(["check", str(good), str(bad)]) == 1
     assert "2 histories" in capsys.readouterr().out
     assert main(["check", str(good), str(other)]) == 254

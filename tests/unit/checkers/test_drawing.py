@@ -33,7 +33,7 @@ def test_the_circle_is_drawn():
     text = drawing.svg(figure)
     root = ET.fromstring(text)
     said = "".join(root.itertext())
-    for word in ("write 1", "read -> 1", "process 1", "which is a cycle"):
+    for word in ("write 1", "read -> 1", "process 1", "form a cycle"):
         assert word in said
     assert text == drawing.svg(check_linearizable(stale(), "register").figure)
     assert "n4 -> n2" in drawing.dot(figure)

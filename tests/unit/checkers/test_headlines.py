@@ -60,7 +60,10 @@ def test_an_allowed_anomaly_is_not_named():
 
 def test_a_checker_without_a_model():
     verdict = splitbrain.check(serial(("add", 1, 1), ("read", None, [])), checkers="set")
-    assert verdict.lines()[0] == "invalid: set check failed (lost), 2 operations"
+    assert (
+        verdict.lines()[0]
+        == "invalid: set check failed (lost), 2 operations [lost: an acknowledged element disappeared]"
+    )
 
 
 def test_a_merged_verdict_leads_with_its_first_failure():

@@ -105,7 +105,10 @@ def test_notes_of_the_nemesis_are_skipped():
 @pytest.mark.parametrize(
     ("rows", "message"),
     [
-        ([(0, "ok", "read", 1)], r"index 0: process 0 completes 'read' with 'ok' but has nothing open"),
+        (
+            [(0, "ok", "read", 1)],
+            r"index 0: process 0 completes 'read' with 'ok' but has no pending invocation",
+        ),
         (
             [(0, "invoke", "read", None)] * 2,
             r"index 1: process 0 invokes 'read' while .* index 0 is still open",

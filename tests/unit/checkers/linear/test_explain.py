@@ -68,7 +68,7 @@ def test_what_is_told_is_a_proof():
         if "contradict each other" in text:
             continue
         assert re.search(
-            r"in any order of these operations:\n  (\[\d+\]|after) |which is a cycle: |no operation can have written",
+            r"in any order of these operations:\n  (\[\d+\]|after) |form a cycle: |no operation can have written",
             text,
         ), (
             seed,

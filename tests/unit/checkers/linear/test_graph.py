@@ -182,12 +182,10 @@ def test_each_scope_confirms_its_keys():
         for scope in ("none", "counterexample", "all")
     }
     assert "graph checker" not in lines["none"]
+    assert lines["counterexample"].endswith("on 2 of 2 failing keys, and confirmed the counterexample")
     assert (
-        lines["counterexample"]
-        == "confirmed by the graph checker on 2 of 2 invalid keys; the counterexample is confirmed too"
-    )
-    assert (
-        lines["all"] == "confirmed by the graph checker on 3 of 3 keys; the counterexample is confirmed too"
+        lines["all"]
+        == "an independent graph checker reached the same verdict on 3 of 3 keys, and confirmed the counterexample"
     )
 
 
@@ -210,9 +208,10 @@ def test_at_the_bound_the_fast_verdict_stands_and_says_how_much_was_confirmed(mo
     verdict = check_linearizable([*hard, *easy], "register", confirm="all")
     assert verdict.valid == "valid"
     assert verdict.lines()[-1].strip() == (
-        "confirmed by the graph checker on 1 of 2 keys; on the other keys its search reached the bound"
+        "an independent graph checker reached the same verdict on 1 of 2 keys; "
+        "on the other keys its search reached the bound"
     )
-    assert check_linearizable(hard, "register", confirm="all").lines()[-1].startswith("  not confirmed")
+    assert "could not confirm the verdict" in check_linearizable(hard, "register", confirm="all").lines()[-1]
 
 
 @pytest.mark.parametrize(

@@ -178,7 +178,10 @@ def test_a_stream_is_read_as_its_file(lines, header, valid):
         ([*stored(NIL[:2]), b'{"process":0,"type":"invoke","f":"read"}\n'], "line 3 has no time_ns"),
         ([*stored(NIL[:2]), b'{"index":2,"time_ns":3,"proc'], "line 3 is cut off .*without --online"),
         (stored(NIL, model="stack"), "not the model stack"),
-        (stored(rows((1, 0, "ok", "read"))), "line 1, index 0: process 0 completes 'read' .* nothing open"),
+        (
+            stored(rows((1, 0, "ok", "read"))),
+            "line 1, index 0: process 0 completes 'read' .* no pending invocation",
+        ),
         ([*stored(NIL[:2]), b"[]\n"], "line 3 .*got `array`"),
     ],
 )

@@ -196,8 +196,8 @@ def test_the_sentence_names_both():
     """Who, where, and which revision."""
     verdict = check_linearizable(in_a_row(*WRONG["swapped revisions"]), "revision-register")
     assert verdict.evidence[-1] == (
-        "write 1 [0..1] of process 0 had returned, with revision 5, before write 2 [2..3] of process 1 was called, "
-        "which has revision 3"
+        "write 1 [0..1] of process 0 returned revision 5, but write 2 [2..3] of process 1, "
+        "which was called after that, has revision 3"
     )
 
 

@@ -291,7 +291,7 @@ def test_the_order_of_versions_follows_from_other_keys_and_is_explained():
     verdict = check_rw_register(SKEW, model="serializable")
     told = "\n".join(verdict.evidence)
     assert (verdict.valid, verdict.violated) == ("invalid", ("repeatable-read",))
-    assert "G2-item: T1 -rw -> T2 -rw -> T1" in told
+    assert "G2-item: cycle T1 -[rw]-> T2 -[rw]-> T1" in told
     assert "T1 read key x as 1, and T2 overwrote it with 2" in told
     assert "T3 wrote before T2, since the opposite order would create the cycle " in told
     assert "T3 before T1: T3 wrote 1 to key x, which T1 read" in told
@@ -303,7 +303,7 @@ def test_a_circle_is_drawn():
     assert figure is not None
     assert len(figure.arrows) == 2
     assert "did not see what the other wrote" in svg(figure)
-    assert dot(figure).count("->") == 2
+    assert dot(figure).count("-> n") == 2
 
 
 def test_a_transaction_sees_all_of_another_one_or_nothing():

@@ -437,3 +437,11 @@ def test_a_checker_is_asked_for_by_name():
         run_checker(CheckerCall("list-append", {"modle": 1}), history(LISTS["G0"]))
     with pytest.raises(ValueError, match="unknown consistency model"):
         run_checker(CheckerCall("list-append", {"model": "perfect"}), history(LISTS["G0"]))
+
+
+def test_an_anti_dependency_names_the_read_that_was_overwritten():
+    """The reader saw both values of x; only the read of 7 precedes the write of 6."""
+    rows = "0 [10 40] r x 6; r x 7\n1 [11 41] w x 6\n2 [12 42] w x 7"
+    evidence = "\n".join(check_rw_register(history(rows, "w")).evidence)
+    assert "read key x as 7, and T2 overwrote it with 6" in evidence
+    assert "as 6, and T2 overwrote it with 6" not in evidence

@@ -333,7 +333,7 @@ def test_what_a_transaction_polled_counts_although_it_failed():
     verdict = judged(*sent, *first, *failed(1), *failed(2))
     assert verdict.anomalies == {"poll-skip": 1}
     assert (
-        "[6..7] of process 1 polled x at offset 2 after offset 0 in [2..3], without offset 1"
+        "[6..7] of process 1 polled key x at offset 2 after offset 0 in [2..3], skipping offset 1"
         in verdict.evidence[0]
     )
 

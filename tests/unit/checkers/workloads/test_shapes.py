@@ -258,7 +258,10 @@ def test_why_transactions_cannot_be_judged_is_one_sentence():
     rows = done((0, "append", "x", 1, 1), (0, "append", "x", 1, 1))
     assert check("list-append", *rows).cause == "1 is appended twice to x: elements must be unique"
     cause = check("list-append", *done((0, "write", "x", 1, 1))).cause
-    assert cause == "[0..1] process 0: w x 1 writes; --checker rw-register is for that"
+    assert (
+        cause
+        == "[0..1] process 0: write 1 to key x; this transaction writes registers, so use --checker rw-register"
+    )
 
 
 @pytest.mark.parametrize(("name", "f"), [("list-append", "append"), ("rw-register", "write")])
@@ -286,12 +289,12 @@ def test_transactions_of_any_values_are_told():
         "{:process 0, :type :ok, :f :txn, :value [[:r :x {[1 2] #{3 false}}]]}",
     ]
     verdict = run_checker(CheckerCall("rw-register"), parse_history("\n".join(lines).encode()))
-    assert 'unexpected-element: no transaction wrote {"[1,2]":[3,false]} to :x' in verdict.evidence
+    assert 'unexpected-element: no transaction wrote {"[1,2]":[3,false]} to key :x' in verdict.evidence
     many = [*range(7), "a", True, {"b": None}]
     rows = done(*((0, "append", "x", one, one) for one in many), (1, "read", "x", None, many[:-1]))
     told = "\n".join(check("list-append", *rows).evidence)
-    assert "r x [... 3, 4, 5, 6, a, true]" in told
-    assert 'append x {"b":null}' in told
+    assert "read key x -> [... 3, 4, 5, 6, a, true]" in told
+    assert 'append {"b":null} to key x' in told
 
 
 def test_a_set_without_reads_is_told_by_its_name():
