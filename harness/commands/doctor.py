@@ -139,7 +139,7 @@ def _summary(facts: Mapping[str, machine.Fact], reports: Mapping[str, ClusterRep
         available = sum(fault.can for fault in report.faults.values())
         yield f"{name}: available, with {available} of {len(report.faults)} kinds of fault"
         for reason, kinds in unavailable.items():
-            yield f"{name}: {', '.join(kinds)}: {reason}"
+            yield f"{name}: unavailable faults {', '.join(kinds)}: {reason}"
 
 
 def heal() -> list[str]:

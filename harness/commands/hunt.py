@@ -73,7 +73,7 @@ def main(args: argparse.Namespace) -> int:
                 found[outcome.name] = outcome
                 say(told(outcome))
                 if outcome.first is not None:
-                    say(f"    again: {outcome.first.command}")
+                    say(f"    to rerun this seed: {outcome.first.command}")
         except KeyboardInterrupt:
             is_interrupted = True
             say(f"interrupted; {len(found)} of {counted(len(mutants), 'hunt')} had ended")

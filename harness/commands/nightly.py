@@ -77,7 +77,9 @@ def _night(args: argparse.Namespace, wanted: Settings, jobs: int) -> int:
             night.trouble(str(error))
 
     seed = args.seed if args.seed is not None else fresh_seed()
-    say(f"seed {seed}: {counted(len(wanted.suites), 'suite')}, {wanted.budget_s / 60:.3g} minutes")
+    say(
+        f"seed {seed}: {counted(len(wanted.suites), 'suite')}, with a time budget of {wanted.budget_s / 60:.3g} minutes"
+    )
     done = night.run(wanted, seed, jobs, say, save)
     options = [word for name in args.suite for word in ("--suite", name)] + ["--shard", args.shard] * bool(
         args.shard

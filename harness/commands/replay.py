@@ -26,6 +26,7 @@ from splitbrain.harness.record.older import same_values
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects.cluster import summarize
 from splitbrain.harness.verdict import report
+from splitbrain.harness.verdict.signature import describe
 
 TRIES_MAX = 100_000
 
@@ -105,7 +106,15 @@ def _run(replay: Replay, directory: Path, console: Console) -> Execution:
 
     for result in replay.run(execute):
         if replay.tries_max > 1 and not replay.plan.config.repeats_itself:
-            outcome = ", ".join(filter(None, (result.valid, one_line(result.signature))))
+            outcome = ", ".join(
+                filter(
+                    None,
+                    (
+                        result.valid,
+                        one_line(describe(result.signature) if result.is_failure else result.signature),
+                    ),
+                )
+            )
             _print(console, f"try {replay.tries} of {replay.tries_max}: {outcome}")
     return replay.shown
 

@@ -14,7 +14,7 @@ from rich.markup import escape
 
 from splitbrain.checkers.check import setting
 from splitbrain.checkers.text import one_line, shell_command
-from splitbrain.checkers.words import counted, legend
+from splitbrain.checkers.words import counted
 from splitbrain.harness import clusters
 from splitbrain.harness import config as configs
 from splitbrain.harness.command_line import command_of
@@ -29,6 +29,7 @@ from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.run.progress import LiveProgress, PlainProgress
 from splitbrain.harness.subjects import settings, single_run, subject_of
 from splitbrain.harness.verdict import report
+from splitbrain.harness.verdict.signature import describe_and_quote
 
 AddArgument = Callable[..., argparse.Action]
 
@@ -194,7 +195,8 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     )  # fmt: skip
     add(
         "--restart", type=durations.in_seconds, metavar="TIME", dest="restart_s",
-        help="how long the system takes to serve clients after a restart of all nodes (default: likewise)",
+        help="how long the system takes to serve clients after a restart of all nodes (default: from the adapter, or "
+        "measured)",
     )  # fmt: skip
     add(
         "--fault-plan", type=Path, metavar="FILE",
@@ -314,10 +316,11 @@ def _headline(plan: Plan) -> str:
     fit = ""
     if config.faults and timing_of(config) is not None:
         failover = f"a failover of {config.failover_s:g} s" if config.failover_s else "no failover"
-        fit = f", for {failover} and a restart of {config.restart_s or 0:g} s"
-    depth = " (whole)" if config.depth == "whole" else ""
+        fit = f"; faults are timed for {failover} and a restart of {config.restart_s or 0:g} s"
+    depth = " (with sockets, HTTP and files)" if config.depth == "whole" else ""
+    place = "in the simulator" if config.cluster == "sim" else f"on cluster {config.cluster}"
     return (
-        f"[bold]seed {plan.seed}[/]: {escape(short(config.system))} on {config.cluster}{depth}, "
+        f"[bold]seed {plan.seed}[/]: {escape(short(config.system))} {place}{depth}, "
         f"{counted(config.nodes, 'node')}, workload "
         f"{escape(short(config.workload))}, {counted(config.concurrency, 'client')}, {config.rate_hz:g} ops/s for "
         f"{config.time_limit_s:g} s, {counted(len(plan.faults), 'fault')} planned ("
@@ -353,19 +356,19 @@ def print_summary(execution: Execution, console: Console, again: str = "") -> No
     console.print()
     console.print(
         f"[{STYLES[verdict]}]{verdict.upper()}[/]  {result['ops']} ops: {result['ok']} ok, {result['fail']} fail, "
-        f"{result['info']} info; {counted(result['faults'], 'fault')}; "
+        f"{result['info']} info (outcome unknown); {counted(result['faults'], 'fault')}; "
         + times.format(result["sim_seconds"], result["wall_seconds"]),
         highlight=False,
         soft_wrap=True,
     )
     if verdict == "invalid":
         console.print(
-            f"failure signature: {one_line(result['signature'])}{legend(result['signature'])}",
+            f"failure: {one_line(describe_and_quote(result['signature']))}",
             highlight=False,
             markup=False,
             soft_wrap=True,
         )
     if verdict != "valid" and again:
-        console.print(f"again: {again}", highlight=False, markup=False, soft_wrap=True)
+        console.print(f"to rerun this seed: {again}", highlight=False, markup=False, soft_wrap=True)
     console.print(f"stored in {one_line(result['run_dir'])}", highlight=False, markup=False, soft_wrap=True)
     console.print(f"[bold]seed {result['seed']}[/]", highlight=False)

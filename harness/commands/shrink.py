@@ -107,11 +107,13 @@ class _Display:
     def step(self, step: Step[Plan]) -> None:
         """Show each attempt on real nodes, and otherwise only those that change the size."""
         plan = step.candidate
-        size = f"{len(plan.ops) + len(plan.final):>6} operations {len(plan.faults):>4} faults"
+        size = f"{counted(len(plan.ops) + len(plan.final), 'operation')} and {counted(len(plan.faults), 'fault')}"
         if plan.config.cluster != "sim" or (step.fails and size != self._last_size):
             self._last_size = size
-            outcome = f"{'still fails' if step.fails else 'does not fail'} (shrink pass: {step.stage})"
-            self.print(f"  attempt {step.number:>4} {size} {plan.config.time_limit_s:>9g} s   {outcome}")
+            outcome = "still fails" if step.fails else "does not fail"
+            self.print(
+                f"  attempt {step.number}: a run of {plan.config.time_limit_s:g} s with {size} {outcome}"
+            )
 
     def result(self, original: Plan, reduction: Reduction, execution: Execution, max_tries: int) -> None:
         """Show the timeline, and how the search ended."""
@@ -132,7 +134,7 @@ class _Display:
         self.print(f"\n{reduction.story}")
         self.print(f"{sizes} in {counted(search.attempts, 'attempt')}, {search.seconds:.1f} s: {end}")
         self.print(f"stored in {one_line(str(execution.run_dir))}")
-        self.print(f"replay: {files.command('replay', execution.run_dir)}")
+        self.print(f"to replay the stored run: {files.command('replay', execution.run_dir)}")
         self.print(f"seed {original.seed}")
 
 

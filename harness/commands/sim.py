@@ -331,13 +331,13 @@ class _Command:
     def _print_report(self, report: _Report, headline: str) -> None:
         self._print(*report.lines, f"{report.valid.upper()}  {headline}")
         if report.signature:
-            self._print(f"again: {self._command_for(report)}")
+            self._print(f"to rerun this seed: {self._command_for(report)}")
         if (run_dir := report.run_dir) is not None:
             self._print(one_line(f"stored in {run_dir}"))
             if report.has_history:
                 self._print(one_line(f"history in {run_dir / files.HISTORY}"))
             if (run_dir / files.FAULTS).exists():
-                self._print(one_line(f"faults, for --fault-plan, in {run_dir / files.FAULTS}"))
+                self._print(one_line(f"faults (reusable with --fault-plan) in {run_dir / files.FAULTS}"))
         self._print(f"seed {report.seed}")
 
     def _command_for(self, report: _Report) -> str:

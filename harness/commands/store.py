@@ -15,6 +15,7 @@ from splitbrain.harness.archive import listing
 from splitbrain.harness.archive.listing import STATES, Row
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_VALID, ConfigError
 from splitbrain.harness.record import files
+from splitbrain.harness.verdict.signature import describe_and_quote
 
 LISTED = 50
 PASSES = 100
@@ -68,10 +69,11 @@ def _list(args: argparse.Namespace) -> int:
         _print("no run" + (" matches" if rows else f" in {args.store}"))
         return EXIT_VALID
     wide = max(len(row.name) for row in shown)
-    _print(f"{'state':<10} {'run':<{wide}} {'operations':>10} {'faults':>6} {'size':>7}  failure signature")
+    _print(f"{'state':<10} {'run':<{wide}} {'operations':>10} {'faults':>6} {'size':>7}  finding")
     for row in shown:
         figures = f"{row.ops:>10} {row.faults:>6} {listing.shown_size(row.size):>7}"
-        _print(f"{row.state:<10} {row.name:<{wide}} {figures}  {row.signature or row.why}".rstrip())
+        finding = describe_and_quote(row.signature) if row.state == "invalid" else row.signature
+        _print(f"{row.state:<10} {row.name:<{wide}} {figures}  {finding or row.why}".rstrip())
     size = listing.shown_size(sum(row.size for row in found))
     more = f", {len(shown)} shown (--limit 0 shows all)" if len(shown) < len(found) else ""
     _print(f"{counted(len(found), 'run')}{more}, {size}")
@@ -161,8 +163,10 @@ def _prune(args: argparse.Namespace) -> int:
     _print(*[f"{would}compress {row.name}" for row in done.packed])
     failures = sum(1 for row in done.kept if row.state == "invalid")
     _print(
-        f"{len(done.gone)} removed, {len(done.packed)} compressed, {len(done.kept)} kept with {failures} failures: "
-        f"{listing.shown_size(done.size)}, {listing.shown_size(max(0, done.free))} freed"
+        f"{'dry run, nothing was changed; a real run would end with: ' if args.dry_run else ''}"
+        f"{len(done.gone)} removed, {len(done.packed)} compressed, {len(done.kept)} kept "
+        f"({counted(failures, 'failure')}); {listing.shown_size(done.size)} in use, "
+        f"{listing.shown_size(max(0, done.free))} freed"
     )
     if size_max is not None and done.size > size_max:
         _print(f"this is more than {args.size}: failures and unfinished runs are never removed")

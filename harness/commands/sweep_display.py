@@ -13,7 +13,7 @@ from rich.table import Table
 from rich.text import Text
 
 from splitbrain.checkers.text import one_line
-from splitbrain.checkers.words import counted, legend
+from splitbrain.checkers.words import counted
 from splitbrain.harness.campaign.tally import Group, Tally
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import JSON_VALID
@@ -56,9 +56,9 @@ class SweepDisplay:
     def announce(self, result: Result) -> None:
         """Show a result that has just arrived."""
         if result.valid == "invalid" and self._live is None:
-            where = f"  {result.run_dir}" if result.run_dir else ""
+            where = f"; stored in {result.run_dir}" if result.run_dir else ""
             self._print(f"seed {result.seed}: invalid: {one_line(describe(result.signature) + where)}")
-            self._print(f"    again: {result.command}")
+            self._print(f"    to rerun this seed: {result.command}")
         self.refresh()
 
     def refresh(self) -> None:
@@ -76,17 +76,17 @@ class SweepDisplay:
         for group in groups[:GROUPS_SHOWN]:
             first = group.first
             seeds = " ".join(map(str, group.seeds[:SEEDS_SHOWN])) + " ..." * (group.count > SEEDS_SHOWN)
-            finding = describe(first.signature) if first.valid == "invalid" else first.signature
+            finding = one_line(describe(first.signature)) if first.is_failure else "no verdict was reached"
             label = "seed" if group.count == 1 else "seeds"
-            finding = one_line(finding) + legend(finding)
             lines.append(f"{first.valid} in {counted(group.count, 'run')}: {finding}; {label} {seeds}")
             if first.valid == "unknown":
-                lines.append(f"    {one_line(first.reason)}")
+                lines.append(f"    reason in seed {first.seed}: {one_line(first.reason)}")
             if first.command:
-                lines.append(f"    again: {first.command}")
+                lines.append(f"    to rerun this seed: {first.command}")
             if group.run_dir is not None:
                 lines += [
-                    f"    {name}: {files.command(name, group.run_dir)}" for name in ("replay", "shrink")
+                    f"    to {name} the stored run: {files.command(name, group.run_dir)}"
+                    for name in ("replay", "shrink")
                 ]
         if len(groups) > GROUPS_SHOWN:
             lines.append(f"and {len(groups) - GROUPS_SHOWN} more kinds in the results file")
@@ -139,7 +139,7 @@ class SweepDisplay:
         tally = self.tally
         of = f" of {self._total}" if self._total is not None else ""
         slowest = tally.recovered_ms_max
-        recovery = f", slowest recovery {slowest / 1000:.2f} s" if slowest is not None else ""
+        recovery = f"; slowest recovery after healing: {slowest / 1000:.2f} s" if slowest is not None else ""
         return (
             f"{tally.seeds}{of} seeds, {self._per_minute():.0f} seeds per minute, {tally.faults} faults injected, "
             f"{tally.ops} operations, {len(tally.reached)} distinct cluster states covered; seeds that failed: "
@@ -147,13 +147,13 @@ class SweepDisplay:
         )
 
     def _table(self) -> Rows:
-        table = Table("verdict", "seeds", "failure signature", "first seeds", box=None, pad_edge=False)
+        table = Table("verdict", "seeds", "finding", "first seeds", box=None, pad_edge=False)
         for group in self._groups()[:GROUPS_SHOWN]:
             first = group.first
             row = (
                 first.valid,
                 str(group.count),
-                first.signature,
+                describe(first.signature) if first.is_failure else first.reason,
                 " ".join(map(str, group.seeds[:SEEDS_SHOWN])),
             )
             table.add_row(

@@ -35,6 +35,7 @@ from splitbrain.harness.record.version import checkout_commit
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task
 from splitbrain.harness.subjects.fitting import fitted
+from splitbrain.harness.verdict.signature import describe
 
 #: The shares of the budget by which the rechecks, the fresh seeds and the shrinking end. The rest measures rates.
 RECHECKS_END, FRESH_END, SHRINKING_END = 0.5, 0.8, 0.95
@@ -294,7 +295,7 @@ class _NightRunner:
             recheck = self._track(finding)
             self._unshrunk += [recheck] * (task.config.cluster == "sim")
         night.findings.append(finding)
-        self._log(f"{finding.name}: new failure: {finding.signature}")
+        self._log(f"{finding.name}: new failure: {describe(finding.signature)}")
         self._checkpoint(at_once=True)
         return finding
 
@@ -390,7 +391,7 @@ class _NightRunner:
         if night.seconds - self._logged_s >= max(PROGRESS_EVERY_S, self._settings.budget_s * PROGRESS_SHARE):
             self._logged_s = night.seconds
             runs = sum(campaign.tally.seeds for campaign in night.campaigns)
-            self._log(f"{night.seconds / 60:.1f} minutes: {counted(runs, 'run')} of fresh seeds")
+            self._log(f"after {night.seconds / 60:.1f} minutes: {counted(runs, 'run')} of fresh seeds")
 
     def _write_evidence(self) -> None:
         for recheck in self._rechecks:

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from splitbrain.checkers.words import counted
 from splitbrain.harness import plan as plans
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.nightly import corpus, trials
@@ -131,7 +132,7 @@ class Replay:
     def conclusion(self) -> str:
         """The count of reproductions, in words."""
         if self.reproduced:
-            return f"reproduced {self.reproduced} of {self.tries}"
+            return f"reproduced {self.reproduced} of {counted(self.tries, 'time')}"
         others = self.tries - self.clean
         remark = f"; {others} were unknown or failed otherwise" if others else ""
         return f"not reproduced (0 of {self.tries}){remark}"

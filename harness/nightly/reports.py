@@ -32,6 +32,7 @@ from splitbrain.harness.errors import JSON_VALID, SetupError, Valid
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
 from splitbrain.harness.paths import from_here
 from splitbrain.harness.record.files import PAGE, STORY, write_whole
+from splitbrain.harness.verdict.signature import describe
 
 SUMMARY, JUNIT, VALUES, NIGHTS = "summary.md", "junit.xml", "nightly.json", "nights"
 NIGHTS_MAX = 1_000
@@ -117,7 +118,7 @@ def markdown(night: Night) -> str:
     lines += [
         "## Suites",
         "",
-        "| suite | verdict | runs | operations | faults | minutes |",
+        "| suite | verdict of new seeds | runs | operations | faults | minutes |",
         "|---|---|---:|---:|---:|---:|",
     ]
     lines += [_row(campaign) for campaign in night.campaigns]
@@ -148,13 +149,17 @@ def _headline(night: Night) -> str:
 
 def _told(finding: Finding) -> list[str]:
     """A finding with its story, and what to do next."""
-    found = f"{counted(finding.count, 'run')} of suite {_code(finding.suite)}, since {_plain(finding.since)}."
+    found = (
+        f"Seen in {counted(finding.count, 'run')} of suite {_code(finding.suite)}; "
+        f"first found on {_plain(finding.since)}."
+    )
     lines = [
         f"### {_code(finding.name)}",
         "",
         found,
         "",
-        f"{_code(finding.signature)}: {_status(finding)}.",
+        f"Failure: {_plain(describe(finding.signature))}. Status: {_status(finding)}.",
+        f"Failures of this kind have the signature {_code(finding.signature)}.",
     ]
     lines += ["", *_fenced(story)] if (story := _story(finding)) else []
     lines += [part for command, does in _next(finding) for part in ("", f"{_code(command)} {does}")]
@@ -193,7 +198,12 @@ def in_short(story: Sequence[str]) -> list[str]:
     begin = next((place for place, line in enumerate(why) if line.strip() in _REASONS), 0)
     why = why[begin : begin + STORY_LINES // 2]
     events = [line for line in story[1:end] if _EVENT.search(line)] or list(story[1:end])
-    return [story[0], *events[-(STORY_LINES - 2 - len(why)) :], *why, f"({len(story)} lines in {STORY})"]
+    return [
+        story[0],
+        *events[-(STORY_LINES - 2 - len(why)) :],
+        *why,
+        f"(an excerpt; {STORY} has all {len(story)} lines)",
+    ]
 
 
 def _fenced(texts: Sequence[str]) -> list[str]:

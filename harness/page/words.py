@@ -14,6 +14,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from splitbrain.checkers.words import BEFORE
+from splitbrain.harness.verdict.invariants import RULES
 
 #: A row of `checkers.linear.explain`: where it is, who, what, how it ended, when.
 _ROW = re.compile(
@@ -22,18 +23,6 @@ _ROW = re.compile(
 #: An operation is named by where it begins and ends; the rows of a table also by where it begins.
 _SPAN = re.compile(r"\[(\d+)\.\.\d*\]")
 _MENTION = re.compile(r"\[(\d+)(\.\.\d*)?\]")
-#: What the invariants of Raft say (figure 3 of its paper, and what follows from figures 2 and section 6).
-RULES = {
-    "Election Safety": "a term has at most one leader.",
-    "Leader Append-Only": "a leader never overwrites or deletes entries in its own log.",
-    "Log Matching": "logs with the same entry at an index are identical up to that index.",
-    "Leader Completeness": "a committed entry is in the log of every later leader.",
-    "State Machine Safety": "all nodes commit the same entry at the same index.",
-    "Monotonic Term": "a node's term never decreases.",
-    "Monotonic Vote": "a node votes at most once in a term.",
-    "Monotonic Commit": "a committed entry stays committed.",
-    "Membership": "a node uses the latest configuration in its log.",
-}
 NAME_CHARS = 40
 CAUSE = ", which only ["  # of a note that says what may be behind it (`checkers.hints`)
 
@@ -113,7 +102,7 @@ def _invariant(line: str) -> str:
     """A broken invariant: its rule, what broke it, and what happened before, a step a line."""
     sentence, _, before = line.partition(BEFORE)
     name, colon, what = sentence.partition(": ")
-    rule = f'<p class="rule">{escape(name)}: {RULES[name]}</p>' if name in RULES else ""
+    rule = f'<p class="rule">{escape(name)}: {RULES[name]}.</p>' if name in RULES else ""
     lead = f"<p><strong>{escape(what if colon and rule else sentence)}</strong></p>"
     steps = "".join(f"<li>{escape(step)}</li>" for step in before.split("; "))
     return f'{rule}{lead}<details open><summary>Preceding events</summary><ol class="steps">{steps}</ol></details>'

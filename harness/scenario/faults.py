@@ -14,6 +14,7 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.scenario.context import Test
 from splitbrain.harness.sim.world import World
 from splitbrain.harness.timeline.events import NEMESIS
+from splitbrain.harness.timeline.faults import fault_text
 from splitbrain.nemesis.live.nemesis import Nemesis
 from splitbrain.nemesis.plan.composition import kinds_in, parse
 from splitbrain.nemesis.plan.faults import FaultError
@@ -139,6 +140,8 @@ class FaultInjector:
             elif not starts and event.id in self.injections:
                 self.injections[event.id].stop_ns = now_ns
             if self._observer is not None:
-                self._observer(NEMESIS, f"inject: {done.description}" if starts else done.description)
+                description = done.description.removeprefix("healed ")
+                active = (one.description for one in self.injections.values() if one.stop_ns is None)
+                self._observer(NEMESIS, fault_text(description, active, is_injection=bool(starts)))
         if steps:  # it starts whatever does not run, also what has ended by itself
             await nemesis.heal_all()

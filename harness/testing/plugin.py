@@ -120,7 +120,7 @@ class _Progress:
 
 def _report(item: Any, asked: Session, failed: int) -> None:
     item.user_properties.append(("splitbrain_seed", failed))
-    again = f"again: pytest '{item.nodeid}' --splitbrain-seed={failed}"
+    again = f"to rerun this seed: pytest '{item.nodeid}' --splitbrain-seed={failed}"
     item.add_report_section("call", "splitbrain", "\n".join([f"seed {failed}", *(asked.story or ()), again]))
     if failed not in asked.first and asked.seed is None:
         _save(item, failed)

@@ -26,6 +26,8 @@ from splitbrain.harness.timeline.explanation import explain
 from splitbrain.harness.timeline.faults import fault_events
 from splitbrain.harness.timeline.operations import describe_call, operation_events
 from splitbrain.harness.timeline.text import render
+from splitbrain.harness.verdict.invariants import describe_violation
+from splitbrain.harness.verdict.judge import check_liveness
 from splitbrain.harness.verdict.violations import LIVENESS, Violation
 from splitbrain.nemesis.plan.descriptions import describe_injection
 
@@ -59,8 +61,8 @@ class ClusterTimeline:
         """Return the content of story.txt."""
         evidence = [
             *self.evidence,
-            *self._broken_invariants(),
-            *(self.liveness.lines() if self.liveness is not None else ()),
+            *map(describe_violation, self._broken_invariants()),
+            *(check_liveness(self.liveness).lines if self.liveness is not None else ()),
             *self._crashes(),
         ]
         lines = [*self._summary(), "", *render(self.events()), "", "Failed checks:"]
@@ -108,7 +110,10 @@ class ClusterTimeline:
     def _liveness_start(self, healed_ns: int) -> Iterator[Event]:
         if self.liveness is not None:
             plan, faults = self.liveness.plan, "; ".join(map(describe_injection, self.liveness.outside))
-            text = f"healthy from now on: {' '.join(plan.core)}, which must respond within {plan.bound_ms / 1000:g} s"
+            text = (
+                f"liveness check begins: {', '.join(plan.core)} are healthy from now on, and must respond within "
+                f"{plan.bound_ms / 1000:g} s"
+            )
             yield Event(healed_ns, "TEST", f"{text}; other nodes: {faults}" if faults else text)
 
     def _summary(self) -> list[str]:
@@ -198,4 +203,8 @@ def _first_unanswered(ops: Sequence[Op], end_ns: int) -> Iterator[Event]:
         unanswered = [pair for pair in pairs if pair[1].type != "ok" and pair[1].error != "mismatch"]
         yield from operation_events(unanswered[0] if unanswered else ())
         answered = len(pairs) - len(unanswered)
-        yield Event(end_ns, "clients", f"{kind}: {counted(len(pairs), 'request')}, {answered} answered")
+        yield Event(
+            end_ns,
+            "clients",
+            f"{answered} of {counted(len(pairs), f'{kind} request')} answered during the liveness check",
+        )

@@ -161,8 +161,8 @@ def _no_progress(record: LivenessRecord) -> str:
     kinds = sorted(set(record.silent.values())) or ["request"]
     return (
         f"After the load, the majority {' '.join(record.plan.core)} was healthy and connected for "
-        f"{record.plan.bound_ms / 1000:g} s. That is enough to elect a leader and commit a write, yet no "
-        f"{' and no '.join(kinds)} got a response."
+        f"{record.plan.bound_ms / 1000:g} s. That is enough to elect a leader and commit a write, yet some "
+        f"clients got no response to any {' or any '.join(kinds)}."
     )
 
 
@@ -184,7 +184,7 @@ def _stale_read(ops: Sequence[Op], violation: Violation) -> str:
         return [call for call in calls if call.f != "read" and _value_after(call) == value]
 
     sources = writes_of(read.result)
-    result = "nothing" if read.result is None else read.result
+    result = "null" if read.result is None else read.result
     observation = f"client {last.process} read {last.key} and got {result}"
     if read.result is not None and all(call.invoke_index > violation.index for call in sources):
         return f"At {_time(last)} {observation}, a value that had never been written."
@@ -229,7 +229,7 @@ def _missed_append(ops: Sequence[Op]) -> str:
                 if ended < first and element not in (value or ()):
                     return (
                         f"At {_time(ops[ended])} client {ops[ended].process}'s append of {element} to {key} completed. "
-                        f"Later, at {_time(ops[first])}, client {op.process} read {key} and got {value or 'nothing'}. "
+                        f"Later, at {_time(ops[first])}, client {op.process} read {key} and got {value or '[]'}. "
                         "A transaction must see all that committed before it began."
                     )
         for f, key, value in op.value:

@@ -17,9 +17,13 @@ def fault_events(ops: Iterable[Op]) -> Iterator[Event]:
         if isinstance(op.process, int) or not op.value or "description" not in op.value:
             continue
         description = str(op.value["description"]).removeprefix("healed ")
-        if op.f.startswith("start-"):
-            active[description] += 1
-            yield Event(op.time_ns, NEMESIS, f"inject: {describe_injection(description)}")
-        else:
-            active[description] -= 1
-            yield Event(op.time_ns, NEMESIS, f"heal: {describe_heal(description, +active)}")
+        is_injection = op.f.startswith("start-")
+        active[description] += 1 if is_injection else -1
+        yield Event(op.time_ns, NEMESIS, fault_text(description, +active, is_injection=is_injection))
+
+
+def fault_text(description: str, active: Iterable[str], *, is_injection: bool) -> str:
+    """Describe an injection or a heal; `active` are the descriptions of the faults that are active after it."""
+    if is_injection:
+        return f"inject: {describe_injection(description)}"
+    return f"heal: {describe_heal(description, active)}"

@@ -35,8 +35,8 @@ PHRASES: Mapping[str, str] = {
     "stopped": "stops: {reason}",
 }
 LOG_PHRASES: Mapping[str, str] = {
-    "started": "restarts in term {term}; the last entry on its disk is {last_index}",
-    "leader": "becomes leader of term {term}; the last entry of its log is {last_index}",
+    "started": "restarts in term {term}; its log on disk ends at index {last_index}",
+    "leader": "becomes leader of term {term}; its log ends at index {last_index}",
     "committed": "commits entries up to {last}",
 }
 HIDDEN = ("follower", "following", "receiving", "crashed")

@@ -39,7 +39,9 @@ def describe_call(op: Op, value: Any) -> str:
     steps = _steps(value) if op.f == "txn" else None
     if steps is not None:
         return f"txn: {', '.join(steps)}"
-    return f"{op.f}{key}" + (f" = {value}" if value is not None else "")
+    if op.f in ("add", "append", "enqueue") and key and value is not None:
+        return f"{op.f} {value} to{key}"
+    return f"{op.f}{key}" + (f"{' =' * bool(key)} {value}" if value is not None else "")
 
 
 def _steps(value: Any, *, with_results: bool = False) -> list[str] | None:
@@ -59,14 +61,14 @@ def _steps(value: Any, *, with_results: bool = False) -> list[str] | None:
 
 
 def _seen(value: Any) -> str:
-    return "nothing" if value is None else str(value)
+    return "null" if value is None else str(value)
 
 
 def describe_completion(op: Op, argument: Any) -> str:
     """Describe the outcome of an operation.
 
     >>> describe_completion(Op(1, 0, 0, "ok", "read", key="k1", node="n2"), None)
-    'ok:   read k1 -> nothing (from n2)'
+    'ok:   read k1 -> null (from n2)'
     >>> describe_completion(Op(1, 0, 0, "ok", "acquire", key="k1"), None)
     'ok:   acquire k1'
     """
@@ -81,4 +83,5 @@ def describe_completion(op: Op, argument: Any) -> str:
         )
         return f"ok:   {what}{result}{node}"
     unknown = "; outcome unknown" if op.type == "info" else "; no effect"
-    return f"{op.type}: {what}: {op.error}{unknown}{node}"
+    error = "" if op.error in (None, "unknown") else f": {op.error}"
+    return f"{op.type}: {what}{error}{unknown}{node}"

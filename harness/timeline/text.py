@@ -5,7 +5,7 @@ r"""A timeline as text.
 >>> print(*render([Event(1_000_000, NEMESIS, "inject: partition"), lost, lost, timeout, timeout]), sep="\n")
    seconds  source     event
   0.001000  FAULT      inject: partition
-            network    lost: 2 Append n1->n2
+            network    messages lost: 2 Append n1->n2
   0.005000  n2         logs WARNING: timeout (2 times)
 """
 
@@ -22,7 +22,7 @@ HEADER = "   seconds  source     event"
 ROWS_MAX = 70
 COUNTS_SHOWN = 3
 #: Kinds that are only counted, with the source and the label of their row.
-COUNTED = {Kind.LOST_MESSAGE: ("network", "lost"), Kind.CANDIDACY: ("nodes", "request votes")}
+COUNTED = {Kind.LOST_MESSAGE: ("network", "messages lost"), Kind.CANDIDACY: ("nodes", "elections started")}
 #: Kinds that a long timeline omits, in this order.
 OPTIONAL = (Kind.REPEATED_MESSAGE, Kind.MESSAGE, Kind.OPERATION, Kind.VALUE)
 RECENT_OPERATIONS = 16  # the last ones before the failure are never omitted
@@ -62,7 +62,8 @@ def _rows(events: Sequence[Event]) -> Iterator[_Row]:
         known_losses = set() if source == NEMESIS else known_losses | set(counts[Kind.LOST_MESSAGE])
         yield from _count_rows(counts)
         times = f" ({len(repeats)} times)" if len(repeats) > 1 else ""
-        yield _Row(f"{repeats[0].time_ns / 1e9:10.6f}  {source:<9}  {text}{times}", kind)
+        startup = " (during startup, before time 0)" if repeats[0].time_ns < 0 else ""
+        yield _Row(f"{repeats[0].time_ns / 1e9:10.6f}  {source:<9}  {text}{times}{startup}", kind)
     yield from _count_rows(counts)
 
 
@@ -72,7 +73,8 @@ def _count_rows(counts: dict[Kind, Counter[str]]) -> Iterator[_Row]:
         if shown := counter.most_common(COUNTS_SHOWN):
             source, label = COUNTED[kind]
             others = counter.total() - sum(count for _, count in shown)
-            text = ", ".join(f"{count} {name}" for name, count in shown) + (
+            by = "by " if kind is Kind.CANDIDACY else ""
+            text = ", ".join(f"{count} {by}{name}" for name, count in shown) + (
                 f" and {others} more" if others else ""
             )
             yield _Row(f"{'':10}  {source:<9}  {label}: {text}")

@@ -11,12 +11,17 @@ from splitbrain.harness.errors import Valid
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """One check's verdict, with its reasons as lines for people."""
+    """One check's verdict, with its reasons as lines for people.
+
+    Attributes:
+        signature_text: what the failure signature is made from, if not from the first line. It must never change.
+    """
 
     name: str
     valid: Valid
     lines: tuple[str, ...] = ()
     details: dict[str, Any] = field(default_factory=dict)
+    signature_text: str = ""
 
     @property
     def is_disagreement(self) -> bool:

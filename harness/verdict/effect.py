@@ -20,6 +20,7 @@ from splitbrain.harness.requirements import TEST_WAS_OVER
 
 NEVER_NS = 2**63
 INDEXES_MAX = 1_000
+NOT_PLANNED = "none was planned: the run is too short for it, or has too few nodes"
 
 
 class Span(NamedTuple):
@@ -109,7 +110,7 @@ def without_effect(
         if is_test_driven and not overlapped:
             missing[kind] = "the test made no request after it was injected" if injected else TEST_WAS_OVER
         elif not mine:
-            missing[kind] = "none was planned: the run is too short for it, or has too few nodes"
+            missing[kind] = NOT_PLANNED
         elif not injected:
             missing[kind] = _why_not_injected(mine)
         elif not overlapped:

@@ -95,7 +95,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             events.insert(0, counted(self.leader_changes, "leader change"))
         parts = [", ".join(events)]
         if any(self.answers.values()):
-            shown = [f"{node} {count}" for node, count in self.answers.items()]
+            shown = [f"{node}={count}" for node, count in self.answers.items()]
             parts.append(
                 f"responses by node: {', '.join(shown[:NODES_SHOWN] + ['...'] * (len(shown) > NODES_SHOWN))}"
             )

@@ -200,7 +200,9 @@ def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
 def check_operations(ops: Sequence[Op]) -> Check:
     """Did every kind of operation succeed at least once?"""
     verdict = check_stats(History.of(ops))
-    return Check("stats", verdict.valid, () if verdict.valid == "valid" else tuple(verdict.lines()))
+    if verdict.cause is None:
+        return Check("stats", verdict.valid)
+    return Check("stats", verdict.valid, (verdict.cause,), signature_text=verdict.lines()[0])
 
 
 def check_availability(spans: Sequence[Span], config: Config, record: RunRecord) -> Check:
@@ -235,7 +237,10 @@ def check_effect(spans: Sequence[Span], config: Config, record: RunRecord) -> Ch
     )
     lines = tuple(f"fault {kind} had no effect: {why}" for kind, why in missing.items())
     valid: Valid = "unknown" if missing and config.require_effect else "valid"
-    return Check("faults", valid, lines, {"without_effect": missing})
+    shown = tuple(
+        line.replace(effect.NOT_PLANNED, f"{effect.NOT_PLANNED}, or shrinking removed it") for line in lines
+    )
+    return Check("faults", valid, shown, {"without_effect": missing}, signature_text="".join(lines[:1]))
 
 
 def _kinds_by_hand(record: RunRecord) -> list[str]:
@@ -245,8 +250,15 @@ def _kinds_by_hand(record: RunRecord) -> list[str]:
 
 def check_liveness(record: LivenessRecord) -> Check:
     """Did a healthy majority answer in time?"""
-    lines = tuple(record.lines())
-    return Check("liveness", "invalid" if lines else "valid", lines, liveness.details(record))
+    if not record.stuck:
+        return Check("liveness", "valid", (), liveness.details(record))
+    signature_text, *particulars = record.lines()
+    headline = (
+        f"no progress after a majority was healed: each of its clients must complete {record.plan.needed} operations "
+        f"within {record.plan.bound_ms / 1000:g} s, with a response for every kind of operation, but "
+        f"{len(record.stuck)} of {len(record.answered)} did not"
+    )
+    return Check("liveness", "invalid", (headline, *particulars), liveness.details(record), signature_text)
 
 
 def check_harness(record: RunRecord) -> Check:

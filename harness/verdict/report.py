@@ -19,10 +19,25 @@ from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.verdict import exercise
 from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import NEVER_NS, Overlaps, Span, spans_of, to_json
-from splitbrain.harness.verdict.signature import signature
+from splitbrain.harness.verdict.invariants import describe_violation
+from splitbrain.harness.verdict.signature import describe_and_quote, signature
+from splitbrain.nemesis.plan.descriptions import describe_injection
 
 FAULTS_LISTED = 60
 _SHAPERS = {"netem": "tc netem", "nfqueue": "NFQUEUE (this kernel has no netem)"}
+
+#: What a check looks at, if its name does not say.
+_PURPOSES = {
+    "stats": "whether every kind of operation succeeded at least once",
+    "harness": "whether the test itself ran as planned",
+    "availability": "whether the system responded for enough of the run",
+    "exercised": "whether faults that hit the leader caused a failover",
+    "faults": "whether the faults had an effect",
+    "invariants": "whether the nodes kept the invariants of their protocol",
+    "revisions": "whether revisions are unique and never decrease",
+    "replicas": "whether the replicas hold the same data",
+    "logs": "whether the nodes' logs are free of panics",
+}
 
 SUMMARY_FIELDS = (
     "valid", "seed", "ops", "ok", "fail", "info", "faults", "run_dir", "sim_seconds", "wall_seconds", "history_sha256",
@@ -113,8 +128,8 @@ def told(check: Check) -> list[str]:
     >>> told(Check("faults", "valid", ("fault loss had no effect",)))
     ['note: fault loss had no effect']
     >>> told(Check("invariants", "invalid", ("Log Matching: n1 differs; before it: 1 s: n1 votes; 2 s: n2 leads",)))
-    ['invalid: Log Matching: n1 differs', '  just before:', '    1 s: n1 votes', '    2 s: n2 leads']
-    """
+    ['invalid: Raft invariant "Log Matching" violated: n1 differs', '  preceding events:', '    1 s: n1 votes', '    2 s: n2 leads']
+    """  # noqa: E501 - one line of output
     lines = [one_message(line) for one in check.lines for line in _steps(one)]
     if not lines or lines[0].startswith(f"{check.valid}: "):
         return lines
@@ -128,7 +143,7 @@ def proofs(result: dict[str, Any]) -> list[str]:
 
     >>> events = [{"kind": "latency", "start_s": 1.0, "proof": proof} for proof in ("proved", "unproved")]
     >>> proofs({"fault_events": events, "facts": {"network_backend": {"blocked": "tc", "shapes": "netem"}}})
-    ['faults proved: latency 1 of 2', '  partitions by tc, latency by tc netem']
+    ['faults confirmed by a probe: latency 1 of 2', '  partitions by tc, latency by tc netem']
     """
     backend = result["facts"].get("network_backend")
     injected = [
@@ -139,7 +154,8 @@ def proofs(result: dict[str, Any]) -> list[str]:
     total = Counter(event["kind"] for event in injected)
     proved = Counter(event["kind"] for event in injected if event["proof"] == "proved")
     lines = [
-        "faults proved: " + ", ".join(f"{kind} {proved[kind]} of {total[kind]}" for kind in sorted(total))
+        "faults confirmed by a probe: "
+        + ", ".join(f"{kind} {proved[kind]} of {total[kind]}" for kind in sorted(total))
     ]
     if backend["blocked"] and backend["shapes"]:
         lines.append(f"  partitions by {backend['blocked']}, latency by {_SHAPERS[backend['shapes']]}")
@@ -185,7 +201,7 @@ def node_time(facts: dict[str, Any]) -> list[str]:
     lines = [
         (
             "virtual time: the seed controls operations, faults, the network, and the nodes' clocks, timers and random "
-            "numbers; data races between their threads are outside it"
+            "numbers; it does not control data races between their threads"
         )
     ]
     if nodes := facts["connected_nodes"]:
@@ -201,22 +217,28 @@ def node_time(facts: dict[str, Any]) -> list[str]:
 
 def _steps(line: str) -> list[str]:
     what, before, steps = line.partition(BEFORE)
-    return [what, "just before:", *(f"  {step}" for step in steps.split("; "))] if before else [what]
+    what = describe_violation(what)
+    return [what, "preceding events:", *(f"  {step}" for step in steps.split("; "))] if before else [what]
 
 
 def text(result: dict[str, Any], checks: Sequence[Check]) -> str:
     """The report for people."""
     lines = [f"verdict: {exit_verdict(result).upper()}", ""]
     if result["valid"] is False:
-        lines.insert(1, f"failure signature: {result['signature']}")
+        lines.insert(1, f"failure: {describe_and_quote(result['signature'])}")
     for check in checks:
         if check.lines:
             shown = (line for one in check.lines for line in _steps(one))
-            lines += [f"{check.name}: {check.valid}", *(f"  {line}" for line in shown), ""]
+            lines += [f"check {check.name}: {check.valid}", *(f"  {line}" for line in shown), ""]
         else:
-            lines.append(f"{check.name}: {check.valid}")
+            purpose = f" ({_PURPOSES[check.name]})" if check.name in _PURPOSES else ""
+            lines.append(f"check {check.name}: {check.valid}{purpose}")
     lines += ["", *_figures(result), *coverage(result, checks), "", *_fault_lines(result["fault_events"])]
-    lines += ["", f"replay: {files.command('replay', result['run_dir'])}", f"seed:   {result['seed']}"]
+    lines += [
+        "",
+        f"to replay the stored run: {files.command('replay', result['run_dir'])}",
+        f"seed:   {result['seed']}",
+    ]
     return "\n".join(map(one_message, lines))
 
 
@@ -232,12 +254,12 @@ def _figures(result: dict[str, Any]) -> list[str]:
     ]
     if result["latency_ms"]:
         shown = "  ".join(f"{name} {value:g}" for name, value in result["latency_ms"].items())
-        lines.append(f"latency of ok, ms: {shown}")
+        lines.append(f"latency of successful operations, in ms: {shown}")
     if shown := result["availability"]:
         recovery_s = shown["recovery_s"]
         lines.append(
-            f"availability: {shown['share_ok']:.1%} answered; longest outage {shown['longest_outage_s']:.2f} s, from "
-            f"{shown['outage_from_s']:.2f} s on"
+            f"availability: {shown['share_ok']:.1%} of operations answered; longest outage "
+            f"{shown['longest_outage_s']:.2f} s, starting at {shown['outage_from_s']:.2f} s"
             + ("" if recovery_s is None else f"; at most {recovery_s:.2f} s from a heal to the next answer")
         )
     lines.append(
@@ -250,7 +272,7 @@ def _figures(result: dict[str, Any]) -> list[str]:
 def _fault_lines(events: Sequence[dict[str, Any]]) -> list[str]:
     if not events:
         return ["faults: none"]
-    lines = ["faults (seconds active, overlapping operations, proof of effect, cluster events):"]
+    lines = ["faults (start and end in seconds, operations that overlapped the fault, description):"]
     set_off: Counter[str] = Counter()
     for event in events:
         if "set_off" in event:
@@ -264,12 +286,12 @@ def _fault_lines(events: Sequence[dict[str, Any]]) -> list[str]:
             )
             continue
         stop = f"{event['stop_s']:7.2f}" if event["stop_s"] is not None else "      -"
+        description = describe_injection(event["description"])
+        lines.append(f"  {event['start_s']:7.2f} - {stop}  {event['overlapped_ops']:>5} ops  {description}")
+        caused = ", ".join(f'{count} "{kind}"' for kind, count in event["caused"].items())
         lines.append(
-            f"  {event['start_s']:7.2f} - {stop}  {event['overlapped_ops']:>5} ops  {event['description']}"
-        )
-        caused = ", ".join(f"{kind} {count}" for kind, count in event["caused"].items())
-        lines.append(
-            f"{'':21}{event['proof']}{_in_brackets(event['evidence'][:1])}{f'; {caused}' if caused else ''}"
+            f"{'':21}effect {event['proof']}{_in_brackets(event['evidence'][:1])}"
+            + (f"; node events meanwhile: {caused}" if caused else "")
         )
     if len(events) > FAULTS_LISTED:
         lines.append(f"  and {len(events) - FAULTS_LISTED} more in results.json")

@@ -17,9 +17,10 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from splitbrain.checkers.words import BEFORE
+from splitbrain.checkers.words import BEFORE, meaning
 from splitbrain.harness.own_code import short
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.invariants import RULES
 
 ANOMALY_CHARS = 160
 #: Beside the names of failed checks: a node ended by itself.
@@ -53,17 +54,35 @@ def signature(checks: Sequence[Check], system: str) -> str:
 def describe(text: str) -> str:
     """Rewrite a signature as a phrase for users.
 
-    >>> describe("linearizable: stale read (raft)"), describe("invariants: Commitment (raft)")
-    ('not linearizable (stale read)', 'violated invariant (Commitment)')
+    >>> describe("linearizable: stale read (raft)"), describe("watch: gap (raft)")
+    ('not linearizable (stale read)', 'watch check failed (a watch missed changes)')
+    >>> describe("invariants: Election Safety (raft)")
+    'Raft invariant "Election Safety" violated (it requires that a term has at most one leader)'
     >>> describe("harness: crash: KeyError(#) in apply (kv)")
-    'harness check failed (crash: KeyError(N) in apply)'
+    'a node crashed (KeyError(N) in apply)'
     """
     parts = re.fullmatch(r"([^:]+): (.*) \([^()]*\)", text, re.DOTALL)
     if parts is None:
         return text
     check, anomaly = parts[1], parts[2].replace("#", "N")
+    if check == "invariants" and anomaly in RULES:
+        return f'Raft invariant "{anomaly}" violated (it requires that {RULES[anomaly]})'
+    if check == "liveness" and anomaly.startswith("no progress"):
+        anomaly = "a healthy majority made no progress"
+    if check == "harness" and anomaly.startswith("crash: "):
+        return f"a node crashed ({anomaly.removeprefix('crash: ')})"
     outcome = _OUTCOMES.get(check, f"{check} check failed")
-    return outcome if anomaly == outcome else f"{outcome} ({anomaly})"
+    return outcome if anomaly == outcome else f"{outcome} ({meaning(check, anomaly) or anomaly})"
+
+
+def describe_and_quote(text: str) -> str:
+    """Describe a failure, and quote its signature for users who search for it or accept it.
+
+    >>> describe_and_quote("watch: gap (raft)")
+    'watch check failed (a watch missed changes); grouped under the signature "watch: gap (raft)"'
+    """
+    numbers = ", where # is any number" if "#" in text else ""
+    return f'{describe(text)}; grouped under the signature "{text}"{numbers}'
 
 
 def by_relevance(checks: Sequence[Check]) -> list[Check]:
@@ -94,7 +113,9 @@ def anomaly_of(check: Check) -> str:
                 return str(name)
     if check.valid == "invalid" and details.get("model"):
         return UNCLASSIFIED
-    reason = next(filter(None, (details.get("cause"), *evidence, *check.lines)), check.valid)
+    reason = next(
+        filter(None, (check.signature_text, details.get("cause"), *evidence, *check.lines)), check.valid
+    )
     reason = reason.partition(BEFORE)[0]
     if check.name == "invariants":
         name, colon, _ = reason.partition(":")

@@ -134,14 +134,16 @@ def settings_of(config: Config) -> dict[str, Any]:
 
     >>> settings_of(Config(workload_options={"keys": 3}))
     Traceback (most recent call last):
-    splitbrain.harness.errors.ConfigError: the workload register has no option 'keys'; it has cas, reads, readers
+    splitbrain.harness.errors.ConfigError: the workload register has no option 'keys'; its options: cas, reads, readers
     """
     workload = by_name(config.workload)
     settings = defaults_of(workload.options)
     for name, value in config.workload_options.items():
         if name not in settings:
             close = difflib.get_close_matches(name, settings, n=1)
-            known = f"did you mean {close[0]!r}?" if close else f"it has {', '.join(settings) or 'none'}"
+            known = (
+                f"did you mean {close[0]!r}?" if close else f"its options: {', '.join(settings) or 'none'}"
+            )
             raise ConfigError(f"the workload {workload.name} has no option {name!r}; {known}")
         settings[name] = _fitting(name, value, workload.options[name])
     if config.workload_options:

@@ -10,6 +10,8 @@
 'messages of n1 n2 are delayed: 40 ms with 5 ms of jitter'
 >>> describe_injection("loss one: n1 (in) 30%")
 'messages to n1 are lost: 30%'
+>>> describe_injection("partition custom: n1 does not hear n2, n3 does not hear n1 n2")
+'nothing from n2 reaches n1, nothing from n1 n2 reaches n3'
 >>> describe_injection("something new: n1")
 'something new: n1'
 """
@@ -24,6 +26,7 @@ _NODES = re.compile(
     r"(?P<more>(?: \(\w+\))?(?: [\d+-].*| full.*| sync.*| stalled.*| at .*| torn.*| before sync.*)?)$"
 )
 _JITTER = re.compile(r"([\d.]+)\+([\d.]+) ms")
+_HEARING = re.compile(r"([^\s,][^,]*?) do(?:es)? not hear ([^,]+)")
 _ONE_WAY: Mapping[str, str] = {"->": "nothing from {b} reaches {a}", "<-": "nothing from {a} reaches {b}"}
 
 #: For each kind of fault, the phrases for its injection and its heal.
@@ -113,9 +116,9 @@ def _partition(topology: str, targets: str) -> str:
     if topology == "bridge" and len(parts) == 3:
         return f"{parts[0]} and {parts[2]} cannot reach each other, {parts[1]} reaches both"
     if len(parts) == 1:
-        return (
-            targets if "hear" in targets else f"in the ring {targets} each node reaches only its neighbours"
-        )
+        if "hear" in targets:
+            return _HEARING.sub(r"nothing from \2 reaches \1", targets)
+        return f"in the ring {targets} each node reaches only its neighbours"
     return f" {'are' if ' ' in parts[0] else 'is'} cut off from ".join(
         part.replace(" ", ", ") for part in parts
     )

@@ -198,11 +198,16 @@ def kind(name: str, kinds: Mapping[str, FaultKind] | None = None) -> FaultKind:
     >>> kind("partion")
     Traceback (most recent call last):
     splitbrain.nemesis.plan.fault_base.FaultError: unknown fault 'partion'; did you mean 'partition'? ...
+    >>> kind("clock-skew")
+    Traceback (most recent call last):
+    splitbrain.nemesis.plan.fault_base.FaultError: unknown fault 'clock-skew'; did you mean 'clock'? ...
     """
     kinds = kinds or KINDS
     if name in kinds:
         return kinds[name]
-    near = difflib.get_close_matches(name, kinds, n=1)
+    family = name.partition("-")[0]  # the general kind is a better guess than an unlike variant of it
+    near = difflib.get_close_matches(name, kinds, n=1, cutoff=0.85 if family in kinds else 0.6)
+    near = near or [family] * (family in kinds)
     hint = f"did you mean {near[0]!r}? See" if near else "see"
     own = ", ".join(other for other in kinds if other not in KINDS)
     raise FaultError(

@@ -216,7 +216,7 @@ def test_a_checker_of_other_histories(capsys, tmp_path, monkeypatch):
     code, out, _ = check(capsys, file, "--checker", "session")
     assert (code, "is write, which the checker session does not know" in out) == (2, True)
     code, out, _ = check(capsys, file, "--checker", "list-append")
-    assert (code, "--checker rw-register is for that" in out) == (2, True)
+    assert (code, "so use --checker rw-register" in out) == (2, True)
     with monkeypatch.context() as patch:
         patch.setattr("splitbrain.checkers.catalogue.run_checker", lambda call, history: call + history)
         code, out, err = check(capsys, file, "--checker", "session")
@@ -454,7 +454,7 @@ def test_usual_mistakes_are_told(capsys, tmp_path):
     code, out, _ = check(capsys, history(tmp_path, *read))
     assert (code, "with --initial 7 the history is valid" in out) == (1, True)
     code, out, _ = check(capsys, history(tmp_path, *STALE))
-    assert (code, "fail" in out, "--initial" in out) == (1, False, False)
+    assert (code, "recorded as fail" in out, "--initial" in out) == (1, False, False)
     for f, checker in (("transfer", "bank"), ("generate", "unique-ids"), ("broadcast", "set-full")):
         code, out, _ = check(capsys, history(tmp_path, line(0, "invoke", f)))
         assert (code, out.startswith(f"note: checker {checker}")) == (2, True)
@@ -494,7 +494,11 @@ def test_what_a_run_has_said_of_itself(capsys, tmp_path):
         said = {"valid": "unknown", "lines": ["too little was seen"]}
         (tmp_path / "results.json").write_text(json.dumps({"valid": "unknown", "checks": {name: said}}))
         code, out, _ = check(capsys, tmp_path)
-        assert (code, f"unknown: {name}\n" in out, "too little was seen" in out) == (2, True, True)
+        assert (code, f"unknown: {name} check was inconclusive\n" in out, "too little was seen" in out) == (
+            2,
+            True,
+            True,
+        )
 
 
 def test_letters_that_the_terminal_does_not_have(tmp_path):

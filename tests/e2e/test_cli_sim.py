@@ -102,10 +102,10 @@ def test_the_line_that_runs_it_again_can_be_typed(tmp_path):
         "--arg=-a b",
         cwd=tmp_path,
     )
-    line = next(line for line in first.stdout.splitlines() if line.startswith("again: "))
-    words = shlex.split(line)
-    assert words[:3] == ["again:", "splitbrain", "sim"]
-    again = splitbrain(*words[2:], cwd=tmp_path)
+    line = next(line for line in first.stdout.splitlines() if line.startswith("to rerun this seed: "))
+    words = shlex.split(line.partition(": ")[2])
+    assert words[:2] == ["splitbrain", "sim"]
+    again = splitbrain(*words[1:], cwd=tmp_path)
     assert again.stdout == first.stdout
 
 

@@ -26,7 +26,7 @@ STALE_READ = [
     "--fault-interval",
     "1",
 ]
-CONFIRMED = "the counterexample is confirmed too"
+CONFIRMED = "and confirmed the counterexample"
 
 
 @pytest.fixture(autouse=True)
@@ -82,7 +82,7 @@ def test_run_and_replay_confirm_every_key(capsys, options):
         assert main(command) == 0
         check = next(iter(json.loads(Path("store/latest/results.json").read_text())["checks"].values()))
         assert (
-            f"confirmed by the graph checker on {check['keys']} of {check['keys']} keys\n"
+            f"reached the same verdict on {check['keys']} of {check['keys']} keys\n"
             in capsys.readouterr().out
         )
 

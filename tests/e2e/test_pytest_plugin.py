@@ -95,7 +95,7 @@ def test_a_failing_seed_is_told_kept_and_run_first(tmp_path):
     assert "assert found == word\nE       AssertionError: assert b'nothing' == b'7'" in said, (
         "pytest's own words"
     )
-    assert "FAULT      inject: kill" in said
+    assert re.search(r"FAULT      inject: .* killed", said)
     assert "n1         prints: listening" in said
     assert "enough for this failure" in said
     assert re.search(r"invalid: not linearizable \([a-z, ]+\) with model etcd-register", said)
@@ -105,7 +105,7 @@ def test_a_failing_seed_is_told_kept_and_run_first(tmp_path):
     }
     seed = int(kept["test_store.py::test_later"])
     assert seed > 0, "the first seeds pass"
-    assert f"again: pytest 'test_store.py::test_later' --splitbrain-seed={seed}" in said
+    assert f"to rerun this seed: pytest 'test_store.py::test_later' --splitbrain-seed={seed}" in said
     found = {one.get("value") for one in ET.parse(tmp_path / "report.xml").iter("property")}
     assert str(seed) in found
 

@@ -44,7 +44,7 @@ def test_a_seeded_bug_is_found_and_explained(run, bug):
     named = re.findall(r"\[\d+\.\.\d*\]\s+process \d+\s+(read|write|cas)\b", text)
     assert len(named) >= 2, "it takes two operations to contradict each other"
     assert "impossible" in text or "cannot" in text or "must" in text
-    assert "the counterexample is confirmed too" in text
+    assert "and confirmed the counterexample" in text
     assert run(result["seed"])[0] == 0, "what was found is the bug, not the harness"
 
 

@@ -142,7 +142,7 @@ def test_a_history_of_jepsen_is_checked_by_name(tmp_path, capsys):
     )
     assert main(["check", str(file), "--checker", "list-append"]) == 1
     out = capsys.readouterr().out
-    assert "G2-item: T1 -rw -> T2 -rw -> T1" in out
+    assert "G2-item: cycle T1 -[rw]-> T2 -[rw]-> T1" in out
     assert main(["check", str(file), "--checker", "list-append:model=snapshot-isolation"]) == 0
 
 

@@ -116,9 +116,11 @@ def make_docker(directory, *options):
 def test_make_docker_proves_its_faults_and_confirms_its_verdict(engine, tmp_path):
     done = make_docker(tmp_path, "--seed", "1")
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "raft on docker, 5 nodes" in done.stdout
-    assert re.search(r"confirmed by the graph checker on (\d+) of \1 keys", done.stdout)
-    assert re.search(r"faults proved: latency [1-9].*, partition [1-9].*\n  partitions by tc", done.stdout)
+    assert "raft on cluster docker, 5 nodes" in done.stdout
+    assert re.search(r"reached the same verdict on (\d+) of \1 keys", done.stdout)
+    assert re.search(
+        r"confirmed by a probe: latency [1-9].*, partition [1-9].*\n  partitions by tc", done.stdout
+    )
 
 
 def test_make_docker_finds_a_stale_read_within_three_seeds(engine, tmp_path):
@@ -127,7 +129,7 @@ def test_make_docker_finds_a_stale_read_within_three_seeds(engine, tmp_path):
         lambda seed: make_docker(tmp_path, "--bug", "stale-read", "--seed", str(seed + 1)),
         until=lambda done: done.returncode == 1,
     )
-    assert "the counterexample is confirmed too" in done.stdout
+    assert "and confirmed the counterexample" in done.stdout
 
 
 def double_vote_options(directory):

@@ -33,7 +33,7 @@ def test_clients_return_to_a_restarted_node(tmp_path):
     assert code == 0, said
     assert any(1 < at_s < 4 for at_s in answers_of_n3(summary))
     assert (
-        "server version: durable\nrun statistics: 0 leader changes, 1 restart; responses by node: n1 " in said
+        "server version: durable\nrun statistics: 0 leader changes, 1 restart; responses by node: n1=" in said
     )
 
 

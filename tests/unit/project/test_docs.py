@@ -184,7 +184,7 @@ def test_every_option_that_is_named_is_there():
     ("edit", "fails"),
     [
         (("", ""), None),
-        (("host.storage", "{}"), "kill leader: n1"),
+        (("host.storage", "{}"), "n1, which leads, is killed"),
         (('("n1", "n2", "n3")', '("n1",)'), "'partition' needs at least 2 nodes"),
     ],
 )

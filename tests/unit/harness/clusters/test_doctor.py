@@ -84,7 +84,7 @@ def test_what_is_missing_is_named_with_a_remedy(monkeypatch, capsys):
     assert faults["disk"].reason == "the fault 'disk' needs a C compiler"
     lines = [line for line in say(capsys)[1].splitlines() if re.match("local:.*netem: unknown", line)]
     assert len(lines) == 1, "one line for all kinds that lack the same"
-    assert lines[0].startswith("local: latency, loss, ")
+    assert lines[0].startswith("local: unavailable faults latency, loss, ")
 
 
 def test_without_namespaces_the_reason_is_told(monkeypatch, capsys):

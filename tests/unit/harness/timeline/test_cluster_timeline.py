@@ -135,7 +135,7 @@ def test_a_transaction_that_misses_what_was_confirmed_is_named():
 
     said = reason([*APPENDED, ASKED, SAW])
     assert "client 0's append of 1 to x completed" in said
-    assert "client 1 read x and got nothing" in said
+    assert "client 1 read x and got []" in said
     at_once = [APPENDED[0], ASKED, APPENDED[1], SAW]
     assert reason(at_once) == GUARANTEES["list-append"]
     weaker = ("invalid: violates serializable (G-single) with checker list-append: 2 operations",)
@@ -145,7 +145,9 @@ def test_a_transaction_that_misses_what_was_confirmed_is_named():
 def test_each_other_kind_of_failure_has_its_reason():
     demand = LivenessPlan(("n1", "n2"), (), (PlannedOp(0, 0, "write", "k", 1),), 3, 10_000, by_kind=True)
     silent = LivenessRecord(demand, {0: 2}, {0: "write"})
-    assert "yet no write got a response." in explain([], Violation(None, 0, 0, LIVENESS), (), silent)
+    assert "some clients got no response to any write." in explain(
+        [], Violation(None, 0, 0, LIVENESS), (), silent
+    )
     assert "exception of its own" in explain([], Violation(None, 0, 0, CRASH), (), None)
     known = Violation(None, 0, 0, INVARIANT + "Election Safety")
     assert (

@@ -54,7 +54,7 @@ def test_partitions_without_a_failover_are_unknown_and_the_terminal_says_why(cap
     assert cli.main(["run", "--seed", "1", *FLAGS]) == 2
     printed = capsys.readouterr().out
     assert MISSED in printed
-    assert "run statistics: 0 leader changes, 0 restarts; responses by node: n1 " in printed
+    assert "run statistics: 0 leader changes, 0 restarts; responses by node: n1=" in printed
     assert cli.main(["run", "--seed", "1", *FLAGS, "--no-require-effect"]) == 0
     assert "note: faults cut off, paused or killed the leader" in capsys.readouterr().out
 
@@ -135,6 +135,6 @@ def test_answers_contention_and_outage_are_counted():
     record = RunRecord(end_ns=10**10, nodes=("n1", "n2"), leader_changes=2)
     outage = Availability(0.5, 3.0, 1.0, 0.3, None, share_out_in_all=0.6)
     assert exercise_of(ops, Config(), record, outage).summary() == (
-        "run statistics: 2 leader changes, 0 restarts; responses by node: n1 2, n2 0; "
+        "run statistics: 2 leader changes, 0 restarts; responses by node: n1=2, n2=0; "
         "5 pairs of concurrent operations, 40% on the same key; unavailable 60% of the time, longest outage 3.0 s"
     )
