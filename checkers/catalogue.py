@@ -13,7 +13,7 @@ Rules of this module
 
 from __future__ import annotations
 
-import difflib
+import importlib
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
@@ -23,32 +23,15 @@ from typing import Any
 from splitbrain.checkers.budget import Budget, OverBudget, guarded
 from splitbrain.checkers.calls import calls_of
 from splitbrain.checkers.etcd import schema as etcd
-from splitbrain.checkers.etcd.check import check_etcd
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
 from splitbrain.checkers.synonyms import in_terms_of
 from splitbrain.checkers.transactions.isolation import ANOMALIES
-from splitbrain.checkers.transactions.list_append import check_list_append
-from splitbrain.checkers.transactions.rw_register import check_rw_register
 from splitbrain.checkers.usage import Use
 from splitbrain.checkers.user_checker import CheckerObject, is_own, run_own
 from splitbrain.checkers.values import freeze, show
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
-from splitbrain.checkers.workloads.availability import check_answered
-from splitbrain.checkers.workloads.bank import check_bank
-from splitbrain.checkers.workloads.causal import check_causal
-from splitbrain.checkers.workloads.convergence import check_eventual_counter, check_eventual_set
-from splitbrain.checkers.workloads.counters import check_counter, check_unique_ids
-from splitbrain.checkers.workloads.echoes import check_echo
-from splitbrain.checkers.workloads.forks import check_causal_reverse, check_g2, check_long_fork
-from splitbrain.checkers.workloads.groups import check_multi_register
-from splitbrain.checkers.workloads.leases import check_lease
-from splitbrain.checkers.workloads.logs import OPERATIONS as LOG_OPERATIONS
-from splitbrain.checkers.workloads.logs import check_log
-from splitbrain.checkers.workloads.queues import check_queue, check_total_queue
-from splitbrain.checkers.workloads.revisions import check_revisions
-from splitbrain.checkers.workloads.sessions import GUARANTEES, check_sessions
-from splitbrain.checkers.workloads.sets import check_set, check_set_full
-from splitbrain.checkers.workloads.watches import check_watch
+from splitbrain.checkers.workloads import LOG_OPERATIONS
+from splitbrain.checkers.workloads.sessions import GUARANTEES
 
 __all__ = ["CHECKERS", "CheckerCall", "CheckerEntry", "checkers_that_know", "run_checker"]
 
@@ -82,6 +65,17 @@ class CheckerEntry:
     inferred: Collection[str] = ()
 
 
+def _deferred(module: str, name: str) -> Callable[..., Verdict]:
+    """Return a checker that is imported when it is called; importing all takes longer than most checks."""
+
+    def check(history: History, **options: Any) -> Verdict:
+        function = getattr(importlib.import_module(f"splitbrain.checkers.{module}"), name)
+        verdict: Verdict = function(history, **options)
+        return verdict
+
+    return check
+
+
 _ADDITIONS = {"add": Use.ARGUMENT, "subtract": Use.ARGUMENT}
 
 
@@ -89,54 +83,54 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
     {
         "list-append": CheckerEntry(
             "transactions that append to lists and read them, against a consistency model (as Elle)",
-            check_list_append,
+            _deferred("transactions.list_append", "check_list_append"),
             {"model": "strict-serializable", "allow": ""},
             ("txn", "append", "read"),
             any_name=True,
         ),
         "rw-register": CheckerEntry(
             "transactions that read and write registers, against a consistency model (as Elle)",
-            check_rw_register,
+            _deferred("transactions.rw_register", "check_rw_register"),
             {"model": "strict-serializable", "allow": ""},
             ("txn", "read", "write"),
             any_name=True,
         ),
         "set": CheckerEntry(
             "every acknowledged element is in the last read",
-            check_set,
+            _deferred("workloads.sets", "check_set"),
             {},
             ("add", "broadcast", "read", "remove"),
         ),
         "set-full": CheckerEntry(
             "an element stays visible once it was read or acknowledged; measures stale reads",
-            check_set_full,
+            _deferred("workloads.sets", "check_set_full"),
             {"linearizable": True},
             ("add", "broadcast", "read", "remove"),
         ),
         "bank": CheckerEntry(
             "the balances of a bank always add up",
-            check_bank,
+            _deferred("workloads.bank", "check_bank"),
             {"total": 100, "accounts": 0, "negative": False},
             ("read", "transfer"),
             inferred=("total",),
         ),
         "counter": CheckerEntry(
             "every read of a counter is within its bounds",
-            check_counter,
+            _deferred("workloads.counters", "check_counter"),
             {},
             ("add", "subtract", "read"),
             uses=_ADDITIONS,
         ),
         "eventual-set": CheckerEntry(
             "every node converges to all acknowledged elements",
-            check_eventual_set,
+            _deferred("workloads.convergence", "check_eventual_set"),
             {},
             ("add", "broadcast", "read", "final-read"),
             needs=("final-read",),
         ),
         "eventual-counter": CheckerEntry(
             "every node converges to a possible sum",
-            check_eventual_counter,
+            _deferred("workloads.convergence", "check_eventual_counter"),
             {},
             ("add", "subtract", "read", "final-read"),
             uses=_ADDITIONS,
@@ -144,85 +138,101 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
         ),
         "answered": CheckerEntry(
             "at least this fraction of the operations succeeded",
-            check_answered,
+            _deferred("workloads.availability", "check_answered"),
             {"share": 1.0},
             any_name=True,
         ),
         "echo": CheckerEntry(
-            "each response equals its request", check_echo, {}, ("echo",), uses_real_time=False
+            "each response equals its request",
+            _deferred("workloads.echoes", "check_echo"),
+            {},
+            ("echo",),
+            uses_real_time=False,
         ),
         "unique-ids": CheckerEntry(
-            "no identifier is issued twice", check_unique_ids, {}, ("generate",), uses_real_time=False
+            "no identifier is issued twice",
+            _deferred("workloads.counters", "check_unique_ids"),
+            {},
+            ("generate",),
+            uses_real_time=False,
         ),
         "queue": CheckerEntry(
             "only enqueued elements are dequeued, in order",
-            check_queue,
+            _deferred("workloads.queues", "check_queue"),
             {"fifo": False, "redelivery": False},
             ("enqueue", "dequeue", "drain"),
         ),
         "total-queue": CheckerEntry(
             "each enqueued element is dequeued exactly once",
-            check_total_queue,
+            _deferred("workloads.queues", "check_total_queue"),
             {"redelivery": False},
             ("enqueue", "dequeue", "drain"),
         ),
         "log": CheckerEntry(
             "Kafka-style logs: consistent offsets and ordered polls",
-            check_log,
+            _deferred("workloads.logs", "check_log"),
             {"whole": False},
             LOG_OPERATIONS,
         ),
         "watch": CheckerEntry(
-            "a watcher sees every change once, in order", check_watch, {}, ("write", "watch")
+            "a watcher sees every change once, in order",
+            _deferred("workloads.watches", "check_watch"),
+            {},
+            ("write", "watch"),
         ),
         "lease": CheckerEntry(
             "a key exists for as long as its lease lasts",
-            check_lease,
+            _deferred("workloads.leases", "check_lease"),
             {"ttl_ms": 2000},
             ("hold", "renew", "drop", "look"),
         ),
         "session": CheckerEntry(
             "read-your-writes, monotonic reads and writes, writes-follow-reads",
-            check_sessions,
+            _deferred("workloads.sessions", "check_sessions"),
             {"guarantees": "+".join(GUARANTEES)},
             ("append", "read"),
         ),
         "causal": CheckerEntry(
             "registers are causally consistent",
-            check_causal,
+            _deferred("workloads.causal", "check_causal"),
             {"convergence": True},
             ("read", "write"),
             uses_real_time=False,
         ),
         "causal-reverse": CheckerEntry(
             "no read sees a write without those that ended before it",
-            check_causal_reverse,
+            _deferred("workloads.forks", "check_causal_reverse"),
             {},
             ("read", "write"),
         ),
         "long-fork": CheckerEntry(
             "no two reads see two writes in opposite orders",
-            check_long_fork,
+            _deferred("workloads.forks", "check_long_fork"),
             {},
             ("read", "write", "txn"),
         ),
-        "g2": CheckerEntry("of two inserts that exclude each other one succeeds", check_g2, {}, ("insert",)),
+        "g2": CheckerEntry(
+            "of two inserts that exclude each other one succeeds",
+            _deferred("workloads.forks", "check_g2"),
+            {},
+            ("insert",),
+        ),
         "revisions": CheckerEntry(
             "revisions never repeat and never go backwards",
-            check_revisions,
+            _deferred("workloads.revisions", "check_revisions"),
             {"reads": "key"},
             any_name=True,
         ),
         etcd.CHECKER: CheckerEntry(
             "a report of etcd's robustness tests is linearizable, and its watches keep etcd's guarantees",
-            check_etcd,
+            _deferred("etcd.check", "check_etcd"),
             {},
             (*etcd.OPERATIONS.values(), etcd.WATCH),
             needs=("range",),
         ),
         "multi-register": CheckerEntry(
             "reads and writes of several registers at once are linearizable, with each key as an independent group",
-            check_multi_register,
+            _deferred("workloads.groups", "check_multi_register"),
             {},
             ("txn",),
             any_name=True,
@@ -280,7 +290,9 @@ def _run(call: CheckerCall, history: History, confirm: ConfirmationScope, budget
         return run_own(call, history)
     entry = CHECKERS.get(call.name)
     if entry is None:
-        close = difflib.get_close_matches(call.name, CHECKERS, n=1)
+        from difflib import get_close_matches  # noqa: PLC0415 - only for a mistake
+
+        close = get_close_matches(call.name, CHECKERS, n=1)
         hint = f"did you mean {close[0]!r}? " if close else ""
         raise CheckerCallError(f"unknown checker {call.name!r}; {hint}known checkers: {', '.join(CHECKERS)}")
     options, names = _options(call, entry)

@@ -234,7 +234,7 @@ class _Shape:
         if checker is not None:
             stricter = Rival(CheckerCall("set-full"), "if every read must be up to date", "valid")
             return self._plain(checker, "", *([stricter] if checker == _EVENTUAL_SET else []))
-        from splitbrain.checkers.catalogue import checkers_that_know  # noqa: PLC0415 - it imports every checker
+        from splitbrain.checkers.catalogue import checkers_that_know  # noqa: PLC0415 - most histories need no catalogue
 
         checkers = " or ".join(checkers_that_know(self.fs))
         remedy = f"give --checker {checkers}" if checkers else f"name one of {', '.join(sorted(MODELS))}"

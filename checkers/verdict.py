@@ -12,12 +12,13 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
 
-from splitbrain.checkers.drawing import Figure
 from splitbrain.checkers.text import one_line
 from splitbrain.checkers.words import counted, legend, notation
 
 if TYPE_CHECKING:
     import networkx as nx
+
+    from splitbrain.checkers.drawing import Figure
 
 Validity = Literal["valid", "invalid", "unknown"]
 #: What the graph checker decides a second time: nothing, the keys that were found invalid, or every key.

@@ -7,7 +7,6 @@ Whatever the user can get wrong ends in one sentence on standard error, never in
 from __future__ import annotations
 
 import argparse
-import difflib
 import gc
 import io
 import os
@@ -49,7 +48,9 @@ class _Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         unknown = re.match(r"argument COMMAND: invalid choice: '(.*?)'", message)
         if unknown and self.prog == "splitbrain":
-            close = difflib.get_close_matches(unknown[1], COMMANDS, n=1)
+            from difflib import get_close_matches  # noqa: PLC0415 - only for a mistake
+
+            close = get_close_matches(unknown[1], COMMANDS, n=1)
             message = f"unknown command {unknown[1]!r}" + (f" (did you mean {close[0]!r}?)" if close else "")
         write_error(f"{self.prog}: {message}; see {self.prog} --help")
         sys.exit(EXIT_BAD_INPUT)
@@ -92,13 +93,18 @@ def parser(names: Sequence[str] = tuple(COMMANDS)) -> argparse.ArgumentParser:
     return top
 
 
-def _parser_of_command(names: Sequence[str]) -> argparse.ArgumentParser:
-    """Build the parser without the garbage collector: imports make many objects and little garbage."""
+def _parser_of_command(names: Sequence[str], *, owns_process: bool) -> argparse.ArgumentParser:
+    """Build the parser without the garbage collector: imports make many objects and little garbage.
+
+    In a process of its own, the command freezes those objects, so that no later collection visits them.
+    """
     was_enabled = gc.isenabled()
     gc.disable()
     try:
         return parser(names)
     finally:
+        if owns_process:
+            gc.freeze()
         if was_enabled:
             gc.enable()
 
@@ -119,7 +125,7 @@ def main(argv: Sequence[str] | None = None) -> int:
                 require_unix(f"the command `{given[0]}`")
             if (typed := completion.typed_words()) is not None:
                 completion.complete(parser(typed[1:2] if len(typed) > 2 else ()))
-            args = _parser_of_command(given[:1]).parse_args(given)
+            args = _parser_of_command(given[:1], owns_process=argv is None).parse_args(given)
             if getattr(args, "run_dir", None) == LATEST and not LATEST.exists():
                 args.run_dir = Path("store") / LATEST
             with escaped_output():

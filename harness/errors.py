@@ -6,7 +6,6 @@ and leaves with the class's exit code.
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Iterable
 from typing import Literal
 
@@ -87,6 +86,8 @@ def unknown_name(thing: str, name: str, known: Iterable[str]) -> str:
     >>> unknown_name("bug", "stale-reed", ["stale-read", "vote-twice"])
     "unknown bug 'stale-reed'; did you mean 'stale-read'? See `splitbrain bugs`"
     """
-    close = difflib.get_close_matches(name, list(known), n=1)
+    from difflib import get_close_matches  # noqa: PLC0415 - every command imports this module
+
+    close = get_close_matches(name, list(known), n=1)
     hint = f"did you mean {close[0]!r}? See" if close else "see"
     return f"unknown {thing} {name!r}; {hint} `splitbrain {thing}s`"

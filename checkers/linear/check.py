@@ -2,7 +2,8 @@
 
 Rules of this module
     1. The verdict stands before anything is explained, even if it cannot be.
-    2. `checkers.linear.explain` is imported where there is something to tell.
+    2. Explanations, and algorithms that few histories need, are imported on first use: imports take longer than the
+       check of a small file.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from splitbrain.checkers.compiled.pairing import REGISTERS
 from splitbrain.checkers.compiled.zones import FITS, VIOLATION
 from splitbrain.checkers.events import part_of
 from splitbrain.checkers.history import History, Operation
-from splitbrain.checkers.linear import containers, easy_keys, revisions
+from splitbrain.checkers.linear import easy_keys
 from splitbrain.checkers.linear.columns import ObjectColumns, columns_of, from_events
 from splitbrain.checkers.linear.intervals import Stale, refute
 from splitbrain.checkers.linear.problem import Levels, Meter, Problem, compile_problem, groups_of
@@ -39,6 +40,7 @@ from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import KEY_CHARS, Validity, Verdict
 
 if TYPE_CHECKING:
+    from splitbrain.checkers.linear import containers, revisions
     from splitbrain.checkers.linear.explain import Explanation
 
 #: Configurations of the search that asks the model as it goes, before the model is explored for the compiled one.
@@ -215,6 +217,8 @@ class Check:
 
     def _by_containers(self) -> list[Hashable]:
         """The keys that it cannot decide: see `checkers.linear.containers`."""
+        from splitbrain.checkers.linear import containers  # noqa: PLC0415  (rule 2)
+
         left: list[Hashable] = []
         for key, operations in self.groups.items():
             found = containers.decide(operations, self.model)
@@ -231,6 +235,8 @@ class Check:
         """The keys that it cannot decide: see `checkers.linear.revisions`."""
         if not left or not by_key(self.model) or not self.history.has_revisions():
             return left
+        from splitbrain.checkers.linear import revisions  # noqa: PLC0415  (rule 2)
+
         still: list[Hashable] = []
         for key in left:
             operations = self.operations(key)
@@ -452,6 +458,7 @@ class Check:
         return explain_told(part, self.model, name, count, why, summary=summary, arrows=arrows)
 
     def _wrong_values(self, key: Hashable, name: Hashable) -> Explanation:
+        from splitbrain.checkers.linear import containers  # noqa: PLC0415  (rule 2)
         from splitbrain.checkers.linear.explain import explain_part, failed_search  # noqa: PLC0415  (rule 2)
 
         operations = self.operations(key)

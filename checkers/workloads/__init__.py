@@ -1,1 +1,3 @@
 """One checker a workload: each a function from a history to a verdict, named in `checkers.catalogue`."""
+
+LOG_OPERATIONS = frozenset({"send", "poll", "txn", "assign", "subscribe", "crash", "debug-topic-partitions"})

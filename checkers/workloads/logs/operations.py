@@ -29,7 +29,6 @@ from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.values import show
 from splitbrain.checkers.workloads.findings import Findings
 
-OPERATIONS = frozenset({"send", "poll", "txn", "assign", "subscribe", "crash", "debug-topic-partitions"})
 _ASSIGN = ("assign", "subscribe")
 _SHOWN = 60
 

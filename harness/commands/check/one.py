@@ -19,7 +19,6 @@ from splitbrain.checkers import (
     HistoryError,
     Model,
     Verdict,
-    drawing,
     fast,
     read_history,
 )
@@ -238,7 +237,7 @@ def draw(path: Path, checked: Checked) -> None:
     if checked.verdict.figure is None:
         sys.stderr.write(f"note: there is no counterexample to draw, so {path} is not written\n")
         return
-    from splitbrain.checkers import digraphs  # noqa: PLC0415 - imports networkx
+    from splitbrain.checkers import digraphs, drawing  # noqa: PLC0415 - imports networkx
 
     render = {".svg": drawing.svg, ".dot": digraphs.dot, ".graphml": digraphs.graphml}[path.suffix]
     try:
