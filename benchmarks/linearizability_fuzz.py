@@ -26,6 +26,7 @@ import random
 import sys
 import time
 from pathlib import Path
+from unittest import mock
 
 import msgspec
 
@@ -371,11 +372,12 @@ def compiled(history, model):
 
 
 def quick(history, model):
-    """Return the verdict of the quick search; None for models that it does not know."""
+    """Return the verdict of the quick search, mostly in short segments; None for a model that it does not know."""
     columns = from_events(history, model)
     if columns is None or not columns.keys:
         return None
-    decided = easy_keys.decide(columns, columns.keys, Meter(10**6, 1 << 28, now_s() + 1000))
+    with mock.patch.object(easy_keys, "SEGMENT", (1, 2, 3, 100)[len(history) // 2 % 4]):
+        decided = easy_keys.decide(columns, columns.keys, Meter(10**6, 1 << 28, now_s() + 1000))
     return all(decided.values()) if len(decided) == len(columns.keys) else "undecided"
 
 

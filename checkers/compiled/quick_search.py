@@ -12,6 +12,10 @@ reductions:
     R9  Additions commute, so one goes before the returning operation only if an open read may see it.
     R10 A `DEAD` string stays so until it is overwritten, so only the returning operation may make it dead.
     R11 A dead string has failed if a read must come before the next overwrite.
+
+A long key is first searched in *segments*, which bounds memory. Each segment keeps the order that it found, except for
+an overlap at its end; the next one starts from the resulting state, with the operations that are left. A kept order
+may be a dead end, so if a segment fails, the key is searched as a whole.
 """
 
 from __future__ import annotations
@@ -32,6 +36,8 @@ CONFIGURATION_BYTES = 128
 CLOCK_MASK = (1 << 12) - 1
 
 _ILLEGAL = -1
+#: The overlap of segments is one operation more than their length divided by this.
+_OVERLAP_DIVISOR = 16
 #: The words of a frame of the stack.
 _LEVEL, _STATE, _FLAGS, _USED, _OPTIONAL, _TURN, _CHOSEN, _FRAME = 0, 1, 2, 3, 4, 5, 6, 7
 #: Flags: nothing was linearized at this level yet; an overwrite was, and nothing has observed it.
@@ -59,9 +65,11 @@ class QuickSearch:
     _strings: StringStates
     _grows: bool
     _is_late: Any
-    # The operations of the current key.
+    _segment: int
+    # The operations of the current key, or of its current segment.
+    _keeps_all: bool  # also indeterminate operations whose value was never observed
     _count: int
-    _origin: Ints
+    _origin: Ints  # -1 once the operation is in `order`
     _form: Ints
     _a: Ints
     _b: Ints
@@ -88,9 +96,10 @@ class QuickSearch:
     _used: int
     _optional: int
     _chosen: int
+    _part: Vector  # the order that it found
 
-    def __init__(self, columns: Any, a: Ints, longest: int, strings: Any, is_late: Any) -> None:
-        """Prepare for keys of at most `longest` operations; `strings` is None for other objects."""
+    def __init__(self, columns: Any, a: Ints, segment: int, strings: Any, is_late: Any) -> None:
+        """Prepare for segments of so many operations; `strings` is None for other objects."""
         self.order, self._pending, self._stack, self._visited = Vector(), Vector(), Vector(), Vector()
         self._all_form, self._all_a, self._all_b = columns.f, a, columns.b
         self._all_call, self._all_ret = columns.call, columns.ret
@@ -98,29 +107,72 @@ class QuickSearch:
         self._strings = strings
         self._grows = strings is not None
         self._is_late = is_late
-        self._origin, self._form, self._a = full(longest, 0), full(longest, 0), full(longest, 0)
-        self._b, self._ret, self._bit = full(longest, 0), full(longest, 0), full(longest, 0)
-        self._effect, self._twin_before, self._returning = (
-            full(longest, 0),
-            full(longest, 0),
-            full(longest, 0),
-        )
-        self._start, self._window = full(longest + 1, 0), full(SLOTS, 0)
-        self._next_observer = full(longest, 0)
-        self._next_overwrite, self._next_read = full(longest, 0), full(longest, 0)
+        self._segment = segment
+        self._window, self._part = full(SLOTS, 0), Vector()
+        self._make_room(0)
 
     def decide(self, operations: Ints, initial: int, limit: int) -> int:
         """Search the key that has these operations, with at most `limit` configurations."""
         self.configurations = 0
-        if not self._read_key(operations, initial):
+        self._keeps_all = len(self._is_asked) == 0 or self._mark_values(operations, initial)
+        ordered = self.order.size
+        if len(operations) > self._segment and self._order_segments(operations, initial, limit):
+            return LINEARIZABLE
+        self.order.size = ordered
+        answer = self._order_part(operations, NEVER, initial, limit)
+        if answer == LINEARIZABLE:
+            self._commit(self._part.size, initial)
+        return answer
+
+    def _order_segments(self, operations: Ints, state: int, limit: int) -> bool:
+        """Linearize one segment after another; False proves nothing."""
+        segment: Vector = Vector()
+        start = 0
+        while start < len(operations):
+            end = min(start + self._segment, len(operations))
+            for n in range(start, end):
+                segment.append(operations[n])
+            horizon = self._all_call[operations[end]] if end < len(operations) else NEVER
+            if self._order_part(segment.column(), horizon, state, limit) != LINEARIZABLE:
+                return False
+            overlap = 0 if horizon == NEVER else 1 + self._segment // _OVERLAP_DIVISOR
+            state = self._commit(self._part.size - overlap, state)
+            if state == _ILLEGAL:
+                return False
+            start, segment.size = end, 0
+            for x in range(self._count):
+                if self._origin[x] >= 0:
+                    segment.append(self._origin[x])
+        return True
+
+    def _order_part(self, operations: Ints, horizon: int, state: int, limit: int) -> int:
+        """Search through the completions before the horizon; an order that passes them is left in `_part`."""
+        if not self._read_operations(operations, horizon):
             return UNDECIDED
         self._look_ahead()
-        answer = self._search(initial, limit)
-        if answer == LINEARIZABLE and not self._write_order(initial):
+        answer = self._search(state, limit)
+        if answer == LINEARIZABLE and not self._write_order(state):
             return UNDECIDED
         return answer
 
+    def _commit(self, count: int, state: int) -> int:
+        """Move the first operations of `_part` to `order`, and return the state after them."""
+        for n in range(count):
+            x = self._part.items[n]
+            self.order.append(self._origin[x])
+            self._origin[x] = -1
+            if state != _ILLEGAL:
+                state = self._after(x, state)
+        return state
+
     # -- preparation ---------------------------------------------------------------------------------------------
+
+    def _make_room(self, count: int) -> None:
+        self._origin, self._form, self._a = full(count, 0), full(count, 0), full(count, 0)
+        self._b, self._ret, self._bit = full(count, 0), full(count, 0), full(count, 0)
+        self._effect, self._twin_before, self._returning = full(count, 0), full(count, 0), full(count, 0)
+        self._start, self._next_observer = full(count + 1, 0), full(count, 0)
+        self._next_overwrite, self._next_read = full(count, 0), full(count, 0)
 
     def _mark_values(self, operations: Ints, initial: int) -> bool:
         """Mark the values of a register that are asked for or observed; return whether a cas was a mismatch."""
@@ -152,13 +204,14 @@ class QuickSearch:
                     is_growing = True
         return has_mismatch or is_growing
 
-    def _read_key(self, operations: Ints, initial: int) -> bool:
+    def _read_operations(self, operations: Ints, horizon: int) -> bool:
         """Assign slots and levels; False if there are too few slots."""
         other = len(self._is_asked)
-        keeps_all = other == 0 or self._mark_values(operations, initial)
+        if len(operations) > len(self._origin):
+            self._make_room(len(operations))
         self._count = self._levels = self._pending.size = width = taken = 0
         for n in range(len(operations) + 1):
-            now = self._all_call[operations[n]] if n < len(operations) else NEVER
+            now = self._all_call[operations[n]] if n < len(operations) else horizon
             while width > 0:
                 first = 0
                 for w in range(1, width):
@@ -175,7 +228,7 @@ class QuickSearch:
             form, a, b, is_info = self._all_form[i], self._all_a[i], self._all_b[i], self._all_ret[i] == NEVER
             if form == READ and (is_info or a < 0):
                 continue
-            if is_info and not keeps_all and not self._is_observed[b if form == CAS else a]:
+            if is_info and not self._keeps_all and not self._is_observed[b if form == CAS else a]:
                 continue
             if width == SLOTS:
                 return False
@@ -462,10 +515,11 @@ class QuickSearch:
                 if not is_optional[y]:
                     return False
                 is_placed[y] = 2
+        self._part.size = 0
         for n in range(entries.size):
             y = entries.items[n]
             if y >= 0 or is_placed[-1 - y] == 2:
-                self.order.append(self._origin[y if y >= 0 else -1 - y])
+                self._part.append(y if y >= 0 else -1 - y)
         return True
 
 

@@ -20,6 +20,8 @@ from splitbrain.checkers.linear.registers import expect_no_misfit, verify_order
 
 #: The configurations of a key that is still easy. A counter gets more: it has too many states for the compiled search.
 EASY, EASY_COUNTER, EASY_PER_OPERATION = 2_000, 300_000, 8
+#: A key with more operations is searched in segments of this length.
+SEGMENT = 8_192
 
 
 def decide(columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter) -> dict[Hashable, bool]:
@@ -35,7 +37,7 @@ def decide(columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter) -> di
         if not strings.is_usable:
             return {}
         operands = strings.operands(columns.f, columns.a)
-    search = QuickSearch(columns, operands, max(map(columns.size, keys)), strings, meter.is_late)
+    search = QuickSearch(columns, operands, SEGMENT, strings, meter.is_late)
     easy = EASY_COUNTER if columns.kind == pairing.COUNTERS else EASY
     status = full(len(columns.keys), UNPLACED)
     decided: dict[Hashable, bool] = {}

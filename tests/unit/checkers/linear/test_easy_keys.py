@@ -3,12 +3,13 @@
 import collections
 import math
 import random
+import tracemalloc
 from array import array
 from pathlib import Path
 
 import pytest
 
-from splitbrain.checkers import History, Op, check_linearizable, model_by_name
+from splitbrain.checkers import History, Op, check_linearizable, fast, model_by_name
 from splitbrain.checkers.compiled import arrays, quick_search
 from splitbrain.checkers.compiled.pairing import NEVER
 from splitbrain.checkers.linear import easy_keys, oracle
@@ -52,6 +53,31 @@ def test_it_says_what_brute_force_says(name):
     assert found[None] < 80
 
 
+@pytest.mark.parametrize("name", KNOWN)
+def test_segments_change_no_verdict(monkeypatch, name):
+    """Segments this short often end in a dead end."""
+    monkeypatch.setattr(easy_keys, "SEGMENT", 2)
+    assert compare(name, 150)[True] > 30
+
+
+@pytest.mark.skipif(not fast.installed(), reason="takes seconds when interpreted")
+def test_a_long_key_needs_no_search_as_a_whole(monkeypatch):
+    made = module_from_file(Path(FUZZ.__file__).with_name("linearizability.py"))
+    history = History.of(made.register_lines(4_000, 5, values=5, cas=0.3))
+    columns = from_events(history, model_by_name("cas-register", 0))
+    peaks = []
+    for segment in (512, 4_000):
+        monkeypatch.setattr(easy_keys, "SEGMENT", segment)
+        tracemalloc.start()
+        try:
+            decided = easy_keys.decide(columns, columns.keys, Meter(10**6, 1 << 28, math.inf))
+            peaks.append(tracemalloc.get_traced_memory()[1])
+        finally:
+            tracemalloc.stop()
+        assert decided == {0: True}
+    assert 2 * peaks[0] < peaks[1]
+
+
 MUTANTS = {
     "a cas ignores the state": (
         "return self._b[x] if state == a else _ILLEGAL",
@@ -59,8 +85,8 @@ MUTANTS = {
         "cas-register",
     ),
     "indeterminate writes are dropped": (
-        "if is_info and not keeps_all and",
-        "if is_info or not keeps_all and",
+        "if is_info and not self._keeps_all and",
+        "if is_info or not self._keeps_all and",
         "kv",
     ),
     "an early addition is never tried": ("== ADD and not has_open_read:", "== ADD:", "counter"),
