@@ -8,6 +8,7 @@ from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import Any, overload
 
+from splitbrain.checkers.compiled import IS_COMPILED
 from splitbrain.checkers.compiled.events import EventTable
 from splitbrain.checkers.compiled.pairing import Pairs
 from splitbrain.checkers.history import History, Op, collector_paused
@@ -80,6 +81,11 @@ def table_of(history: History) -> EventTable | None:
     return table if all(map(table.encode, history.lines)) else None
 
 
+def prefers_columns(history: History) -> bool:
+    """Whether pairing on columns is faster than on objects; it is not if interpreted kernels must first encode them."""
+    return IS_COMPILED or isinstance(history.lines, Events)
+
+
 def pairs_of(history: History) -> Pairs | None:
     """Pair a history on columns; None if it is unusual in any way, so that it must be paired as objects."""
     kept = history.lines.pairs if isinstance(history.lines, Events) else {}
@@ -107,14 +113,20 @@ def part_with_keys(history: History, names: Collection[str]) -> History:
 
     It has others too if the history is short or unusual, or no key is named.
     """
+    places = places_with_keys(history, names)
+    return history if places is None else part_of(history, places)
+
+
+def places_with_keys(history: History, names: Collection[str]) -> Sequence[int] | None:
+    """Return the places of the events in `part_with_keys`, unsorted; None if that is the whole history."""
     pairs = pairs_of(history) if names and len(history) >= PART_FROM else None
     if pairs is None:
-        return history
+        return None
     every, wanted = pairs.key_codes(), set(names)
     codes = array(
         "q", (code for code in every if show(decode_scalar(pairs.table, code), KEY_CHARS) in wanted)
     )
-    return part_of(history, pairs.places(pairs.with_keys(codes))) if 0 < len(codes) < len(every) else history
+    return pairs.places(pairs.with_keys(codes)) if 0 < len(codes) < len(every) else None
 
 
 def part_before(history: History, indexes: Collection[int], operations: int) -> tuple[History, int] | None:

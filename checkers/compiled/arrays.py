@@ -62,6 +62,11 @@ class Vector:
         self.items[self.size] = value
         self.size += 1
 
+    def allocate(self, count: int) -> None:
+        """Give an empty vector room for exactly `count` items, which saves the copies of growing."""
+        self._array = full(count, 0)
+        self.items = self._array
+
     def reserve(self, count: int) -> None:
         """Make room for `count` items; new ones are 0."""
         room = len(self.items)

@@ -33,7 +33,10 @@ _DIRECTIVES = {
     "binding": False,
 }
 #: The functions of the innermost loops.
-_INLINED = {"append", "_next_byte", "_name", "_after", "after", "length", "element", "mix"}
+_INLINED = {
+    *("append", "mix", "_hash", "_slot", "length", "element", "step_kind", "new_list", "outcome", "rank"),
+    *("_next_byte", "_name", "_after", "after"),
+}
 #: One build serves this Python and all later ones, except those without the global interpreter lock.
 HAS_STABLE_ABI = sys.implementation.name == "cpython" and not sysconfig.get_config_var("Py_GIL_DISABLED")
 

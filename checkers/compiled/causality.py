@@ -5,7 +5,16 @@ from __future__ import annotations
 from typing import Any
 
 from splitbrain.checkers.compiled import use_compiled
-from splitbrain.checkers.compiled.arrays import Ints, Numbering, Vector, full, group_order, group_starts, take
+from splitbrain.checkers.compiled.arrays import (
+    Ints,
+    Numbering,
+    Vector,
+    counting,
+    full,
+    group_order,
+    group_starts,
+    take,
+)
 from splitbrain.checkers.compiled.dependencies import Digraph
 from splitbrain.checkers.compiled.passes import OK
 
@@ -77,7 +86,8 @@ class CausalCheck:
         """Whether the causal order and the constraints that reads put on writers have no cycle."""
         count = len(self._session)
         self._graph.close(count)
-        order: Ints = self._graph.topological_order()
+        rank: Ints = counting(0, count)
+        order: Ints = self._graph.topological_order(rank)
         if len(order) < count:
             return False
         self._find_clocks(order, self._graph.start, self._graph.out)
@@ -86,7 +96,7 @@ class CausalCheck:
                 if not self._constrain(t, self._reads[n]):
                     return False
         self._graph.close(count)
-        return len(self._graph.topological_order()) == count
+        return len(self._graph.topological_order(rank)) == count
 
     def _find_clocks(self, order: Ints, start: Ints, out: Ints) -> None:
         width = self.sessions

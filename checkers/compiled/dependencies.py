@@ -48,27 +48,33 @@ class Digraph:
     def close(self, nodes: int) -> None:
         """Index the edges so far."""
         self.start = group_starts(self._sources.column(), nodes)
-        self.out = take(self._targets.column(), group_order(self._sources.column(), self.start))
+        at: Ints = self.start[:]
+        out: Ints = full(self._sources.size, 0)
+        for n in range(len(out)):
+            out[at[self._sources.items[n]]] = self._targets.items[n]
+            at[self._sources.items[n]] += 1
+        self.out = column_of(out)
 
-    def topological_order(self) -> Column:
-        """Return the nodes, each after its predecessors, without those on and behind cycles."""
+    def topological_order(self, rank: Ints) -> Column:
+        """Return the topological order that takes the least rank next, without the nodes on and behind cycles."""
         start: Ints = self.start
         out: Ints = self.out
-        waiting: Ints = full(len(start) - 1, 0)
+        by_rank: Ints = inverse(rank)
+        waiting: Ints = full(len(rank), 0)
         for n in range(len(out)):
             waiting[out[n]] += 1
+        ready: Vector = Vector()  # a heap of ranks
+        for n in range(len(rank)):
+            if waiting[by_rank[n]] == 0:
+                ready.append(n)
         order: Vector = Vector()
-        for node in range(len(waiting)):
-            if waiting[node] == 0:
-                order.append(node)
-        at = 0
-        while at < order.size:
-            node = order.items[at]
-            at += 1
+        while ready.size > 0:
+            node = by_rank[_pop_least(ready)]
+            order.append(node)
             for n in range(start[node], start[node + 1]):
                 waiting[out[n]] -= 1
                 if waiting[out[n]] == 0:
-                    order.append(out[n])
+                    _push(ready, rank[out[n]])
         return order.column()
 
     def rank_by_components(self, tie_breaks: Ints) -> Column:
@@ -94,6 +100,31 @@ class Digraph:
             if sizes[component[node]] > 1:
                 members.setdefault(component[node], []).append(node)
         return list(members.values())
+
+
+def _push(heap: Vector, value: int) -> None:
+    at = heap.size
+    heap.append(value)
+    while at > 0 and heap.items[(at - 1) >> 1] > value:
+        heap.items[at] = heap.items[(at - 1) >> 1]
+        at = (at - 1) >> 1
+    heap.items[at] = value
+
+
+def _pop_least(heap: Vector) -> int:
+    least = heap.items[0]
+    heap.size -= 1
+    value, at = heap.items[heap.size], 0
+    while 2 * at + 1 < heap.size:
+        child = 2 * at + 1
+        if child + 1 < heap.size and heap.items[child + 1] < heap.items[child]:
+            child += 1
+        if heap.items[child] >= value:
+            break
+        heap.items[at] = heap.items[child]
+        at = child
+    heap.items[at] = value
+    return least
 
 
 def _tarjan(start: Ints, out: Ints, low: Ints) -> int:
@@ -190,7 +221,8 @@ class VersionOrder:
                 self._sequence[at] = row[n]
             next_free[key] = at + 1
             self._start[key + 1] = at + 1 + free_start[key + 1] - free_start[key]
-        by_rank: Ints = sort_order(take(rank, take(self._by, free)))
+        ranks: Ints = take(rank, take(self._by, free))
+        by_rank: Ints = group_order(ranks, group_starts(ranks, len(rank)))
         for n in range(len(free)):
             key = self._of[free[by_rank[n]]]
             self._sequence[next_free[key]] = free[by_rank[n]]
@@ -227,6 +259,27 @@ class VersionOrder:
         graph.close(size * len(self._there) + (self._add_real_time(graph, size) if extra == 2 else 0))
         return graph
 
+    def follows(self, rank: Ints, extra: int) -> bool:
+        """Whether every edge of ``graph(WW_AND_WR, extra)`` leads to a higher rank, so that it has no cycle.
+
+        Real time is not examined: the answer is False if `extra` is 2.
+        """
+        for at in range(1, len(self._sequence)):
+            one, other = self._by[self._sequence[at - 1]], self._by[self._sequence[at]]
+            if one >= 0 and other >= 0 and one != other and rank[one] >= rank[other]:
+                return False
+        last_rank: Ints = full(len(self._there), -1)  # of each process
+        for t in range(len(self._there)):
+            for n in range(self._read_start[t], self._read_start[t + 1]):
+                if self._by[self._reads[n]] >= 0 and rank[self._by[self._reads[n]]] >= rank[t]:
+                    return False
+            if extra == 1 and self._there[t]:
+                if last_rank[self._process[t]] >= rank[t]:
+                    return False
+                if self._status[t] == OK:
+                    last_rank[self._process[t]] = rank[t]
+        return extra < 2
+
     def _add_process_order(self, graph: Digraph, size: int) -> None:
         last: Ints = full(len(self._there), -1)
         for t in range(len(self._there)):
@@ -255,6 +308,27 @@ class VersionOrder:
             if ended > 0 and self._there[t]:
                 graph.add_edge(first + ended - 1, size * t)
         return ends.size
+
+    def guess_times(self, call: Ints, ret: Ints) -> None:
+        """Change the times of a history without real time, so that each transaction ends after those it reads from.
+
+        Each is invoked as soon as the one before it in its process has ended. Where reads form a cycle, the times stay.
+        """
+        count = len(self._there)
+        graph: Digraph = Digraph()
+        for t in range(count):
+            for n in range(self._read_start[t], self._read_start[t + 1]):
+                if self._by[self._reads[n]] >= 0:
+                    graph.add_edge(self._by[self._reads[n]], t)
+        self._add_process_order(graph, 1)
+        graph.close(count)
+        order: Ints = graph.topological_order(inverse(sort_order(self._ret)))
+        idle_since: Ints = full(count, 0)  # of each process
+        for n in range(count if len(order) == count else 0):
+            t = order[n]
+            call[t], ret[t] = idle_since[self._process[t]], 2 * n + 1
+            if self._status[t] == OK:
+                idle_since[self._process[t]] = 2 * n + 2
 
     def rank_by_reads(self, anomaly: int, extra: int) -> Column:
         """Rank the transactions so that, where possible, each read sees the last write among those that it must see.

@@ -142,6 +142,15 @@ class EventTable:
         self.key.append(key)
         self.value.append(value)
 
+    def expect(self, count: int) -> None:
+        """Make room for so many events in an empty table."""
+        self.index.allocate(count)
+        self.time.allocate(count)
+        self.process.allocate(count)
+        self.label.allocate(count)
+        self.key.allocate(count)
+        self.value.allocate(count)
+
     def encode(self, op: Any) -> bool:
         """Append an `Op`, as far as checks look at it; False if a field does not fit its column."""
         if type(op.index) is not int or type(op.time_ns) is not int or op.type not in self._types:

@@ -24,7 +24,8 @@ from splitbrain.checkers.compiled.arrays import Ints, full
 
 OK, INFO, FAIL = 0, 1, 2
 READ, WRITE = 0, 1
-INITIAL, NOBODY, ABSENT = -1, -2, -3
+INITIAL, NO_WRITER, ABSENT = -1, -2, -3
+NOBODY = NO_WRITER  # its released name
 NO_LIST = -4  # the one element of what was read in the place of a list
 NEVER = 1 << 60
 FREE = 1 << 40
@@ -212,7 +213,7 @@ def look_at_registers(
             if had[key] != ABSENT and had[key] != version:
                 odd[t] = 1
             had[key] = version
-            if version == NOBODY:
+            if version == NO_WRITER:
                 odd[t] = 1
             elif version == INITIAL:
                 read[op] = versions + key

@@ -16,7 +16,7 @@ from splitbrain.checkers.compiled.events import (
     OK as OK_EVENT,
 )
 from splitbrain.checkers.compiled.pairing import Pairs
-from splitbrain.checkers.compiled.passes import FAIL, INFO, INITIAL, NEVER, NOBODY, OK, READ, WRITE
+from splitbrain.checkers.compiled.passes import FAIL, INFO, INITIAL, NEVER, NO_WRITER, OK, READ, WRITE
 
 
 class TransactionColumns:
@@ -53,6 +53,7 @@ class TransactionColumns:
         """Add all transactions."""
         table: EventTable = self._table
         processes: Numbering = Numbering()
+        self._allocate(pairs)
         self.op_start.append(0)
         for t in range(pairs.invocation.size):
             first, last, outcome = pairs.invocation.items[t], pairs.completion.items[t], pairs.outcome(t)
@@ -72,6 +73,19 @@ class TransactionColumns:
             if self.op_kind.items[op] == READ and not self._resolve_read(op):
                 return False
         return True
+
+    def _allocate(self, pairs: Pairs) -> None:
+        count, steps = pairs.invocation.size, 0
+        for t in range(count):
+            steps += max(0, self._table.length(self._table.value.items[pairs.invocation.items[t]]))
+        self.status.allocate(count)
+        self.call.allocate(count)
+        self.ret.allocate(count)
+        self.process.allocate(count)
+        self.op_start.allocate(count + 1)
+        self.op_kind.allocate(steps)
+        self.op_key.allocate(steps)
+        self.op_at.allocate(steps)
 
     def _add_step(self, t: int, step: int, is_committed: bool, first_version: int) -> bool:
         """Add a micro-operation. A read keeps the code of its value until all versions are known."""
@@ -124,7 +138,7 @@ class TransactionColumns:
 
     def _version(self, key: int, value: int) -> int:
         version = self.versions.find(key, value)
-        return NOBODY if version < 0 else version
+        return NO_WRITER if version < 0 else version
 
 
 def transactions_of_steps(op_start: Ints, steps: Ints) -> Column:

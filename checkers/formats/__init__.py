@@ -365,8 +365,8 @@ def _form_of(text: str) -> str | None:
         ("jsonl", lambda: re.match(r'\{\s*"', body)),
         ("edn", lambda: re.match(r"(?:#_\s*\S+\s*)*[\[(]?\s*(?:#[\w.:]+\s*)?\{\s*:|[\[(]\s*[\])]", body)),
         ("edn", lambda: is_old_edn(body)),
-        ("jepsen-log", lambda: is_log(text)),
         ("plume", lambda: plume.is_plume(body)),
+        ("jepsen-log", lambda: is_log(text)),
         ("csv", lambda: table.header_of(text)),
     )
     return next((form for form, fits in forms if fits()), None)

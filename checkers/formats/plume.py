@@ -3,14 +3,13 @@
 Rules of this module
     1. Every key starts at 0. The transaction -1 holds the writes that were aborted.
     2. The transactions of a session are in the order of their first lines. There is no order between sessions.
+    3. A transaction's invocation has the same steps as its completion.
 """
 
 from __future__ import annotations
 
-import heapq
 import re
 from collections.abc import Sequence
-from graphlib import CycleError, TopologicalSorter
 from itertools import pairwise
 from typing import Any
 
@@ -64,37 +63,14 @@ def read_plume(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> 
 
 
 def _likely_order(steps: _Steps) -> list[_Name]:
-    """Guess the order of commits: that of the file, or sessions side by side if it lists them one after another.
-
-    A transaction is put after those that it reads from, where possible. The guess only makes the check faster.
-    """
+    """Guess the order of commits: that of the file, or sessions side by side if it lists them one after another."""
     sessions: dict[int, list[_Name]] = {}
     for name in steps:
         sessions.setdefault(name[0], []).append(name)
-    rank = {name: float(place) for place, name in enumerate(steps)}
-    if sum(one[0] != other[0] for one, other in pairwise(steps)) < 2 * len(sessions):
-        rank = {name: place / len(names) for names in sessions.values() for place, name in enumerate(names)}
-    writers = {(key, value): name for name, done in steps.items() for f, key, value in done if f == "w"}
-    before = {
-        name: {writers.get((key, value), name) for f, key, value in done if f == "r"} - {name}
-        for name, done in steps.items()
-    }
-    for names in sessions.values():
-        for earlier, later in pairwise(names):
-            before[later].add(earlier)
-    sorter = TopologicalSorter(before)
-    try:
-        sorter.prepare()
-    except CycleError:
+    if sum(one[0] != other[0] for one, other in pairwise(steps)) >= 2 * len(sessions):
         return list(steps)
-    ready: list[tuple[float, _Name]] = []
-    order = []
-    while sorter.is_active():
-        for name in sorter.get_ready():
-            heapq.heappush(ready, (rank[name], name))
-        order.append(heapq.heappop(ready)[1])
-        sorter.done(order[-1])
-    return order
+    progress = {name: place / len(names) for names in sessions.values() for place, name in enumerate(names)}
+    return sorted(steps, key=lambda name: (progress[name], name[0]))
 
 
 def _lines(order: Sequence[_Name], steps: _Steps) -> tuple[list[Op], list[_Name]]:
@@ -106,9 +82,7 @@ def _lines(order: Sequence[_Name], steps: _Steps) -> tuple[list[Op], list[_Name]
     owners: list[_Name] = []
 
     def add(name: _Name, kind: OpType) -> None:
-        done = steps[name]
-        value = done if kind == "ok" else [[f, key, None if f == "r" else value] for f, key, value in done]
-        lines.append(Op(len(lines), 0, name[0], kind, "txn", None, value))
+        lines.append(Op(len(lines), 0, name[0], kind, "txn", None, steps[name]))
         owners.append(name)
 
     for session in sorted(waiting):

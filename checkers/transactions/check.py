@@ -13,11 +13,11 @@ import math
 import time
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from splitbrain.checkers.compiled.arrays import indexes_of
 from splitbrain.checkers.compiled.passes import OK
-from splitbrain.checkers.drawing import Figure
+from splitbrain.checkers.events import prefers_columns
 from splitbrain.checkers.history import CheckerCallError, History, collector_paused
 from splitbrain.checkers.transactions import (
     EVIDENCE_LINES,
@@ -29,7 +29,6 @@ from splitbrain.checkers.transactions import (
     without_retried,
 )
 from splitbrain.checkers.transactions.columns import Columns, columns_of
-from splitbrain.checkers.transactions.cycle_report import told
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.events import from_events
 from splitbrain.checkers.transactions.graph import PROCESS, REALTIME, RW
@@ -54,6 +53,9 @@ from splitbrain.checkers.transactions.violations import (
     violations,
 )
 from splitbrain.checkers.verdict import Verdict
+
+if TYPE_CHECKING:
+    from splitbrain.checkers.drawing import Figure
 
 _KINDS = {
     "read-uncommitted": Kind.UNCOMMITTED,
@@ -137,9 +139,9 @@ def check_transactions(
         )
     for name in bases:
         forbids(name)
-    has_real_time = history.format != "plume"
+    has_real_time = _has_real_time(history)
     levels = list(map(level_of, bases))
-    if not has_real_time and causal.MODEL not in names and any(level.extra == 2 for level in levels):
+    if not has_real_time and any(level.extra == 2 for level in levels):
         joined = " and ".join(names)
         cause = f"{joined} needs real time, which Plume's format does not have: choose a strong-session model"
         return Verdict(valid="unknown", checker=checker, model=joined, cause=cause)
@@ -150,9 +152,8 @@ def check_transactions(
                 read, checker=checker, model=" and ".join(names) if causal.MODEL in names else model
             )
         everyone, versions = read
-        if has_real_time or not all(
-            map(is_weak, levels)
-        ):  # without real time, a serial order is slow to find
+        # Without real time, a serial order is slow to find.
+        if has_real_time or not all(map(is_weak, levels)):
             versions.perform()
         searches = names != [causal.MODEL] or versions.lists
         verdict = _Check(everyone, versions, bases, checker, data, {}).verdict(
@@ -205,13 +206,18 @@ def check_models(
         ]
 
 
+def _has_real_time(history: History) -> bool:
+    return history.format != "plume"
+
+
 def _read(history: History, write: str) -> tuple[Sequence[Transaction], Versions] | Verdict:
     """Return the transactions and their versions, or the verdict if they cannot be checked."""
-    read = from_events(history, write) or _read_objects(history, write)
+    from_columns = from_events(history, write) if prefers_columns(history) else None
+    read = from_columns or _read_objects(history, write)
     if isinstance(read, Verdict):
         return read
     versions = versions_of(read[1], lists=write == "append")
-    versions.initial = history.initial
+    versions.initial, versions.has_real_time = history.initial, _has_real_time(history)
     return read[0], versions
 
 
@@ -325,6 +331,8 @@ class _Check:
                 name = self._name(violation)
                 self.findings.counts[name] = self.findings.counts.get(name, 0) + 1
                 continue
+            from splitbrain.checkers.transactions.cycle_report import told  # noqa: PLC0415 - imports the drawing code
+
             weakest = list(self._weakest(violation))
             if ruled_out and not any(self._name(broken) in ruled_out for broken in weakest):
                 weakest.append(violation)

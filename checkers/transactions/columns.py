@@ -21,7 +21,7 @@ from splitbrain.checkers.compiled.passes import (
     INITIAL,
     NEVER,
     NO_LIST,
-    NOBODY,
+    NO_WRITER,
     OK,
     READ,
     WRITE,
@@ -44,8 +44,8 @@ class Columns:
             numbered from 0.
         op_start: where the operations of each begin; one more at the end.
         op_kind, op_key: `READ` or `WRITE`, and the number of the key.
-        op_at: of a write its version; of the read of a register the version or `INITIAL` or `NOBODY`; of the read of a
-            list where it begins among the `elements`, and ``op_size`` is how many there are.
+        op_at: of a write its version; of the read of a register the version, `INITIAL` or `NO_WRITER`; of the read of
+            a list where it begins among the `elements`, and ``op_size`` is how many there are.
         by, of, last: of each version the writer, the key, and whether it is the last that the writer wrote to it.
         keys: their names.
     """
@@ -165,7 +165,7 @@ def _operations(
             kind, at = READ, len(columns.elements)
             if isinstance(value, list | tuple | None):
                 columns.elements.extend(
-                    versions.get((number, hashable(element)), NOBODY) for element in value or ()
+                    versions.get((number, hashable(element)), NO_WRITER) for element in value or ()
                 )
             else:
                 columns.elements.append(NO_LIST)
@@ -173,7 +173,7 @@ def _operations(
         else:
             known = hashable(value)
             kind, size = READ, 0
-            at = INITIAL if known is None or known == first else versions.get((number, known), NOBODY)
+            at = INITIAL if known is None or known == first else versions.get((number, known), NO_WRITER)
         columns.op_kind.append(kind)
         columns.op_key.append(number)
         columns.op_at.append(at)

@@ -20,7 +20,7 @@ import math
 from collections.abc import Sequence
 from typing import Any
 
-from splitbrain.checkers.compiled.passes import INITIAL, NOBODY, READ
+from splitbrain.checkers.compiled.passes import INITIAL, NO_WRITER, READ
 from splitbrain.checkers.history import History
 from splitbrain.checkers.transactions import Anomalies, Transaction, show_value, shown
 from splitbrain.checkers.transactions.check import check_transactions
@@ -66,7 +66,7 @@ class Registers:
             value, key = reads.pop(0), c.keys[number]
             if number in had and had[number] != version:
                 due = had[number]
-                expected = "a value never written" if due == NOBODY else show_value(self.value(due))
+                expected = "a value never written" if due == NO_WRITER else show_value(self.value(due))
                 told = (
                     f"a transaction read key {key} as {show_value(value)}, but its own earlier operations "
                     f"imply {expected}"
@@ -79,7 +79,7 @@ class Registers:
     def _external(self, one: Transaction, key: Any, value: Any, version: int) -> None:
         if version == INITIAL:
             return
-        if version == NOBODY:
+        if version == NO_WRITER:
             self._note("unexpected-element", one, f"no transaction wrote {show_value(value)} to key {key}")
             return
         writer = self.everyone[self.versions.by[version]]

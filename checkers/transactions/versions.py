@@ -16,6 +16,7 @@ from typing import Any
 
 from splitbrain.checkers.compiled import passes
 from splitbrain.checkers.compiled.arrays import Column, count_of, counting, full, sort_order
+from splitbrain.checkers.compiled.dependencies import VersionOrder
 from splitbrain.checkers.compiled.passes import ABSENT, FREE, OK
 from splitbrain.checkers.compiled.transactions import transactions_of_steps
 from splitbrain.checkers.transactions.columns import Columns
@@ -40,6 +41,7 @@ class Versions:
         longest: who read the longest list of each key, -1 for nobody; of registers nothing.
         initial: the value with which registers begin.
         lists: whether they are of lists.
+        has_real_time: else the times of the columns show only the order of each process.
         rank: a place for each transaction, by which free versions stand.
         forced, early: how many transactions cannot stand there, or not in real time; see `passes.replay`. Before
             `perform`, no order is proved.
@@ -62,6 +64,7 @@ class Versions:
     longest: Sequence[int] = ()
     initial: Any = None
     lists: bool = True
+    has_real_time: bool = True
     rank: Column = field(default_factory=lambda: full(0, 0))
     forced: int = 1
     early: int = 0
@@ -74,16 +77,18 @@ class Versions:
         """
         c = self.columns
         count, keys, versions = len(c.call), len(c.keys), len(self.of)
-        start, ended = counting(versions - keys, versions), c.ret[:]
+        begun, ret = c.call[:], c.ret[:]
+        if not self.has_real_time:
+            VersionOrder(self).guess_times(begun, ret)
+        start, ended = counting(versions - keys, versions), ret[:]
         done = full(count_of(self.there, 1), 0)
-        begun = c.call[:]
         if extra < 2:
             passes.loosen(
                 extra,
                 c.status,
                 c.process,
                 self.there,
-                c.ret,
+                ret,
                 self.read_start,
                 self.reads,
                 self.write_start,
@@ -95,10 +100,10 @@ class Versions:
         passes.serial(
             sort_order(ended),
             sort_order(begun),
-            sort_order(c.ret),
+            sort_order(ret),
             self.there,
             begun,
-            c.ret,
+            ret,
             self.read_start,
             self.reads,
             self.write_start,
@@ -119,7 +124,7 @@ class Versions:
         found: Any = passes.replay(
             done,
             begun,
-            c.ret,
+            ret,
             self.read_start,
             self.reads,
             self.write_start,
@@ -237,7 +242,8 @@ def versions_of(columns: Columns, *, lists: bool) -> Versions:
     """The versions of a history in columns."""
     c = columns
     keys, count, txns, ops = len(c.keys), len(c.by), len(c.status), len(c.op_kind)
-    place, row_start, row, aside = (full(size, 0) for size in (count, keys + 1, count, count))
+    place, row_start, aside = full(count + keys, 0), full(keys + 1, 0), full(count, 0)
+    row = full(count if lists else 0, 0)
     read, odd, observed = full(ops, ABSENT), full(txns, 0), full(txns, 0)
     longest = full(keys if lists else 0, -1)
     shared = (c.status, c.op_start, c.op_kind, c.op_key, c.op_at)
@@ -277,7 +283,7 @@ def versions_of(columns: Columns, *, lists: bool) -> Versions:
         odd,
         c.of + counting(0, keys),
         c.by + full(keys, -1),
-        place + full(keys, 0),
+        place,
         row_start,
         row,
         free_start,

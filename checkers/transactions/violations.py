@@ -246,29 +246,36 @@ def _suspects(versions: Versions, level: Level, meter: Meter) -> Iterator[tuple[
     """Transactions among which there is a forbidden circle by the present order, and the circle if it is certain."""
     order = VersionOrder(versions)
     spot = order.arrange(versions.row_start, versions.row, versions.free_start, versions.free, versions.rank)
-    drawn = order.graph(_FOLLOW[level.kind], level.extra)
-    split = _FOLLOW[level.kind] == SPLIT
-    graph = _Graph(split, (2 if split else 1) * len(versions.there), drawn.start, drawn.out)
-    meter.step(len(graph.out))
-    look = _Look(versions, graph, level, spot, meter)
     cyclic = False
-    for nodes in drawn.cyclic_components():
-        if level.kind == Kind.VIEW:
-            for circle in look.with_one_miss(nodes):
-                cyclic = True
-                yield look.suspect(circle)
-            continue
-        cyclic = True
-        members = sorted({t for t in map(graph.transaction, nodes) if t >= 0})
-        if len(members) <= PART_MAX:
-            yield members, ()
-        else:
-            yield look.suspect(look.circle(nodes))
+    if _FOLLOW[level.kind] != WW_AND_WR or not order.follows(versions.rank, level.extra):
+        for suspect in _cycles(versions, level, order, spot, meter):
+            cyclic = True
+            yield suspect
     if not cyclic and level.kind in PAIRS:
         meter.step(len(versions.there) + len(versions.reads))
         triples = order.suspect_pairs(_ANOMALY_OF_PAIRS[level.kind], level.extra)
         for at in range(0, len(triples), 3):
             yield sorted(set(triples[at : at + 3]) - {-1}), ()
+
+
+def _cycles(
+    versions: Versions, level: Level, order: VersionOrder, spot: Column, meter: Meter
+) -> Iterator[tuple[list[int], tuple[Edge, ...]]]:
+    """Yield the suspects that are cycles of the dependency graph."""
+    drawn = order.graph(_FOLLOW[level.kind], level.extra)
+    split = _FOLLOW[level.kind] == SPLIT
+    graph = _Graph(split, (2 if split else 1) * len(versions.there), drawn.start, drawn.out)
+    meter.step(len(graph.out))
+    look = _Look(versions, graph, level, spot, meter)
+    for nodes in drawn.cyclic_components():
+        if level.kind == Kind.VIEW:
+            yield from map(look.suspect, look.with_one_miss(nodes))
+            continue
+        members = sorted({t for t in map(graph.transaction, nodes) if t >= 0})
+        if len(members) <= PART_MAX:
+            yield members, ()
+        else:
+            yield look.suspect(look.circle(nodes))
 
 
 @dataclass(slots=True)
