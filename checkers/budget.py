@@ -7,6 +7,7 @@ thread, and Windows has no such timer; there only the searches are bounded.
 
 from __future__ import annotations
 
+import math
 import os
 import signal
 import sys
@@ -33,30 +34,45 @@ _main_thread, _current_thread = threading.main_thread, threading.current_thread
 _open, _read, _close = os.open, os.read, os.close
 
 
+class _DefaultSeconds(float):
+    """Marks the limit on time that the user did not set."""
+
+
 class _DefaultBytes(int):
     """Marks the limit on memory that the user did not set."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Budget:
-    """The limits of a check, once the history is read; beyond them it answers ``unknown``.
+    """The limits of a check; beyond them it answers ``unknown``.
+
+    A limit that is set includes reading the file. A default one counts from when the history is read.
 
     Attributes:
         configurations: how many configurations a search may expand, over all keys.
         bytes_max: how much memory it may take. The default is 512 MiB, and 1 KiB more for each event.
         seconds: how much CPU time it may take.
         started_s: the `now_s` from which the seconds count, if several checks share them.
+        started_bytes: the resident memory from which `bytes_max` counts, if it includes reading.
     """
 
     configurations: int = 5_000_000
     bytes_max: int = _DefaultBytes(1 << 29)
-    seconds: float = 60.0
+    seconds: float = _DefaultSeconds(60)
     started_s: float | None = field(default=None, repr=False, compare=False)
+    started_bytes: int | None = field(default=None, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         for name in ("configurations", "bytes_max", "seconds"):
             if not getattr(self, name) > 0:
                 raise ValueError(f"budget {name} is {getattr(self, name)}: give a number above 0")
+
+    def before_reading(self) -> Budget:
+        """Return the budget with the limits that the user set counting from now."""
+        return replace(
+            self if isinstance(self.seconds, _DefaultSeconds) else self.started(),
+            started_bytes=None if isinstance(self.bytes_max, _DefaultBytes) else _resident_bytes(),
+        )
 
     def started(self) -> Budget:
         """Return the budget with its clock running."""
@@ -77,17 +93,19 @@ class OverBudget(BaseException):
 
 
 @contextmanager
-def guarded(budget: Budget, events: int, patience_s: float = 0.0) -> Iterator[None]:
-    """Interrupt the block when it exceeds the budget of a history of so many events.
+def guarded(budget: Budget, events: int | None, patience_s: float = 0.0) -> Iterator[None]:
+    """Interrupt the block when it exceeds the budget of a history of so many events; None while it is being read.
 
     Raises:
         OverBudget: it did, in time by more than `patience_s`.
     """
     deadline_s = now_s() + max(0.0, budget.seconds_left()) + _MARGIN_S + patience_s
-    bytes_max = budget.bytes_max + (
-        BYTES_PER_EVENT * events if isinstance(budget.bytes_max, _DefaultBytes) else 0
-    )
-    resident_max = _resident_bytes() + bytes_max + _MARGIN_BYTES
+    if events is None and isinstance(budget.seconds, _DefaultSeconds):
+        deadline_s = math.inf
+    bytes_max = budget.bytes_max
+    if isinstance(bytes_max, _DefaultBytes):
+        bytes_max = sys.maxsize if events is None else bytes_max + BYTES_PER_EVENT * events
+    resident_max = (budget.started_bytes or _resident_bytes()) + bytes_max + _MARGIN_BYTES
 
     def poll(_frame: FrameType | None) -> None:
         if now_s() > deadline_s:

@@ -14,22 +14,21 @@ from __future__ import annotations
 import copy
 import json
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, now_s
+from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, OverBudget, guarded, now_s
 from splitbrain.checkers.choice import Choice, Rival, choose, choose_by_shape, option_of, transaction_checker
 from splitbrain.checkers.etcd import schema as etcd
-from splitbrain.checkers.events import part_with_keys
 from splitbrain.checkers.formats import read_history
 from splitbrain.checkers.formats.records import ALONE
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History, HistoryError, Unused
 from splitbrain.checkers.in_memory import Lines, history_of
 from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.models import MODELS, Model, Register, StringKv, model_by_name, uses_of
-from splitbrain.checkers.models.validation import vetted
+from splitbrain.checkers.models.validation import validate_model
 from splitbrain.checkers.own_code import absolute, is_place, made
 from splitbrain.checkers.stored_verdict import compared_with_test, verdicts_of_run
 from splitbrain.checkers.synonyms import empty_as_absent, in_terms_of
@@ -70,7 +69,10 @@ def check(
     calls = [] if checkers is None else [call_of(call) for call in ([checkers] if one else checkers)]
     if model is not None and calls:
         raise ValueError("check was given a model and checkers: give one of them")
-    read = _history_of(history, fields)
+    budget = (budget or Budget()).before_reading()
+    read = read_within(budget, lambda: _history_of(history, fields))
+    if isinstance(read, Verdict):
+        return read
     if initial is not None:
         if not isinstance(model, str | None):
             raise ValueError(
@@ -81,13 +83,20 @@ def check(
     return judge(read, model, checkers=calls, budget=budget).verdict(read)
 
 
+def read_within(budget: Budget, read: Callable[[], History]) -> History | Verdict:
+    """Return the history that is read, or the verdict ``unknown`` if reading it exceeds the budget."""
+    try:
+        with guarded(budget, None):
+            return read()
+    except OverBudget as error:
+        return Verdict(valid="unknown", checker="reader", cause=str(error))
+
+
 #: Checkers that a run names in its header beside those of its workload: told where they alone find something.
 BESIDE = frozenset({"revisions"})
 #: Longer histories are not checked a second time for the sake of a note.
 RIVAL_LINES_MAX = 50_000
 _RIVAL_SECONDS = 5.0
-#: Invalid keys with more events are not searched a second time to name their anomaly.
-CLASSIFIED_LINES_MAX = 50_000
 _CLASSIFIED_KEYS = 4
 
 
@@ -159,12 +168,9 @@ def _classified(judged: Judgement) -> Judgement:
     keys = first.failing_keys[:_CLASSIFIED_KEYS] if first.keys > 1 else None
     if not type(model).__module__.startswith("splitbrain."):
         return judged
-    history = part_with_keys(history, keys or ())
-    if len(history) > CLASSIFIED_LINES_MAX:
-        return judged
     from splitbrain.checkers.linear import anomalies  # noqa: PLC0415 - only for invalid histories
 
-    found = anomalies.find_anomalies(history, model, configurations=anomalies.CONFIGURATIONS_MAX, keys=keys)
+    found = anomalies.anomalies_of(first, history, model, keys)
     return replace(judged, verdicts=[anomalies.with_names(first, found), *others])
 
 
@@ -416,7 +422,7 @@ def own_model(place: str) -> Model:
     """
     found = made("--model", place, "docs/own-model.md")
     try:
-        return vetted(found)
+        return validate_model(found)
     except Exception as error:
         raise ValueError(
             f"--model {place}: {type(error).__name__}: {error}; give a class without arguments, see docs/own-model.md"

@@ -98,6 +98,7 @@ class Verdict:
         notes: sentences about what was left out or chosen on the user's behalf.
         parts: the verdicts that were merged into this one.
         figure: for ``invalid``, the counterexample as a picture (`checkers.drawing`), if there is one.
+        failing_index: `Op.index` of the invocation whose result makes the `figure` impossible, if one is singled out.
         confirmation: the graph checker's second opinion; None if it was not asked.
     """
 
@@ -120,6 +121,7 @@ class Verdict:
     notes: tuple[str, ...] = ()
     parts: tuple[Verdict, ...] = field(default=(), repr=False)
     figure: Figure | None = field(default=None, repr=False, compare=False)
+    failing_index: int | None = field(default=None, repr=False, compare=False)
     confirmation: Confirmation | None = None
 
     @property

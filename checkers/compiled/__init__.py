@@ -28,6 +28,7 @@ MODULES = (
     "events",
     "scanner",
     "pairing",
+    "writers",
     "zones",
     "intervals",
     "texts",

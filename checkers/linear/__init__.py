@@ -31,7 +31,7 @@ from splitbrain.checkers.linear import transactions
 from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.models import Model, MultiRegister, Register, StringKv, model_by_name
 from splitbrain.checkers.models.objects import Counter
-from splitbrain.checkers.models.validation import ModelError, ProcessUsedError, returning, vetted
+from splitbrain.checkers.models.validation import ModelError, ProcessUsedError, returning, validate_model
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 
 #: Configurations of transactions that are searched before their dependencies are looked at.
@@ -120,7 +120,7 @@ def _check_etcd_report(history: History, budget: Budget) -> Verdict:
 def _model_of(model: Model | str, history: History) -> Model:
     if isinstance(model, str):
         return model_by_name(model, history.initial)
-    return model if type(model) in _KNOWN else vetted(model)
+    return model if type(model) in _KNOWN else validate_model(model)
 
 
 def _decide(history: History, model: Model, budget: Budget, algorithm: str, *, explain: bool) -> Verdict:

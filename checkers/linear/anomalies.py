@@ -14,11 +14,12 @@ read" is the default. Models other than registers get the name of the operation:
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import takewhile
 from typing import Any
 
+from splitbrain.checkers.excerpts import excerpt_of
 from splitbrain.checkers.history import History, Op, Operation
 from splitbrain.checkers.linear.first_violation import first_violations
 from splitbrain.checkers.models import Model, Register
@@ -70,6 +71,30 @@ def find_anomalies(
     """
     history = ops if isinstance(ops, History) else History.of(ops)
     first = first_violations(history, model, configurations=configurations, keys=keys)
+    return _classify(first, history, model, load_end_ns)
+
+
+def anomalies_of(
+    verdict: Verdict, history: History, model: Model, keys: Collection[str] | None
+) -> list[Anomaly]:
+    """Classify the violations of these keys; if they are long, only the one that the verdict's counterexample shows."""
+    excerpt = excerpt_of(history, keys or (), verdict)
+    if excerpt is None:
+        return []
+    if excerpt.readers is None:
+        return find_anomalies(excerpt.history, model, configurations=CONFIGURATIONS_MAX, keys=keys)
+    first = {
+        operation.key: operation.complete_index
+        for operation in excerpt.history.operations
+        if operation.invoke_index == verdict.failing_index and operation.complete_index is not None
+    }
+    return _classify(first, excerpt.history, model, None)
+
+
+def _classify(
+    first: Mapping[Any, int], history: History, model: Model, load_end_ns: int | None
+) -> list[Anomaly]:
+    """Classify the operations that complete at these indexes, given by key."""
     by_completion = {operation.complete_index: operation for operation in history.operations} if first else {}
     anomalies = []
     for key, index in first.items():

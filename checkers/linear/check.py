@@ -18,7 +18,7 @@ from splitbrain.checkers.compiled import IS_COMPILED
 from splitbrain.checkers.compiled.arrays import Column, full, take
 from splitbrain.checkers.compiled.pairing import REGISTERS
 from splitbrain.checkers.compiled.zones import FITS, VIOLATION
-from splitbrain.checkers.events import part_of
+from splitbrain.checkers.events import part_of, prefers_columns
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.linear import easy_keys
 from splitbrain.checkers.linear.columns import ObjectColumns, columns_of, from_events
@@ -27,7 +27,7 @@ from splitbrain.checkers.linear.problem import Levels, Meter, Problem, compile_p
 from splitbrain.checkers.linear.registers import OrderError, solve
 from splitbrain.checkers.linear.search import Outcome, search
 from splitbrain.checkers.linear.witness import WitnessError, replay, verify
-from splitbrain.checkers.models import Model, by_key, reaches_of, uses_revisions
+from splitbrain.checkers.models import Model, Register, by_key, reaches_of, uses_revisions
 from splitbrain.checkers.models.validation import (
     ImpureError,
     ModelTimeout,
@@ -133,13 +133,16 @@ class Check:
             unknown_keys=tuple(show(key, KEY_CHARS) for key in self.keys if key in self.undecided),
             evidence=explanation.lines if explanation else (),
             figure=explanation.figure if explanation else None,
+            failing_index=explanation.failing_index if explanation else None,
             notes=(*self.history.notes, *self.notes, *remarks_of(self.model)),
         )
 
     def _decide(self) -> None:
         """Apply the algorithms from the cheapest on; each leaves the keys that it cannot decide to the next."""
         is_auto = self.algorithm == "auto"
-        if self.algorithm in {"auto", "zones"}:
+        # Only registers also get columns from objects.
+        uses_events = prefers_columns(self.history) or type(self.model) is not Register
+        if self.algorithm in {"auto", "zones"} and uses_events:
             self.columns = from_events(self.history, self.model)
         if self.columns is None:
             self.groups = groups_of(self.history, self.model)
@@ -455,7 +458,8 @@ class Check:
             part, shown = [seen], None  # nobody wrote it, whatever was there
         why = stale_words(seen, writer, shown)
         summary, arrows = stale_summary(seen, shown), stale_arrows(seen, writer, shown)
-        return explain_told(part, self.model, name, count, why, summary=summary, arrows=arrows)
+        explanation = explain_told(part, self.model, name, count, why, summary=summary, arrows=arrows)
+        return replace(explanation, failing_index=seen.invoke_index)
 
     def _wrong_values(self, key: Hashable, name: Hashable) -> Explanation:
         from splitbrain.checkers.linear import containers  # noqa: PLC0415  (rule 2)

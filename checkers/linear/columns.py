@@ -10,6 +10,7 @@ from array import array
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from operator import itemgetter
 
 from splitbrain.checkers.compiled import pairing
 from splitbrain.checkers.compiled.arrays import Column, full, group_order, group_starts, indexes_of
@@ -151,6 +152,6 @@ def columns_of(groups: Mapping[Hashable, Sequence[Operation]], model: Model) -> 
             ret = NEVER if operation.ret is None else operation.ret
             rows.append((operation.call, ret, _FORMS[str(code[0])], a, b, key, len(rows)))
     rows.sort()
-    calls, rets, f, first, second, keys, origin = (array("q", (row[n] for row in rows)) for n in range(7))
+    calls, rets, f, first, second, keys, origin = (array("q", map(itemgetter(n), rows)) for n in range(7))
     value_key = array("q", (key for key, _ in values))
     return ObjectColumns(f, first, second, calls, rets, keys, value_key, initial, list(groups), origin)

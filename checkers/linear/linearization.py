@@ -19,7 +19,7 @@ from splitbrain.checkers.linear.problem import groups_of
 from splitbrain.checkers.linear.registers import solve
 from splitbrain.checkers.linear.witness import WitnessError, verify
 from splitbrain.checkers.models import Model, by_key, model_by_name
-from splitbrain.checkers.models.validation import look_back, returning, vetted
+from splitbrain.checkers.models.validation import look_back, returning, validate_model
 
 
 def linearizations(
@@ -51,7 +51,7 @@ def linearizations(
     """
     if not isinstance(history, History):
         history = History.of(history)
-    model = model_by_name(model, history.initial) if isinstance(model, str) else vetted(model)
+    model = model_by_name(model, history.initial) if isinstance(model, str) else validate_model(model)
     budget = budget or Budget()
     with collector_paused(), returning(model, budget.seconds):
         groups = groups_of(history, model)

@@ -45,7 +45,7 @@ class ProcessUsedError(Exception):
     """The step looks at the process, which the model did not declare. It is declared now: check again."""
 
 
-def vetted(model: Any) -> Model:
+def validate_model(model: Any) -> Model:
     """The model, wrapped in `UserModel` where it is a user's.
 
     Raises:
@@ -62,6 +62,9 @@ def vetted(model: Any) -> Model:
         )
     ours = type(model).__module__.partition(".")[0] == __name__.partition(".")[0]
     return model if ours else UserModel(model)
+
+
+vetted = validate_model  # its released name
 
 
 class _At:

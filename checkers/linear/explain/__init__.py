@@ -127,10 +127,11 @@ class _Impossible:
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """A counterexample, as at most `LINES_MAX` lines and as a figure (`checkers.drawing`)."""
+    """A counterexample, as at most `LINES_MAX` lines and as a figure (`checkers.drawing`); see `Verdict`."""
 
     lines: tuple[str, ...]
     figure: Figure | None = None
+    failing_index: int | None = None
 
 
 def explain(
@@ -181,7 +182,8 @@ def explain(
         summary,
     )
     rows = max(_OPERATIONS_MIN, min(_OPERATIONS_SHOWN, LINES_MAX - len(headline) - len(reasons)))
-    return Explanation(tuple([*headline, *_table(shown, rows), *reasons][:LINES_MAX]), figure)
+    lines = [*headline, *_table(shown, rows), *reasons]
+    return Explanation(tuple(lines[:LINES_MAX]), figure, failing.invoke_index)
 
 
 def _summary(
@@ -315,7 +317,7 @@ def explain_part(
     first = f"{where}the following operations, out of {count}, have no valid order (model {model.name})"
     rest = (line for line in explanation.lines[1:] if not line.startswith("no order is possible"))
     figure = explanation.figure and replace(explanation.figure, title=first)
-    return Explanation((first, *rest), figure)
+    return Explanation((first, *rest), figure, explanation.failing_index)
 
 
 def explain_told(

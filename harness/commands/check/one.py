@@ -22,7 +22,7 @@ from splitbrain.checkers import (
     fast,
     read_history,
 )
-from splitbrain.checkers.check import Judgement, call_of, judge, lacks_real_time
+from splitbrain.checkers.check import Judgement, call_of, judge, lacks_real_time, read_within
 from splitbrain.checkers.formats import read_files
 from splitbrain.checkers.history import CheckerCallError
 from splitbrain.checkers.own_code import is_place
@@ -108,13 +108,15 @@ def check(args: argparse.Namespace, task: Task) -> Checked:
             budget = replace(budget, bytes_max=args.mib << 20)
     except ValueError as error:
         raise ConfigError(str(error).replace("bytes_max", "mib").replace("budget ", "--", 1)) from None
-    if task.files:
-        history = read_files(task.files, args.format, order=args.order, fields=args.field or ())
-    else:
-        history = read_history(task.path, args.format, order=args.order, fields=args.field or ())
+    running = budget.before_reading()
+    history = read_within(running, lambda: _read(args, task))
+    if isinstance(history, Verdict):
+        return Checked(
+            task.path, History((), source=str(task.path)), history, "", time.monotonic() - started_s
+        )
     if len(history) > _SLOW_EVENTS and not fast.installed():
         sys.stderr.write(f"splitbrain: {fast.slowness()}\n")
-    judged = _judged(args, task, history, budget)
+    judged = _judged(args, task, history, running)
     model, verdicts = judged.model, judged.verdicts
     if args.with_log:
         verdicts.append(_with_log(args, history, model, budget))
@@ -128,6 +130,12 @@ def check(args: argparse.Namespace, task: Task) -> Checked:
     return Checked(task.path, history, verdict, judged.why, time.monotonic() - started_s, order)
 
 
+def _read(args: argparse.Namespace, task: Task) -> History:
+    if task.files:
+        return read_files(task.files, args.format, order=args.order, fields=args.field or ())
+    return read_history(task.path, args.format, order=args.order, fields=args.field or ())
+
+
 def _hinted(verdicts: Sequence[Verdict], history: History, model: Model | None) -> list[Verdict]:
     """With notes on what may be behind the first invalid verdict."""
     wrong = next((verdict for verdict in verdicts if verdict.valid == "invalid"), None)
@@ -135,9 +143,8 @@ def _hinted(verdicts: Sequence[Verdict], history: History, model: Model | None) 
         return list(verdicts)
     from splitbrain.checkers.hints import hints  # noqa: PLC0415 - only for these
 
-    found = hints(
-        history, model, wrong.failing_keys if wrong.checker == "linearizable" and wrong.keys > 1 else ()
-    )
+    keys = wrong.failing_keys if wrong.checker == "linearizable" and wrong.keys > 1 else ()
+    found = hints(history, model, keys, wrong)
     return [replace(one, notes=(*one.notes, *found)) if one is wrong else one for one in verdicts]
 
 

@@ -1,15 +1,21 @@
 """Every checker is held to its budget, whether or not it looks at it."""
 
+import importlib
 import itertools
+import json
 import signal
 import threading
+import time
 from dataclasses import replace
 
 import pytest
 
-from splitbrain.checkers import Budget, History, Op, budget, catalogue
+from splitbrain.checkers import Budget, History, Op, budget, catalogue, write_history
 from splitbrain.checkers.check import check
+from splitbrain.checkers.formats import scanning
 from splitbrain.checkers.linear.check import Check
+from splitbrain.checkers.verdict import Verdict
+from splitbrain.harness import cli
 
 LINES = [Op(0, 1, 0, "invoke", "write", "x", 1), Op(1, 2, 0, "ok", "write", "x", 1)]
 STALE = [*LINES, Op(2, 3, 0, "invoke", "read", "x"), Op(3, 4, 0, "ok", "read", "x", 2)]
@@ -69,6 +75,39 @@ def test_a_linearizability_check_is_interrupted_outside_its_search(monkeypatch, 
     monkeypatch.setattr(Check, "_decide", work)
     verdict = check(LINES, budget=limit, initial={"x": 0}, **named)
     assert (verdict.valid, option in verdict.cause) == ("unknown", True)
+
+
+@OVERRUNS
+def test_reading_is_interrupted(monkeypatch, capsys, tmp_path, work, limit, option):
+    path = tmp_path / "history.jsonl"
+    write_history(path, LINES)
+    monkeypatch.setattr(scanning, "scan", work)
+    verdict = check(path, budget=limit)
+    assert (verdict.valid, verdict.checker, option in verdict.cause) == ("unknown", "reader", True)
+    arguments = ["check", str(path), option, "0.01" if option == "--seconds" else "1", "--json", "--report"]
+    assert cli.main(arguments) == 2
+    assert option in json.loads(capsys.readouterr().out)["cause"]
+
+
+def test_reading_counts_only_toward_limits_that_are_set(monkeypatch):
+    def read_slowly(*_arguments):
+        monkeypatch.setattr(budget, "now_s", lambda: time.process_time() + 100)
+        monkeypatch.setattr(budget, "_resident_bytes", lambda: 1 << 40)
+        return History.of(LINES)
+
+    def checker(_history):
+        signal.raise_signal(signal.SIGPROF)  # the guard's poll
+        return Verdict(valid="valid")
+
+    def validity(limit):
+        monkeypatch.setattr(budget, "now_s", time.process_time)
+        monkeypatch.setattr(budget, "_resident_bytes", lambda: 1)
+        return check("file", checkers=checker, budget=limit).valid
+
+    monkeypatch.setattr(importlib.import_module("splitbrain.checkers.check"), "_history_of", read_slowly)
+    monkeypatch.setattr(budget, "_MARGIN_S", -1.0)  # a spent budget ends at the first poll
+    limits = (Budget(), Budget(seconds=60), Budget(bytes_max=1 << 29))
+    assert list(map(validity, limits)) == ["valid", "unknown", "unknown"]
 
 
 def test_a_violation_that_was_found_before_stands(monkeypatch):

@@ -1,10 +1,9 @@
 """The first line of an invalid verdict names the anomaly; the JSON form does not depend on it."""
 
-import importlib
-
 import pytest
 
 import splitbrain
+from splitbrain.checkers import excerpts
 from splitbrain.checkers.verdict import Verdict, merge
 
 
@@ -35,9 +34,10 @@ def test_a_linearizability_violation(history, model, anomaly):
     assert not [field for field in verdict.to_json() if "anomal" in field]
 
 
-def test_a_long_history_is_not_searched_again_for_a_name(monkeypatch):
-    monkeypatch.setattr(importlib.import_module("splitbrain.checkers.check"), "CLASSIFIED_LINES_MAX", 5)
-    assert splitbrain.check(STALE, "register").lines()[0].startswith("invalid: not linearizable with model")
+def test_a_long_history_is_named_by_its_counterexample(monkeypatch):
+    monkeypatch.setattr(excerpts, "WHOLE_EVENTS", 0)
+    monkeypatch.setattr(excerpts, "EVENTS_MAX", 0)
+    assert splitbrain.check(STALE, "register").anomaly_names == ("stale read",)
 
 
 def transactions(*steps):

@@ -14,6 +14,7 @@ from splitbrain.checkers import (
     check_linearizable,
     encode_op,
     events,
+    excerpts,
     fast,
     model_by_name,
     parse_history,
@@ -85,6 +86,78 @@ def test_a_part_has_the_failed_operations_of_its_keys():
     assert "recorded as fail" in hints(history, model_by_name("register", 0), verdict.failing_keys)[0]
 
 
+def serial(*operations):
+    """One operation after another, each given as f, argument, outcome and result."""
+    rows = (
+        row
+        for f, argument, outcome, result in operations
+        for row in ((f, "invoke", argument), (f, outcome, result))
+    )
+    return [Op(n, n + 1, 0, kind, f, None, value) for n, (f, kind, value) in enumerate(rows)]
+
+
+def write(value, outcome="ok"):
+    return "write", value, outcome, value
+
+
+def read(value):
+    return "read", None, "ok", value
+
+
+def txn(*steps, outcome="ok"):
+    return "txn", list(steps), outcome, list(steps)
+
+
+FILLER = [operation for value in range(100, 140) for operation in (write(value), read(value))]
+REPEATS = [write(100), *FILLER]
+EXCERPTS = {
+    "stale": ([write(1), *FILLER, read(1), write(2)], "stale read", ""),
+    "stale, values repeat": ([write(1, "fail"), write(1), *REPEATS, read(1), write(2)], "stale read", ""),
+    "stale, after a cas": ([write(0), ("cas", [0, 1], "ok", [0, 1]), *REPEATS, read(1)], "stale read", ""),
+    "lost by a cas": ([write(1), *REPEATS, ("cas", [1, 2], "ok", [1, 2])], "lost write", ""),
+    "lost at the end": ([*FILLER, read(None)], "lost write", ""),
+    "missing for a time": ([*FILLER, read(None), *FILLER[:2], write(2)], "stale read", ""),
+    "failed": ([write(1, "fail"), *FILLER, read(1)], "read of a failed write", "recorded as fail"),
+    "other initial": ([read(7), *FILLER], "value never written", "--initial 7"),
+}
+
+
+@pytest.fixture
+def _all_are_long(monkeypatch):
+    monkeypatch.setattr(excerpts, "WHOLE_EVENTS", 0)
+    monkeypatch.setattr(excerpts, "EVENTS_MAX", 0)
+
+
+@pytest.mark.usefixtures("_all_are_long")
+@pytest.mark.parametrize("case", EXCERPTS)
+def test_the_counterexample_gives_the_name_and_the_hints(case):
+    operations, name, hint = EXCERPTS[case]
+    history = History.of(serial(*operations))
+    verdict = check(history, "etcd-register")
+    found = hints(history, model_by_name("etcd-register"), (), verdict)
+    assert verdict.anomaly_names == (name,)
+    assert [hint in text for text in found] == [True] * bool(hint)
+    assert len(excerpts.excerpt_of(history, (), verdict).history) < 20
+
+
+@pytest.mark.usefixtures("_all_are_long")
+@pytest.mark.parametrize(
+    ("first", "hint"),
+    [(txn(["w", "x", 7], outcome="fail"), "recorded as fail"), (txn(["w", "y", 8]), "--initial 7")],
+)
+def test_the_counterexample_gives_the_hints_on_transactions(first, hint):
+    history = History.of(serial(first, *(txn(["w", "z", n]) for n in range(10, 30)), txn(["r", "x", 7])))
+    (found,) = hints(history, None, (), check(history, checkers="rw-register"))
+    assert hint in found
+
+
+@pytest.mark.parametrize(("events_max", "names"), [(0, ()), (1000, ("stale read",))])
+def test_a_writer_without_a_code_is_not_overlooked(monkeypatch, events_max, names):
+    monkeypatch.setattr(excerpts, "WHOLE_EVENTS", 0)
+    monkeypatch.setattr(excerpts, "EVENTS_MAX", events_max)
+    assert check(serial(write(1.0), *REPEATS, read(1), write(2)), "register").anomaly_names == names
+
+
 @pytest.mark.parametrize("seeds", cases([300, 20_000], default=[300]))
 def test_transactions_without_real_time_are_decided_as_by_the_search(seeds):
     """The order from reads against a serial one, and causal consistency on columns against that on objects."""
@@ -100,3 +173,16 @@ def test_transactions_without_real_time_are_decided_as_by_the_search(seeds):
                 assert check_rw_register(history, model=model).valid == quick, (seed, model)
             seen[model, quick] += 1
     assert all(seen[model, valid] > seeds // 20 for model, _ in list(seen) for valid in ("valid", "invalid"))
+
+
+@pytest.mark.parametrize("seeds", cases([150, 20_000], default=[150]))
+def test_guessed_times_change_no_verdict(seeds):
+    """Plume's format against the same events taken as real time, which session models ignore."""
+    fuzz = module_from_file(BENCHMARKS / "reader_fuzz.py")
+    for seed in range(seeds):
+        history = parse_history(fuzz.as_plume(random.Random(seed)).encode(), "plume")
+        timed = History(history.lines, initial=0)
+        for model in ("strong-session-serializable", "strong-session-snapshot-isolation", "serializable"):
+            assert (
+                check_rw_register(history, model=model).valid == check_rw_register(timed, model=model).valid
+            ), seed
