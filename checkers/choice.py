@@ -12,8 +12,10 @@ Rules of this module
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
 from typing import Any
+
+import msgspec
+from msgspec.structs import replace
 
 from splitbrain.checkers.calls import hashable
 from splitbrain.checkers.events import Events
@@ -74,8 +76,7 @@ _WEAKER_ISOLATION = (
 _EVENTUAL_SET = CheckerCall("set-full", {"linearizable": False})
 
 
-@dataclass(frozen=True, slots=True)
-class Rival:
+class Rival(msgspec.Struct, frozen=True):
     """Another reasonable way to check the history.
 
     Attributes:
@@ -91,8 +92,7 @@ class Rival:
     is_decisive: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Choice:
+class Choice(msgspec.Struct, frozen=True):
     """How a history is checked, and why.
 
     Attributes:

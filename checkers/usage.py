@@ -14,7 +14,8 @@ import enum
 import itertools
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from splitbrain.checkers.events import Events, pairs_of
 from splitbrain.checkers.history import History, HistoryError, Op, Unused
@@ -43,8 +44,7 @@ class AmbiguousHistoryError(HistoryError):
     """A history whose verdict depends on something that only its author knows; the message names the option."""
 
 
-@dataclass(frozen=True, slots=True)
-class UnusedPart:
+class UnusedPart(msgspec.Struct, frozen=True):
     """The arguments or results of an operation that carry information, and that the model does not look at.
 
     Attributes:

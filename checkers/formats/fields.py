@@ -10,8 +10,9 @@ Rules of this module
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any
+
+import msgspec
 
 from splitbrain.checkers.formats.records import FIELDS, Record, field_of
 from splitbrain.checkers.history import HistoryError
@@ -48,8 +49,7 @@ def word(value: Any) -> str:
     return "null" if value is None else field_of(str(value))
 
 
-@dataclass(frozen=True, slots=True)
-class Source:
+class Source(msgspec.Struct, frozen=True):
     """The field that has a role.
 
     Attributes:
@@ -70,8 +70,7 @@ class Source:
         return value if meaning is None else None if meaning == "null" else meaning
 
 
-@dataclass(frozen=True, slots=True)
-class FieldMapping:
+class FieldMapping(msgspec.Struct, frozen=True):
     """The user's mapping of the fields of a file."""
 
     sources: tuple[Source, ...] = ()

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import re
 import zlib
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+
+import msgspec
 
 from splitbrain.checkers.formats.edn import EdnError, read_first
 from splitbrain.checkers.formats.stores import place_of
@@ -20,8 +21,7 @@ _TEST_BYTES, _RESULTS_BYTES = 1 << 18, 1 << 21
 _VALIDITIES = {"true": "valid", "false": "invalid", ":unknown": "unknown"}
 
 
-@dataclass(frozen=True, slots=True)
-class StoredTest:
+class StoredTest(msgspec.Struct, frozen=True):
     """A test as its folder describes it.
 
     Attributes:

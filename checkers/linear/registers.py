@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+import msgspec
 
 from splitbrain.checkers.compiled import zones
 from splitbrain.checkers.compiled.arrays import (
@@ -20,8 +20,7 @@ from splitbrain.checkers.compiled.zones import FITS
 from splitbrain.checkers.linear.columns import ObjectColumns
 
 
-@dataclass(slots=True)
-class Solution:
+class Solution(msgspec.Struct):
     """The result for each key.
 
     Attributes:
@@ -32,7 +31,7 @@ class Solution:
 
     status: Column
     clash: Column
-    order: Column = field(default_factory=lambda: full(0, 0))
+    order: Column = msgspec.field(default_factory=lambda: full(0, 0))
 
 
 class OrderError(Exception):

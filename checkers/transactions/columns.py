@@ -10,8 +10,9 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left
 from collections.abc import Sequence
-from dataclasses import dataclass, field
 from typing import Any
+
+import msgspec
 
 from splitbrain.checkers.calls import hashable
 from splitbrain.checkers.compiled.arrays import Column
@@ -35,8 +36,7 @@ def _empty() -> Column:
     return array("q")
 
 
-@dataclass(slots=True)
-class Columns:
+class Columns(msgspec.Struct):
     """Transactions, in the order of their calls.
 
     Attributes:
@@ -54,19 +54,19 @@ class Columns:
     call: Column
     ret: Column
     process: Column
-    op_start: Column = field(default_factory=lambda: array("q", [0]))
-    op_kind: Column = field(default_factory=_empty)
-    op_key: Column = field(default_factory=_empty)
-    op_at: Column = field(default_factory=_empty)
-    op_size: Column = field(default_factory=_empty)
-    elements: Column = field(default_factory=_empty)
-    by: Column = field(default_factory=_empty)
-    of: Column = field(default_factory=_empty)
-    last: Column = field(default_factory=_empty)
+    op_start: Column = msgspec.field(default_factory=lambda: array("q", [0]))
+    op_kind: Column = msgspec.field(default_factory=_empty)
+    op_key: Column = msgspec.field(default_factory=_empty)
+    op_at: Column = msgspec.field(default_factory=_empty)
+    op_size: Column = msgspec.field(default_factory=_empty)
+    elements: Column = msgspec.field(default_factory=_empty)
+    by: Column = msgspec.field(default_factory=_empty)
+    of: Column = msgspec.field(default_factory=_empty)
+    last: Column = msgspec.field(default_factory=_empty)
     keys: Sequence[Any] = ()
-    _numbers: dict[Any, int] = field(default_factory=dict, repr=False)
-    _versions: dict[int, list[int]] = field(default_factory=dict, repr=False)
-    _by_value: dict[int, dict[Any, int]] = field(default_factory=dict, repr=False)
+    _numbers: dict[Any, int] = msgspec.field(default_factory=dict)
+    _versions: dict[int, list[int]] = msgspec.field(default_factory=dict)
+    _by_value: dict[int, dict[Any, int]] = msgspec.field(default_factory=dict)
 
     def number(self, key: Any) -> int:
         """The number of a key."""

@@ -13,14 +13,14 @@ With the suffix "-process" or "-realtime" the cycle needs an edge of the order o
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Any
+
+import msgspec
 
 from splitbrain.checkers.transactions.graph import KIND_NAMES
 
 
-@dataclass(frozen=True, slots=True)
-class Edge:
+class Edge(msgspec.Struct, frozen=True):
     """One step of a cycle: transaction `first` before `second`, for a kind of reason, about `why`."""
 
     first: int

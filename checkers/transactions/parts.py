@@ -20,9 +20,10 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
 from enum import IntEnum
 from itertools import pairwise
+
+import msgspec
 
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import RW, WW
@@ -55,8 +56,7 @@ class Undecided(Exception):
     """The search has reached its bound."""
 
 
-@dataclass(slots=True)
-class Meter:
+class Meter(msgspec.Struct):
     """Steps that are left, and the CPU time at which to stop."""
 
     left: int
@@ -86,8 +86,7 @@ class Meter:
         self._clock_at = self.left - _CLOCK_STEPS
 
 
-@dataclass(slots=True)
-class Part:
+class Part(msgspec.Struct):
     """Transactions 0 .. size - 1, and what is known of them.
 
     Attributes:
@@ -100,9 +99,9 @@ class Part:
     """
 
     size: int
-    edges: list[Edge] = field(default_factory=list)
-    choices: dict[Pair, list[int]] = field(default_factory=dict)
-    readers: dict[Pair, list[int]] = field(default_factory=dict)
+    edges: list[Edge] = msgspec.field(default_factory=list)
+    choices: dict[Pair, list[int]] = msgspec.field(default_factory=dict)
+    readers: dict[Pair, list[int]] = msgspec.field(default_factory=dict)
     seen: dict[tuple[int, int, int], set[int]] | None = None
 
     def link(self, first: int, second: int) -> Iterator[Edge]:
@@ -114,16 +113,14 @@ class Part:
                     yield Edge(reader, second, RW, key)
 
 
-@dataclass(frozen=True, slots=True)
-class Step:
+class Step(msgspec.Struct, frozen=True):
     """A circle, and the choice that it forbids: ``first`` cannot have written before ``second``; None for no choice."""
 
     choice: Pair | None
     circle: tuple[Edge, ...]
 
 
-@dataclass(slots=True)
-class Answer:
+class Answer(msgspec.Struct):
     """Whether a part fits.
 
     Attributes:
@@ -132,7 +129,7 @@ class Answer:
     """
 
     order: list[int] | None = None
-    proof: list[Step] = field(default_factory=list)
+    proof: list[Step] = msgspec.field(default_factory=list)
 
 
 def fits(part: Part, kind: Kind, meter: Meter) -> Answer:

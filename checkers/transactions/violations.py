@@ -23,6 +23,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
+import msgspec
+
 from splitbrain.checkers.compiled import dependencies
 from splitbrain.checkers.compiled.arrays import Column
 from splitbrain.checkers.compiled.dependencies import (
@@ -62,8 +64,7 @@ _ANOMALY_OF_PAIRS = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class Level:
+class Level(msgspec.Struct, frozen=True):
     """What a model asks of circles: which kind is forbidden, and whether processes (1) and real time (2) count."""
 
     kind: Kind
@@ -93,8 +94,7 @@ class NotDecided(Exception):
         self.members = list(members)
 
 
-@dataclass(slots=True)
-class _Graph:
+class _Graph(msgspec.Struct):
     """All dependencies at a level, by the versions in their present order; nodes beyond `size` are joints of time."""
 
     split: bool
@@ -278,8 +278,7 @@ def _cycles(
             yield look.suspect(look.circle(nodes))
 
 
-@dataclass(slots=True)
-class _Look:
+class _Look(msgspec.Struct):
     """A closer look at components of the graph."""
 
     versions: Versions

@@ -9,9 +9,11 @@ import os
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from splitbrain.checkers import (
     Budget,
@@ -41,8 +43,7 @@ _RUN_LOG = "log.jsonl"
 _ORDER_SHOWN, _KEYS_SHOWN = 1000, 20
 
 
-@dataclass(frozen=True, slots=True)
-class Task:
+class Task(msgspec.Struct, frozen=True):
     """A history to check, with what a list of expectations says about it.
 
     Attributes:
@@ -58,8 +59,7 @@ class Task:
     expected: str | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Checked:
+class Checked(msgspec.Struct, frozen=True):
     """A history's verdict. One that was cut short is bad input: the intact part may be wrong, but not valid."""
 
     path: Path
