@@ -3,8 +3,9 @@
     python benchmarks/linearizability.py            a table
     python benchmarks/linearizability.py --json     the same as JSON
     python benchmarks/linearizability.py --large    also a million operations
+    python benchmarks/linearizability.py --without quick    without one of the two compiled searches, quick or level
 
-Each row checks one history that is made from a seed; the exit code is 1 if a verdict is wrong. Times are wall clock,
+Each row checks one history that is made from a seed; the exit code is 1 if a verdict is wrong. Times are CPU seconds,
 from events in memory to the verified verdict: ``cold`` is the first repetition, ``warm`` the fastest, and ``told``
 includes the counterexample. `file_to_verdict.py` measures whole processes, beside other checkers.
 """
@@ -27,6 +28,8 @@ from splitbrain.checkers import (
     check_linearizable,
     model_by_name,
 )
+from splitbrain.checkers.linear import compiled_search, easy_keys
+from splitbrain.checkers.linear.search import search
 
 REPEAT = 3
 
@@ -299,11 +302,11 @@ def measure(name, lines, model, expected, seconds):
 def checked(lines, model, seconds, *, explain):
     """The verdict of a history that nobody has looked at, and how long it took."""
     history = History.of(lines)
-    began = time.perf_counter()
+    began = time.process_time()
     budget = Budget(seconds=seconds)
     initial = 0 if model.endswith("register") else None
     verdict = check_linearizable(history, model_by_name(model, initial), budget=budget, explain=explain)
-    return verdict, time.perf_counter() - began
+    return verdict, time.process_time() - began
 
 
 def main():
@@ -312,7 +315,12 @@ def main():
     parser.add_argument("--large", action="store_true", help="also a million operations")
     parser.add_argument("--seconds", type=float, default=9.5, help="budget of one check")
     parser.add_argument("--only", choices=GROUPS, nargs="*", help="these groups of rows")
+    parser.add_argument("--without", choices=("quick", "level"), help="switch off one compiled search")
     options = parser.parse_args()
+    if options.without == "quick":
+        easy_keys.decide = lambda *_: {}
+    elif options.without == "level":
+        compiled_search.search = search
     results = []
     if not options.json:
         print(f"Python {platform.python_version()}, {os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}")
