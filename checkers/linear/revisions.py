@@ -237,8 +237,11 @@ class _Check:
             infos = sorted(self.infos.get(value, []), key=lambda operation: operation.call)
             if len(infos) < len(places):
                 read = self.slots[places[len(infos)]].reads[0]
-                times = "" if not infos else f" more than {len(infos)} times"
-                why = f"{self.text(read)} saw revision {read.revision}, but no client wrote that value{times}"
+                times = f" (writes of that value with unknown outcome: only {len(infos)})" if infos else ""
+                why = (
+                    f"{self.text(read)} saw revision {read.revision}, but no write of that value can have "
+                    f"created that revision{times}"
+                )
                 raise _Clash(why, read)
             self.spare[value] = len(infos) - len(places)
             if any(self.code(info)[0] == "cas" for info in infos):

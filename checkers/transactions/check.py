@@ -470,7 +470,7 @@ def _evidence(
         example = min(found, key=lambda one: (len(one.lines), one.at))
         new = [f"{name}: {example.lines[0]}", *(f"  {line}" for line in example.lines[1:])]
         if example.lines in before:
-            new = [f"{name}: the same example as for {before[example.lines]} above"]
+            new = [f"{name}: the example of {before[example.lines]} above shows this anomaly too"]
         before.setdefault(example.lines, name)
         if len(lines) + len(new) <= EVIDENCE_LINES or len(lines) == 1:
             lines += new[: EVIDENCE_LINES - len(lines)]
