@@ -57,6 +57,7 @@ from splitbrain.nemesis.plan.variants import (
     draw_partitions,
     draw_pauses,
     draw_power_losses,
+    draw_quorum_restarts,
     draw_rates,
     draw_reorderings,
     draw_resets,
@@ -155,8 +156,9 @@ class FaultKind:
         only_with: the kind without which nothing ever sets them off.
         draw_script: for a reactive kind whose faults belong together: all of an episode, which are armed at once.
         draw_first: the first fault of a run that is fitted to a system; by default one of `draw_flap`.
-        draw_late: for a kill of all nodes in a run that is fitted to a system: the nodes that restart only after
-            the others have served clients. A node that returns with old state can then overwrite newer state.
+        draw_restarts: for a kill of all nodes in a run that is fitted to a system: two restarts, after each of which
+            another minority stays down while the rest serves clients. The second majority then depends on what the
+            nodes that it shares with the first one have stored.
         rolls: for a kind that goes from node to node: how often each episode visits all nodes.
     """
 
@@ -174,7 +176,7 @@ class FaultKind:
     only_with: str | None = None
     draw_script: succession.DrawScript | None = None
     draw_first: DrawFaults | None = None
-    draw_late: DrawFaults | None = None
+    draw_restarts: DrawFaults | None = None
     rolls: int = 0
 
     @property
@@ -382,7 +384,7 @@ _PROCESSES: tuple[FaultKind, ...] = (
     ),
     FaultKind(
         "kill-all", "all processes are killed at once; sometimes several times in a row", draw_kills(("all",)),
-        storm=Storm(draw_kills(("all",)), CRASHES), draw_late=draw_kills(("minority",)), category="process",
+        storm=Storm(draw_kills(("all",)), CRASHES), draw_restarts=draw_quorum_restarts, category="process",
     ),
     FaultKind(
         "pause-leader", "the current leader is paused", draw_pauses(("leader",)), category="process"

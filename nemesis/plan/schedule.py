@@ -32,7 +32,7 @@ import math
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from itertools import chain, islice
+from itertools import chain
 from random import Random
 from typing import NamedTuple, get_args
 
@@ -415,10 +415,8 @@ class _TimedDrawer(_Drawer):
                 faults, times = singles, self._roll(one, span_ms)
             elif episode == "storm" and one.storm:
                 faults, times = storms, self._series(one.storm.series, random)
-            elif one.draw_late and episode != "long" and len(self._nodes) > 2:
-                faults = chain(islice(singles, 1), one.draw_late(self._nodes, random))
-                down_ms = timing.length_ms(random)
-                times = [(0.0, down_ms), (-down_ms, down_ms + timing.recovery_ms + timing.length_ms(random))]
+            elif one.draw_restarts and episode != "long" and len(self._nodes) > 2:
+                faults, times = one.draw_restarts(self._nodes, random), timing.quorum_restarts(random)
             elif episode in ("burst", "storm") and one.draw_flap:
                 faults, times = flaps, self._series(FLAPS, random)
             elif episode == "long":  # leases and sessions expire, and a follower needs a snapshot

@@ -60,6 +60,19 @@ class Timing(NamedTuple):
         """Draw the length of a fault that outlasts a failover."""
         return self.unit_ms * uniform(random, *LENGTHS)
 
+    def quorum_restarts(self, random: Random) -> list[tuple[float, float]]:
+        """Draw the (gap, length) of two kills of all nodes, each followed by those of a minority that stays down.
+
+        The first minority returns with the second restart, so that it has no leader to catch up from.
+        """
+        down_ms, up_ms = self.unit_ms / 2, self.recovery_ms + self.length_ms(random)
+        return [
+            (0.0, down_ms),
+            (-down_ms, down_ms + up_ms + down_ms),
+            (-down_ms, down_ms),
+            (-down_ms, down_ms + up_ms),
+        ]
+
     def shortened(self, times_ms: Sequence[tuple[float, float]]) -> list[tuple[float, float]]:
         """Return the first faults of a series, as (gap, length): those that fit into an episode, and at least two."""
         kept: list[tuple[float, float]] = []

@@ -127,6 +127,16 @@ def draw_kills(aims: Sequence[Aim]) -> DrawFaults:
     return draw
 
 
+def draw_quorum_restarts(nodes: Nodes, random: Random) -> Iterator[Fault]:
+    """Kills of all nodes, each followed by a kill of a minority; two minorities in a row have no node in common."""
+    size = len(nodes) - majority(len(nodes))
+    while True:
+        order = shuffled(random, nodes)
+        for late in (order[:size], order[size : 2 * size]):
+            yield Kill(aim="all", nodes=order)
+            yield Kill(aim="minority", nodes=late)
+
+
 def draw_pauses(aims: Sequence[Aim]) -> DrawFaults:
     """Processes that stand still, with these aims."""
 

@@ -68,9 +68,17 @@ def test_a_triggered_fault_is_held_for_a_failover_too():
     assert max(event.when.hold_ms for event in events) > SLOW.failover_ms
 
 
-def test_after_a_kill_of_all_nodes_a_minority_returns_once_the_others_have_served_clients():
+def test_after_two_kills_of_all_nodes_two_different_majorities_serve_clients():
     for seed in range(10):
-        everyone, late = sorted(plan(["kill-all"], 300_000, seed)[:2], key=lambda event: event.stop_ms)
-        assert (len(everyone.fault.nodes), len(late.fault.nodes)) == (5, 2)
-        assert abs(late.start_ms - everyone.start_ms) <= 1
-        assert late.stop_ms - everyone.stop_ms > SLOW.restart_ms + SLOW.failover_ms
+        first, first_late, second, second_late = (
+            event
+            for number in range(1, 5)
+            for event in plan(["kill-all"], 300_000, seed)
+            if event.id == f"kill-all-{number}"
+        )
+        assert [len(event.fault.nodes) for event in (first, first_late, second, second_late)] == [5, 2, 5, 2]
+        assert set(first_late.fault.nodes).isdisjoint(second_late.fault.nodes)
+        assert abs(first_late.start_ms - first.start_ms) <= 1
+        assert abs(first_late.stop_ms - second.stop_ms) <= 1
+        assert second.start_ms - first.stop_ms > SLOW.restart_ms + SLOW.failover_ms
+        assert second_late.stop_ms - second.stop_ms > SLOW.restart_ms + SLOW.failover_ms
