@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 from typing import Any
 
 from pymongo import MongoClient, timeout
 from pymongo.client_session import ClientSession
 from pymongo.collection import Collection
-from pymongo.errors import DuplicateKeyError, PyMongoError, ServerSelectionTimeoutError
+from pymongo.errors import ConnectionFailure, DuplicateKeyError, PyMongoError, ServerSelectionTimeoutError
 from pymongo.read_concern import ReadConcern
 from pymongo.write_concern import WriteConcern
 
@@ -16,8 +17,11 @@ from splitbrain.harness.systems.contract import PANICS, Aborted, Node, Refused, 
 
 Client = MongoClient[Any]
 
-MEMBER_PORT = 27018  # in a sharded cluster
+CONFIG_PORT = 27019
+SHARD_PORTS = {"shard1": 27018, "shard2": 27020}
 FORM_TIMEOUT_S = 10.0
+COMMIT_RETRY_S, COMMIT_ATTEMPT_S, COMMIT_PAUSE_S = 20.0, 1.0, 0.1
+TRANSACTION_ATTEMPTS = 3
 
 
 class MongoDB(System):
@@ -41,7 +45,7 @@ class MongoDB(System):
     election_timeout_ms = 1000
 
     def files(self, _node: Node) -> dict[str, str]:
-        return {"db/.keep": ""}
+        return {"rs/.keep": ""}
 
     def start(self, node: Node) -> Sequence[str] | Sequence[Sequence[str]]:
         return self._mongod(node, "rs", self.port)
@@ -51,7 +55,7 @@ class MongoDB(System):
         return [
             "mongod",
             f"--replSet={replica_set}",
-            "--dbpath=db",
+            f"--dbpath={replica_set}",
             f"--bind_ip={node.address}",
             f"--port={port}",
             "--nounixsocket",
@@ -146,23 +150,21 @@ class MongoDB(System):
         return self.read(db, key)
 
     def txn(self, db: Client, _key: None, operations: Sequence[tuple[str, str, Any]]) -> list[Any]:
-        """Run a transaction with read concern "snapshot", which promises snapshot isolation."""
+        """Run a transaction with read concern "snapshot", which promises snapshot isolation.
+
+        As MongoDB's manual tells applications to, it is run again if its commit fails with a transient error.
+        """
         with db.start_session() as session:
-            session.start_transaction(ReadConcern("snapshot"), self._write_concern())
-            try:
-                done = [[f, key, _step(db, session, f, key, value)] for f, key, value in operations]
-            except PyMongoError as error:
-                if not error.has_error_label("TransientTransactionError"):
-                    raise
-                raise Aborted(str(error)) from None
-            try:
-                session.commit_transaction()
-            except PyMongoError as error:
-                # The documented meaning of this label: the transaction did not commit, and may be run again.
-                if not error.has_error_label("TransientTransactionError"):
-                    raise
-                raise Aborted(str(error)) from None
-            return done
+            for _ in range(TRANSACTION_ATTEMPTS):
+                session.start_transaction(ReadConcern("snapshot"), self._write_concern())
+                try:
+                    done = [[f, key, _step(db, session, f, key, value)] for f, key, value in operations]
+                except PyMongoError as error:  # no commit was sent; a node that is down or deposed is left
+                    outcome = Refused if isinstance(error, ConnectionFailure) else Aborted
+                    raise outcome(f"{type(error).__name__}: {error}") from None
+                if _commit(session):
+                    return done
+        raise Aborted(f"{TRANSACTION_ATTEMPTS} commits failed with a transient error")
 
 
 class OneCopy(MongoDB):
@@ -172,41 +174,68 @@ class OneCopy(MongoDB):
 
 
 class Sharded(MongoDB):
-    """Two shards of three nodes each, a config server, and a `mongos` router on every node.
+    """A config server, three nodes that each run a member of two shards, and a `mongos` router on every node.
 
-    Faults that target the leader hit the primary of the first shard.
+    Faults that target the leader hit the primary of the first shard, which is often that of the second one too.
     """
 
-    roles = ("config", "shard1", "shard1", "shard1", "shard2", "shard2", "shard2")
+    roles = ("config", "shards", "shards", "shards")
+    failover_s = 2.0  # of a shard; a measurement would include the 30 s for which an old router waits for a silent node
     ready_timeout_s = 180.0
 
+    def files(self, _node: Node) -> dict[str, str]:
+        return {f"{name}/.keep": "" for name in ("config-rs", *SHARD_PORTS)}
+
     def start(self, node: Node) -> list[list[str]]:
-        role = self.role_of(node)
-        kind = "--configsvr" if role == "config" else "--shardsvr"
         router = [
             "mongos",
-            f"--configdb=config-rs/{node.first}:{MEMBER_PORT}",
+            f"--configdb=config-rs/{node.first}:{CONFIG_PORT}",
             f"--bind_ip={node.address}",
             f"--port={self.port}",
             "--nounixsocket",
         ]
-        return [[*self._mongod(node, f"{role}-rs", MEMBER_PORT), kind], router]
+        if self.role_of(node) == "config":
+            return [[*self._mongod(node, "config-rs", CONFIG_PORT), "--configsvr"], router]
+        return [
+            *([*self._mongod(node, name, port), "--shardsvr"] for name, port in SHARD_PORTS.items()),
+            router,
+        ]
 
     def form(self, node: Node) -> None:
-        members = {role: self.addresses_of(role, node) for role in self.roles}
-        self._initiate("config-rs", members.pop("config"), MEMBER_PORT, configsvr=True)
-        for role, addresses in members.items():
-            self._initiate(f"{role}-rs", addresses, MEMBER_PORT)
+        members = self.addresses_of("shards", node)
+        self._initiate("config-rs", self.addresses_of("config", node), CONFIG_PORT, configsvr=True)
+        for name, port in SHARD_PORTS.items():
+            self._initiate(name, members, port)
         with _direct(node.address, self.port, FORM_TIMEOUT_S) as db:
-            for role, addresses in members.items():
-                db.admin.command("addShard", f"{role}-rs/{addresses[0]}:{MEMBER_PORT}")
+            for name, port in SHARD_PORTS.items():
+                db.admin.command("addShard", f"{name}/{members[0]}:{port}")
             db.admin.command("enableSharding", "splitbrain")
             db.admin.command("shardCollection", "splitbrain.keys", key={"_id": "hashed"})
 
     def leads(self, node: Node) -> int | bool:
-        term = self._term_of_primary(node.address, MEMBER_PORT)
         self.connect(node, 4 * self.look_timeout_s).close()
-        return term if self.role_of(node) == "shard1" else False
+        if self.role_of(node) == "config":
+            return False
+        return self._term_of_primary(node.address, SHARD_PORTS["shard1"])
+
+
+def _commit(session: ClientSession) -> bool:
+    """Commit, again while the outcome is unknown; return False if MongoDB says that the transaction was aborted."""
+    deadline_s = time.monotonic() + COMMIT_RETRY_S
+    while True:
+        try:
+            with timeout(COMMIT_ATTEMPT_S):
+                session.commit_transaction()
+        except PyMongoError as error:
+            if not error.has_error_label("UnknownTransactionCommitResult"):
+                if error.has_error_label("TransientTransactionError"):
+                    return False
+                raise
+            if time.monotonic() >= deadline_s:
+                raise
+            time.sleep(COMMIT_PAUSE_S)
+        else:
+            return True
 
 
 def _direct(address: str, port: int, timeout_s: float) -> Client:

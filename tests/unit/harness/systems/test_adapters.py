@@ -2,6 +2,7 @@
 
 import importlib
 import sys
+from unittest import mock
 
 import pytest
 
@@ -11,7 +12,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems import adapters, by_name
 from splitbrain.harness.systems.adapters.http import BadStatus, Http
-from splitbrain.harness.systems.contract import Aborted, Node
+from splitbrain.harness.systems.contract import Aborted, Node, Refused
 
 HIDDEN = """
 import splitbrain
@@ -166,3 +167,45 @@ def test_no_server_calls_home(name, setting):
 def test_a_redirect_of_vault_is_no_refusal():
     """A standby falls back to it after a forwarded request has failed, which may have taken effect."""
     assert not adapters.system_at("openbao:Vault").is_refusal(BadStatus(307, b""))
+
+
+def mongodb_with(monkeypatch, commits, statement=None):
+    """MongoDB's adapter, a client whose commits raise errors with these labels, and the statements that were sent."""
+    module = importlib.import_module(f"{adapters.__name__}.mongodb")
+    monkeypatch.setattr(module, "COMMIT_PAUSE_S", 0)
+    db = mock.MagicMock()
+    session = db.start_session.return_value.__enter__.return_value
+    session.commit_transaction.side_effect = [
+        label and module.PyMongoError("commit", error_labels=[label]) for label in commits
+    ]
+    db.splitbrain.keys.update_one.side_effect = statement
+    return adapters.system_at("mongodb"), db, db.splitbrain.keys.update_one
+
+
+UNKNOWN, TRANSIENT = "UnknownTransactionCommitResult", "TransientTransactionError"
+
+
+@pytest.mark.parametrize(
+    ("commits", "attempts"), [([UNKNOWN, UNKNOWN, None], 1), ([UNKNOWN, TRANSIENT, None], 2)]
+)
+def test_mongodb_repeats_an_unknown_commit_and_a_transaction_that_it_calls_aborted(
+    monkeypatch, commits, attempts
+):
+    system, db, statements = mongodb_with(monkeypatch, commits)
+    assert system.txn(db, None, [("append", "k", 1)]) == [["append", "k", 1]]
+    assert statements.call_count == attempts
+
+
+def test_a_mongodb_commit_with_another_error_is_not_a_definite_failure(monkeypatch):
+    system, db, _ = mongodb_with(monkeypatch, ["Other"])
+    with pytest.raises(Exception, match="commit") as raised:
+        system.txn(db, None, [("append", "k", 1)])
+    assert not isinstance(raised.value, Aborted)
+    assert not system.is_refusal(raised.value)
+
+
+def test_a_mongodb_transaction_leaves_a_deposed_primary(monkeypatch):
+    errors = importlib.import_module("pymongo.errors")
+    system, db, _ = mongodb_with(monkeypatch, [], errors.NotPrimaryError("x", {"errorLabels": [TRANSIENT]}))
+    with pytest.raises(Refused):
+        system.txn(db, None, [("append", "k", 1)])
