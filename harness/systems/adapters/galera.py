@@ -30,11 +30,15 @@ class Galera(MariaDB):
     """Repeatable read with `innodb_snapshot_isolation`, which gives snapshot isolation on a single node.
 
     So an anomaly that appears only with several nodes is Galera's, not InnoDB's.
+
+    Attributes:
+        snapshot_isolation: that setting. It is off by default before MariaDB 11.6, which allows lost updates.
     """
 
     packages = ("mariadb-server", "galera-4", "rsync", "lsof")
     node_count = 0
     isolation = "repeatable read"
+    snapshot_isolation = True
     provider = "/usr/lib/galera/libgalera_smm.so"
     workload_defaults = {  # noqa: RUF012 - a constant
         "append": {"model": "snapshot-isolation"},
@@ -52,7 +56,7 @@ class Galera(MariaDB):
             *super().start(node),
             "--binlog-format=ROW",
             "--innodb-autoinc-lock-mode=2",
-            "--innodb-snapshot-isolation=ON",
+            f"--innodb-snapshot-isolation={'ON' if self.snapshot_isolation else 'OFF'}",
             "--wsrep-on=ON",
             f"--wsrep-provider={self.provider}",
             f"--wsrep-provider-options={PROVIDER_OPTIONS}",
