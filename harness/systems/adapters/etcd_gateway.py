@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import time
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
 from typing import Any
 
-from splitbrain.harness.systems.adapters.http import Http
+from splitbrain.harness.systems.adapters.http import BadStatus, Http
 from splitbrain.harness.systems.adapters.leases import Leases
-from splitbrain.harness.systems.contract import Refused, client_state
+from splitbrain.harness.systems.contract import Aborted, Refused, client_state
 
 KEYS_MAX = 1_000
 LOCKED_WRITE_TIMEOUT_S = 30.0
-LOCK_TRIES, LOCK_PAUSE_S = 30, 0.02
 
 
 def text(value: Any) -> str:
@@ -69,7 +69,7 @@ def all_keys(etcd: Gateway, revision: int = 0) -> tuple[int, dict[str, Any]]:
 class Coordination(Leases):
     """Leases and watches. Each client asks for all changes since the last one that it has seen."""
 
-    lock_hold_ms = 100  # the work under a lock, between its read and its write
+    lock_hold_ms = 300  # the work under a lock, between its read and its write
 
     def grant(self, etcd: Gateway, ttl_ms: int) -> Any:
         return etcd.call("lease/grant", TTL=-(-ttl_ms // 1000))["ID"]
@@ -84,26 +84,29 @@ class Coordination(Leases):
         etcd.call("lease/revoke", ID=lease)
 
     def add_locked(self, etcd: Gateway, key: str, element: Any, ttl_ms: int, fencing: bool) -> None:  # noqa: FBT001 - the contract
-        """Read the set and write it back, behind a lock by lease; with `fencing` only while the lock is still held."""
+        """Read the set and write it back, behind a lock by lease; with `fencing` only while the lock is still held.
+
+        A client does not wait for a lock that is taken: a fault should find it holding one, not queueing for one.
+        """
         lock = f"{key}/lock"
+        reads = [{"request_range": {"key": text(name)}} for name in (lock, key)]
         try:
-            lease = self.grant(etcd, ttl_ms)
-            for _ in range(LOCK_TRIES):
-                if etcd.txn({lock: 0}, [put(lock, lease, lease)])[0]:
-                    break
-                time.sleep(LOCK_PAUSE_S)
-            had = found_in(etcd.call("kv/range", key=text(key)))[0] or []
-            held, since = found_in(etcd.call("kv/range", key=text(lock)))
+            is_locked = False
+            if "kvs" not in etcd.call("kv/range", key=text(lock)):
+                lease = self.grant(etcd, ttl_ms)
+                is_locked, answers = etcd.txn({lock: 0}, [put(lock, lease, lease), *reads])
         except Exception as error:
             raise Refused(f"not locked: {type(error).__name__}: {error}") from error
-        if held != lease:
-            raise Refused("another client has the lock")
+        if not is_locked:
+            raise Aborted("another client has the lock")
+        (_, since), (had, _) = (found_in(answer["response_range"]) for answer in answers[1:])
         time.sleep(self.lock_hold_ms / 1000)
         # An application waits for its write. Hanging up would cancel one that a paused member has not read yet.
         with etcd.waiting(LOCKED_WRITE_TIMEOUT_S):
-            if not etcd.txn({lock: since} if fencing else {}, [put(key, [*had, element])])[0]:
-                raise Refused("the lease ended before the write")
-        self.revoke(etcd, lease)
+            if not etcd.txn({lock: since} if fencing else {}, [put(key, [*(had or ()), element])])[0]:
+                raise Aborted("the lease ended before the write")
+        with contextlib.suppress(OSError, BadStatus):  # the element is added, and the lease ends by itself
+            self.revoke(etcd, lease)
 
     def write_watched(self, etcd: Gateway, key: str, value: Any) -> int:
         return int(etcd.call("kv/put", key=text(key), value=text(value))["header"]["revision"])
