@@ -1,5 +1,6 @@
 """Shared configuration: the tiers, the rule for skips, and the settings of Hypothesis."""
 
+import gc
 import itertools
 import os
 import re
@@ -41,6 +42,14 @@ def pytest_collection_modifyitems(config, items):
     if config.getoption("--corpus", None) is None:
         config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("corpus")])
         items[:] = [item for item in items if not item.get_closest_marker("corpus")]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def collect_garbage_of_system_tests(request):
+    """An error in a finalizer fails the module that left the object, instead of crashing pytest after its summary."""
+    yield
+    if request.config.getoption("markexpr").startswith("system"):
+        gc.collect()
 
 
 @pytest.fixture

@@ -1,5 +1,10 @@
-"""`splitbrain sweep --dask` on a scheduler and two worker processes of this machine, one of which is killed."""
+"""`splitbrain sweep --dask` on a scheduler and two worker processes of this machine, one of which is killed.
 
+No part of Dask runs in pytest's process: its connections outlive their event loop, and their finalizers can then raise.
+"""
+
+import contextlib
+import importlib.util
 import json
 import os
 import signal
@@ -10,12 +15,12 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.campaign import dask, remote
 from splitbrain.harness.cli import main
-from splitbrain.harness.commands.sweep_display import SweepDisplay
 from tests.support.raft_processes import free_ports
 
-pytest.importorskip("distributed", reason="needs the package distributed; install the extra dask")
+if importlib.util.find_spec("distributed") is None:
+    pytest.skip("needs the package distributed; install the extra dask", allow_module_level=True)
+psutil = pytest.importorskip("psutil")  # a dependency of distributed
 
 pytestmark = pytest.mark.system
 
@@ -33,9 +38,9 @@ def start(*args, cwd):
     )  # fmt: skip
 
 
-@pytest.fixture
-def cluster(tmp_path):
-    """The address of a scheduler, and its two workers."""
+@contextlib.contextmanager
+def dask_cluster(tmp_path, workers, threads):
+    """The address of a scheduler, and the processes of its workers."""
     address = f"tcp://127.0.0.1:{free_ports(1)[0]}"
     started = [
         start("dask_scheduler", "--host", address, "--no-dashboard", "--dashboard-address", "", cwd=tmp_path)
@@ -43,18 +48,31 @@ def cluster(tmp_path):
     try:
         started += [
             start(
-                "dask_worker", address, "--nthreads", 1, "--no-nanny", "--no-dashboard",
+                "dask_worker", address, "--nthreads", threads, "--no-nanny", "--no-dashboard",
                 "--local-directory", tmp_path / f"worker-{number}", "--death-timeout", 60, cwd=tmp_path,
             )
-            for number in (1, 2)
+            for number in range(workers)
         ]  # fmt: skip
-        wait_for_workers(address, 2)
+        wait_for_workers(address, workers)
         assert list(tmp_path.glob("dask-scratch-space/scheduler-*")), "where the scheduler keeps its files"
         yield address, started[1:]
     finally:
         for process in started:
             process.kill()
             process.wait()
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with dask_cluster(tmp_path, workers=2, threads=1) as started:
+        yield started
+
+
+@pytest.fixture
+def threaded(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with dask_cluster(tmp_path, workers=1, threads=2) as started:
+        yield started
 
 
 def wait_for_workers(address, count):
@@ -122,59 +140,50 @@ def test_an_address_where_nothing_answers_is_told_in_one_sentence(tmp_path):
     assert "Traceback" not in result.stderr
 
 
-@pytest.fixture
-def threaded(tmp_path, monkeypatch):
-    """A scheduler and one worker with two threads, in this process."""
-    from distributed import LocalCluster  # noqa: PLC0415 - an optional extra
-
-    monkeypatch.chdir(tmp_path)
-    options = {"host": "127.0.0.1", "protocol": "tcp", "dashboard_address": None}
-    options |= {"scheduler_kwargs": {"dashboard": False, "dashboard_address": "127.0.0.1:0"}}
-    options |= {"worker_dashboard_address": "127.0.0.1:0", "local_directory": str(tmp_path / "worker")}
-    with LocalCluster(n_workers=1, threads_per_worker=2, processes=False, **options) as cluster:
-        yield cluster
+def sweep_on(address, cwd, *options):
+    command = [sys.executable, "-m", "splitbrain", "sweep", "--dask", address, "--json", *options]
+    done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, timeout=240, check=False)
+    return done.returncode, json.loads(done.stdout.splitlines()[-1])
 
 
-def sweep_on(cluster, capsys, *options):
-    code = main(["sweep", "--dask", cluster.scheduler_address, "--json", *options])
-    out, err = capsys.readouterr()
-    return code, json.loads(out.splitlines()[-1]), err
-
-
-def test_failing_runs_of_a_scenario_come_back_from_a_threaded_worker(threaded, capsys):
-    Path("cases.py").write_text(
-        "async def odd(sim):\n    print('text')\n    assert sim.world.streams.seed % 2\n"
-    )
+def test_failing_runs_of_a_scenario_come_back_from_a_threaded_worker(threaded, tmp_path):
+    address, (worker,) = threaded
+    cases = tmp_path / "cases.py"
+    cases.write_text("async def odd(sim):\n    print('text')\n    assert sim.world.streams.seed % 2\n")
     options = ("--scenario", "cases.py:odd", "--seeds", "4", "--store", "my runs")
-    code, summary, _ = sweep_on(threaded, capsys, *options)
+    code, summary = sweep_on(address, tmp_path, *options)
     (group,) = summary["groups"]
     run_dir = Path(group["run_dir"])
     assert (code, sorted(group["seeds"]), run_dir.parent.name) == (1, [0, 2], "my runs")
     assert f"splitbrain replay '{run_dir}'" in (run_dir / "report.txt").read_text()
     assert (run_dir / "report.html").is_file()
     assert main(["replay", str(run_dir)]) == 1
-    assert not remote._children
+    assert psutil.Process(worker.pid).children() == []
 
-    Path("cases.py").write_text("async def odd(sim):\n    pass\n")
-    assert sweep_on(threaded, capsys, *options)[0] == 0, "a sweep runs today's code"
+    cases.write_text("async def odd(sim):\n    pass\n")
+    assert sweep_on(address, tmp_path, *options)[0] == 0, "a sweep runs today's code"
 
 
 @pytest.mark.long
-def test_whole_programs_run_side_by_side_on_a_threaded_worker(threaded, capsys):
+def test_whole_programs_run_side_by_side_on_a_threaded_worker(threaded, tmp_path, capsys):
     options = ("--seeds", "4", "--time-limit", "3", "--depth", "whole", "--bug", "txn-reads-after-writes")
-    code, summary, _ = sweep_on(threaded, capsys, *options, "--workload", "append", "--as-stated")
+    code, summary = sweep_on(threaded[0], tmp_path, *options, "--workload", "append", "--as-stated")
     assert (code, summary["seeds"]) == (1, 4)
     assert main(["replay", summary["groups"][0]["run_dir"]]) == 1
     assert "byte for byte the same" in capsys.readouterr().out
 
 
 @pytest.mark.long
-def test_a_sweep_ends_when_no_worker_is_left(threaded, capsys, monkeypatch):
-    def lose_workers(*_):
-        threaded.scale(0)
-
-    monkeypatch.setattr(dask, "NO_WORKER_S_MAX", 0.0)
-    monkeypatch.setattr(SweepDisplay, "announce", lose_workers)
-    Path("cases.py").write_text("async def fine(sim):\n    pass\n")
-    code, _, err = sweep_on(threaded, capsys, "--scenario", "cases.py:fine", "--seeds", "1000000")
-    assert (code, "no worker for" in err, "--resume" in err) == (2, True, True)
+def test_a_sweep_ends_when_no_worker_is_left(threaded, tmp_path):
+    address, (worker,) = threaded
+    (tmp_path / "cases.py").write_text("async def fine(sim):\n    pass\n")
+    command = [sys.executable, "-m", "splitbrain", "sweep", "--dask", address, "--json"]
+    command += ["--scenario", "cases.py:fine", "--seeds", "1000000"]
+    sweep = subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    try:
+        wait_for_results(tmp_path, 1, sweep)
+        worker.kill()
+        _, err = sweep.communicate(timeout=240)
+    finally:
+        sweep.kill()
+    assert (sweep.returncode, "no worker for" in err, "--resume" in err) == (2, True, True), err
