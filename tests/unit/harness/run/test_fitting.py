@@ -15,6 +15,7 @@ from splitbrain.harness.commands import run
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.nightly import schedule, settings
+from splitbrain.harness.plan.profiles import profiled
 from splitbrain.harness.run import calibration
 from splitbrain.harness.subjects import single_run
 from splitbrain.harness.subjects.base import Task
@@ -193,3 +194,11 @@ def test_skewed_keys_favour_one_key():
     ops = plans.draw(Config(keys=4, key_skew=3.0, ops_per_key=10**6, time_limit_s=20.0, faults=()), 0).ops
     counts = [sum(op.key == f"k{number}" for op in ops) for number in range(1, 5)]
     assert all(2 < more / fewer < 4.5 for more, fewer in itertools.pairwise(counts))
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_leased_key_stays_in_use_for_longer_than_any_fault_in_every_load_profile(seed):
+    config = Config(system="etcd", cluster="local", workload="lock-set", failover_s=2.0, restart_s=1.0)
+    config = profiled(fitted(config, ()), seed, ())
+    longest_s = max(event.stop_ms - event.start_ms for event in plans.draw(config, seed).faults) / 1000
+    assert config.keys * config.ops_per_key / config.rate_hz > 2 * longest_s
