@@ -4,8 +4,9 @@
 
 Each row names only a system, a version, a workload and the guarantee under test; a row on storage also names the family
 of faults. An attempt sweeps fresh seeds until the first finding or the end of the budget. The control is a correct
-version or setting, which must not show the finding. Rows run one at a time. DIR holds the installed releases, the runs
-and `results.jsonl`; starting again with the same DIR continues where the last run stopped.
+version or setting, which must not show the finding; it runs at least as many seeds as an attempt needed. Rows run one
+at a time. DIR holds the installed releases, the runs and
+ `results.jsonl`; starting again with the same DIR continues where the last run stopped.
 
 Releases come from conda-forge (with `micromamba` on the PATH) and PyPI. The rows `redis-sentinel` and `galera` use
 Debian's redis-server, etcd-server, mariadb-server, galera-4, rsync and lsof; the control of `etcd-early-ack` is Debian
@@ -147,8 +148,10 @@ def installed(subject: Subject, folder: Path) -> tuple[list[str], dict[str, str]
     return options, environment
 
 
-def attempt(row: Row, subject: Subject, first_seed: int, budget_s: float, folder: Path) -> dict[str, Any]:
-    """Sweep one seed after the other, until one shows the finding or the budget is used up."""
+def attempt(
+    row: Row, subject: Subject, first_seed: int, budget_s: float, folder: Path, runs_min: int = 1
+) -> dict[str, Any]:
+    """Sweep one seed after the other, until one shows the finding, or the budget and `runs_min` are used up."""
     options, environment = installed(subject, folder)
     started_s = time.monotonic()
     signatures: list[str] = []
@@ -169,7 +172,7 @@ def attempt(row: Row, subject: Subject, first_seed: int, budget_s: float, folder
             for group in summary["groups"]
         )
         took_s = time.monotonic() - started_s
-        if is_shown or took_s >= budget_s:
+        if is_shown or (took_s >= budget_s and seed - first_seed + 1 >= runs_min):
             break
     figures = {"seconds": round(took_s), "runs": seed - first_seed + 1, "versions": versions}
     return {"shown": is_shown, "in_budget": took_s <= budget_s, **figures, "signatures": signatures}
@@ -227,12 +230,14 @@ def main() -> None:
             if any((result["row"], result["attempt"]) == (name, label) for result in results):
                 continue
             limit = f" --time-limit {args.time_limit}" if args.time_limit else ""
+            needed = [result["runs"] for result in results if result["row"] == name and result["shown"]]
             result = attempt(
                 row,
                 subject._replace(options=subject.options + limit),
                 first_seed,
                 seconds(budget, "the time"),
                 folder,
+                max(needed, default=1) if label == "control" else 1,
             )
             results.append({"row": name, "attempt": label, **result})
             with file.open("a") as out:
