@@ -48,11 +48,10 @@ from collections.abc import Mapping
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads import LOG_OPERATIONS as OPERATIONS
 from splitbrain.checkers.workloads.findings import Findings, some
 from splitbrain.checkers.workloads.logs.cycles import find_cycle
 from splitbrain.checkers.workloads.logs.messages import Book
-from splitbrain.checkers.workloads.logs.operations import Turn, turns_of
+from splitbrain.checkers.workloads.logs.operations import OPERATIONS, Turn, turns_of
 from splitbrain.checkers.workloads.logs.positions import Between, follow_polls, follow_sends
 
 __all__ = ["NAME", "OPERATIONS", "check_log"]

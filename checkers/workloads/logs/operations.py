@@ -27,8 +27,10 @@ from typing import Any, NamedTuple
 from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.values import show
+from splitbrain.checkers.workloads import LOG_OPERATIONS
 from splitbrain.checkers.workloads.findings import Findings
 
+OPERATIONS = LOG_OPERATIONS  # its released name
 _ASSIGN = ("assign", "subscribe")
 _SHOWN = 60
 
