@@ -168,4 +168,5 @@ def test_a_sweep_keeps_what_went_wrong_and_shrink_runs_it_again(tmp_path):
     assert "Failed checks" in (small / "story.txt").read_text()
     plans = [json.loads((run / "plan.json").read_text()) for run in (runs[0], small)]
     # How far it comes in that time is luck; at worst only the whole plan failed again.
-    assert len(plans[1]["ops"]) < len(plans[0]["ops"]) or "still fails" in done.stdout
+    whole = f"with {len(plans[0]['ops']) + len(plans[0]['final'])} operations and 0 faults still fails"
+    assert len(plans[1]["ops"]) < len(plans[0]["ops"]) or whole in done.stdout
