@@ -62,8 +62,8 @@ def _turned(circle: Sequence[Edge]) -> Sequence[Edge]:
     return [*circle[start:], *circle[:start]]
 
 
-def _arrows(circle: Sequence[Edge], names: dict[int, str]) -> str:
-    return "".join(f"{names[edge.first]} -[{edge.name}]-> " for edge in circle) + names[circle[0].first]
+def _arrows(cycle: Sequence[Edge], names: dict[int, str]) -> str:
+    return "".join(f"{names[edge.first]} -[{edge.name}]-> " for edge in cycle) + names[cycle[0].first]
 
 
 def _settled(

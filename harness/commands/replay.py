@@ -106,15 +106,8 @@ def _run(replay: Replay, directory: Path, console: Console) -> Execution:
 
     for result in replay.run(execute):
         if replay.tries_max > 1 and not replay.plan.config.repeats_itself:
-            outcome = ", ".join(
-                filter(
-                    None,
-                    (
-                        result.valid,
-                        one_line(describe(result.signature) if result.is_failure else result.signature),
-                    ),
-                )
-            )
+            finding = describe(result.signature) if result.is_failure else result.signature
+            outcome = ", ".join(filter(None, (result.valid, one_line(finding))))
             _print(console, f"try {replay.tries} of {replay.tries_max}: {outcome}")
     return replay.shown
 

@@ -74,11 +74,9 @@ def _with_faults(config: Config, seed: int, stated: Collection[str]) -> Config:
 
 
 def _with_load(config: Config, seed: int, stated: Collection[str]) -> Config:
-    if not workloads.has_interchangeable_clients(config):
+    if not workloads.has_interchangeable_clients(config) or workloads.has_leases(config):
         return config
     options = workloads.by_name(config.workload).options
-    if "ttl_ms" in options:  # it needs the long-lived keys that `harness.subjects.fitting` gives it
-        return config
     loads = TRANSACTION_LOADS if "txn_length" in options else LOADS
     drawn = dict(list(loads.values())[seed % len(loads)])
     if "rate_hz" in drawn:

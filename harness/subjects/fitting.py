@@ -77,13 +77,9 @@ def _derived(config: Config, timing: Timing, disruptive_kinds: int) -> dict[str,
     """Return the settings that follow from the times. None is shorter than its default."""
     slot_s = timing.slot_ms / 1000
     longest_s = min(TIME_LIMIT_S_MAX, OPERATIONS_MAX // config.rate_hz)
-    has_leases = "ttl_ms" in workloads.by_name(config.workload).options
+    key_life_s = LEASED_KEY_SLOTS * slot_s if workloads.has_leases(config) else 0
     return {
-        # A key must still be in use when a fault has let a lease on it expire.
-        "ops_per_key": max(
-            config.ops_per_key,
-            has_leases * math.ceil(LEASED_KEY_SLOTS * slot_s * config.rate_hz / config.keys),
-        ),
+        "ops_per_key": max(config.ops_per_key, math.ceil(key_life_s * config.rate_hz / config.keys)),
         "fault_interval_s": max(config.fault_interval_s, math.ceil(slot_s * disruptive_kinds)),
         "time_limit_s": max(
             config.time_limit_s, min(longest_s, math.ceil(slot_s * max(SLOTS_MIN, disruptive_kinds + 1)))

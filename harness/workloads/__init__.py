@@ -105,6 +105,11 @@ def has_interchangeable_clients(config: Config) -> bool:
     return not settings_of(config).get("readers")
 
 
+def has_leases(config: Config) -> bool:
+    """Whether the workload takes leases, so that a key must stay in use until a fault has let a lease on it expire."""
+    return "ttl_ms" in by_name(config.workload).options
+
+
 def checkers_of(config: Config) -> tuple[CheckerCall, ...]:
     """What decides about a history of this configuration, beside the workload's model.
 

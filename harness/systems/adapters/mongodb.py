@@ -227,11 +227,10 @@ def _commit(session: ClientSession) -> bool:
             with timeout(COMMIT_ATTEMPT_S):
                 session.commit_transaction()
         except PyMongoError as error:
-            if not error.has_error_label("UnknownTransactionCommitResult"):
-                if error.has_error_label("TransientTransactionError"):
-                    return False
-                raise
-            if time.monotonic() >= deadline_s:
+            is_unknown = error.has_error_label("UnknownTransactionCommitResult")
+            if not is_unknown and error.has_error_label("TransientTransactionError"):
+                return False
+            if not is_unknown or time.monotonic() >= deadline_s:
                 raise
             time.sleep(COMMIT_PAUSE_S)
         else:
