@@ -1,11 +1,15 @@
-"""Run the `splitbrain` commands of a page of the manual, in an empty directory with the files that the page shows."""
+"""Run the commands of a page of the manual, in an empty directory with the files that the page shows."""
 
+import contextlib
 import json
 import os
 import re
 import shutil
 import subprocess
 from pathlib import Path
+
+from tests.support import mydb
+from tests.support.dask_cluster import dask_cluster
 
 ROOT = Path(__file__).parents[1]
 PAGES = (
@@ -15,16 +19,18 @@ PAGES = (
         for name in (
             "tutorial", "first-system", "maelstrom", "history-format", "nightly", "sweeps", "shrinking", "own-workload",
             "own-model", "own-system", "docker", "workloads", "transactions", "nemesis", "fault-plans", "store",
+            "simulator",
         )
     ),
 )  # fmt: skip
-#: These need a real cluster, a scheduler or the reader's own database; `tests/system` covers their features.
-NOT_RUN = re.compile(r"--cluster |--dask |splitbrain (verify|images) ")
+#: The extra or the package that a page tells its reader to install.
+INSTALLS = {"docs/sweeps.md": "{wheel}[dask]", "docs/simulator.md": "pytest"}
 #: Options that are appended to keep a command short; the last occurrence of an option wins.
 SHORTER = {
     "sweep --until": "--until 2s --jobs 1",
     "sweep --": "--seeds 0:2 --time-limit 20 --jobs 1",
     "nightly": "--budget 10s --jobs 1",
+    "--cluster ": "--time-limit 30",
     "--test-count": "--test-count 1 --time-limit 20",
 }
 #: The commands that end with exit code 1; all others must end with 0.
@@ -38,10 +44,9 @@ def blocks(page, language):
 
 
 def commands(page):
-    """Return the page's command lines that can run without a real cluster."""
+    """Return the page's command lines of `splitbrain` and `pytest`."""
     text = re.sub(r"\\\n\s*", "", (ROOT / page).read_text())
-    found = re.findall(r"^(?:\$ |    )(splitbrain .*?)(?: +#.*)?$", text, re.MULTILINE)
-    return [command for command in found if not NOT_RUN.search(command)]
+    return re.findall(r"^(?:\$ |    )((?:splitbrain|pytest) .*?)(?: +#.*)?$", text, re.MULTILINE)
 
 
 def files(page):
@@ -63,6 +68,10 @@ def files(page):
             found["history.jsonl"] = blocks(page, "json")[0]
         case "own-workload":
             found["mine.py"] = "\n".join(python)
+        case "own-system":
+            found["mydb.py"] = python[0]
+        case "simulator":
+            found["test_values.py"] = python[0]
         case "own-model":
             found["my_models.py"] = python[0]
         case "fault-plans":
@@ -75,8 +84,32 @@ def files(page):
     return found
 
 
+@contextlib.contextmanager
+def servers(page, cwd, scripts):
+    """Provide the servers that the page assumes its reader has; yield the values of the page's placeholders."""
+    match Path(page).stem:
+        case "own-system":
+            with mydb.installed(cwd, scripts) as prefix:
+                yield {"shop-": f"{prefix}-"}
+        case "sweeps":
+            with dask_cluster(cwd, workers=1, threads=1, python=scripts / "python") as (address, _):
+                yield {"tcp://scheduler:8786": address}
+        case "nemesis":
+            for version in ("old", "new"):
+                (cwd / version / "bin").mkdir(parents=True)
+                shutil.copy(shutil.which("etcd"), cwd / version / "bin")
+            yield {}
+        case _:
+            yield {"MODULE:FACTORY": "test_values:test_a_value_survives"}
+
+
 def run_page(page, cwd, scripts):
-    """Run the commands with the `splitbrain` of the folder `scripts`, and return those that end wrongly."""
+    """Run the commands with the programs of the folder `scripts`, and return those that end wrongly."""
+    with servers(page, cwd, scripts) as placeholders:
+        return run_commands(page, cwd, scripts, placeholders)
+
+
+def run_commands(page, cwd, scripts, placeholders):
     for name, text in files(page).items():
         (cwd / name).write_text(text)
         (cwd / name).chmod(0o755)
@@ -88,8 +121,11 @@ def run_page(page, cwd, scripts):
         (cwd / "node").unlink(missing_ok=True)
         (cwd / "node").symlink_to(examples / ("lin_kv.py" if "lin-kv" in command else "broadcast.py"))
         shorter = next((options for words, options in SHORTER.items() if words in command), "")
+        line = f"{command} {shorter}"
+        for placeholder, value in placeholders.items():
+            line = line.replace(placeholder, value)
         done = subprocess.run(
-            ["sh", "-c", f"{command} {shorter}"],
+            ["sh", "-c", line],
             cwd=cwd,
             env=environment,
             capture_output=True,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import zipfile
@@ -138,15 +139,25 @@ def test_the_main_job_in_an_empty_environment(wheel, tmp_path, source, which):
 
 @pytest.fixture(scope="module")
 def scripts(wheel, tmp_path_factory):
-    """The folder of commands of an environment that has only the wheel, without extras."""
-    place = tmp_path_factory.mktemp("env")
-    call(sys.executable, "-m", "venv", place, cwd=place)
-    call(place / "bin/python", "-m", "pip", "install", "-q", wheel, cwd=place)
-    return place / "bin"
+    """A function that returns the folder of commands of an environment with only the wheel and one requirement."""
+
+    @cache
+    def install(requirement):
+        place = tmp_path_factory.mktemp("env")
+        call(sys.executable, "-m", "venv", place, cwd=place)
+        for one in dict.fromkeys((str(wheel), requirement.format(wheel=wheel))):
+            call(place / "bin/python", "-m", "pip", "install", "-q", one, cwd=place)
+        return place / "bin"
+
+    return install
 
 
 @pytest.mark.parametrize("page", [page for page in manual.PAGES if manual.commands(page)])
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_the_commands_of_the_manual_run_from_the_wheel(scripts, tmp_path, page):
-    assert manual.run_page(page, tmp_path, scripts) == []
+def test_the_commands_of_the_manual_run_from_the_wheel(scripts, tmp_path, page, request):
+    if any("--cluster " in command for command in manual.commands(page)):
+        request.getfixturevalue("engine")
+        if shutil.which("etcd") is None or os.geteuid() != 0:
+            pytest.skip("not root, or no etcd; on Debian: apt-get install etcd-server")
+    assert manual.run_page(page, tmp_path, scripts(manual.INSTALLS.get(page, "{wheel}"))) == []

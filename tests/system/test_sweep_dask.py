@@ -3,10 +3,8 @@
 No part of Dask runs in pytest's process: its connections outlive their event loop, and their finalizers can then raise.
 """
 
-import contextlib
 import importlib.util
 import json
-import os
 import signal
 import subprocess
 import sys
@@ -16,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.cli import main
+from tests.support.dask_cluster import dask_cluster
 from tests.support.raft_processes import free_ports
 
 if importlib.util.find_spec("distributed") is None:
@@ -26,40 +25,6 @@ pytestmark = pytest.mark.system
 
 SEEDS = 40
 SMALL = ("--time-limit", "4", "--rate", "40", "--json")
-
-
-def start(*args, cwd):
-    """The scheduler, too, keeps files, which would stay in the machine's own directory for them."""
-    env = {**os.environ, "DASK_DISTRIBUTED__COMM__TIMEOUTS__CONNECT": "10s"}
-    env["DASK_TEMPORARY_DIRECTORY"] = str(cwd)
-    return subprocess.Popen(
-        [sys.executable, "-m", "distributed.cli." + args[0], *map(str, args[1:])],
-        cwd=cwd, env=env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-    )  # fmt: skip
-
-
-@contextlib.contextmanager
-def dask_cluster(tmp_path, workers, threads):
-    """The address of a scheduler, and the processes of its workers."""
-    address = f"tcp://127.0.0.1:{free_ports(1)[0]}"
-    started = [
-        start("dask_scheduler", "--host", address, "--no-dashboard", "--dashboard-address", "", cwd=tmp_path)
-    ]
-    try:
-        started += [
-            start(
-                "dask_worker", address, "--nthreads", threads, "--no-nanny", "--no-dashboard",
-                "--local-directory", tmp_path / f"worker-{number}", "--death-timeout", 60, cwd=tmp_path,
-            )
-            for number in range(workers)
-        ]  # fmt: skip
-        wait_for_workers(address, workers)
-        assert list(tmp_path.glob("dask-scratch-space/scheduler-*")), "where the scheduler keeps its files"
-        yield address, started[1:]
-    finally:
-        for process in started:
-            process.kill()
-            process.wait()
 
 
 @pytest.fixture
@@ -73,11 +38,6 @@ def threaded(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     with dask_cluster(tmp_path, workers=1, threads=2) as started:
         yield started
-
-
-def wait_for_workers(address, count):
-    code = f"from distributed import Client; Client({address!r}, timeout=60).wait_for_workers({count}, timeout=60)"
-    subprocess.run([sys.executable, "-c", code], check=True, timeout=120, capture_output=True)
 
 
 def seeds_in(path):
