@@ -30,6 +30,7 @@ from splitbrain.checkers.usage import Use
 from splitbrain.checkers.user_checker import CheckerObject, is_own, run_own
 from splitbrain.checkers.values import freeze, show
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
+from splitbrain.checkers.words import reworded
 from splitbrain.checkers.workloads import LOG_OPERATIONS
 from splitbrain.checkers.workloads.sessions import GUARANTEES
 
@@ -293,8 +294,8 @@ def _run(call: CheckerCall, history: History, confirm: ConfirmationScope, budget
         from difflib import get_close_matches  # noqa: PLC0415 - only for a mistake
 
         close = get_close_matches(call.name, CHECKERS, n=1)
-        hint = f"did you mean {close[0]!r}? " if close else ""
-        raise CheckerCallError(f"unknown checker {call.name!r}; {hint}known checkers: {', '.join(CHECKERS)}")
+        hint = f"did you mean {close[0]!r}?" if close else f"known checkers: {', '.join(CHECKERS)}"
+        raise CheckerCallError(f"unknown checker {call.name!r}; {hint}")
     options, names = _options(call, entry)
     fs = history.client_fs()
     if names:
@@ -311,7 +312,7 @@ def _run(call: CheckerCall, history: History, confirm: ConfirmationScope, budget
     defaults = {name: value for name, value in entry.options.items() if name not in entry.inferred}
     verdict = entry.check(history, **{**defaults, **options})
     idle = sorted(names - fs) if fs else []
-    note = f"ignore={'+'.join(idle)} has no effect: the history has no such operation"
+    note = f"ignore={'+'.join(idle)} has no effect, because the history has no operation with such a name"
     return replace(verdict, notes=(*verdict.notes, note)) if idle else verdict
 
 
@@ -325,15 +326,15 @@ def _options(call: CheckerCall, entry: CheckerEntry) -> tuple[dict[str, Any], fr
     ignored = options.pop("ignore", "")
     if not isinstance(ignored, str):
         raise CheckerCallError(
-            f"the option ignore of the checker {call.name} is {ignored!r}: give names joined by +"
+            f"option ignore of checker {call.name} is {ignored!r}; give operation names joined by +"
         )
     for name, value in options.items():
         if name not in entry.options:
             known = ", ".join(("ignore", *entry.options))
-            raise CheckerCallError(f"the checker {call.name} has no option {name!r}: it has {known}")
+            raise CheckerCallError(f"checker {call.name} has no option {name!r}; its options are {known}")
         if type(value) is not type(entry.options[name]):
             kind = _KINDS[type(entry.options[name])]
-            raise CheckerCallError(f"the option {name} of the checker {call.name} is {value!r}: give {kind}")
+            raise CheckerCallError(f"option {name} of checker {call.name} is {value!r}; give {kind}")
     names = frozenset(filter(None, ignored.split("+")))
     if "allow" in entry.options and names & ANOMALIES:
         options["allow"] = "+".join(filter(None, (options.get("allow"), *sorted(names & ANOMALIES))))
@@ -373,13 +374,20 @@ def _not_known(checker: str, entry: CheckerEntry, history: History) -> str:
     fitting = " or ".join(checkers_that_know(there))
     others = f"--checker {fitting} knows all operations of the history; " if fitting else ""
     what = f"{strange.span} of process {strange.process} is {strange.f}, which the checker {checker} does not know"
-    known = f"it knows {', '.join(entry.knows)}"
-    return f"{what}: {known}; {others}if {strange.f} changes nothing, give {checker}:ignore={strange.f}"
+    known, ignore = ", ".join(entry.knows), f"{checker}:ignore={strange.f}"
+    advice = f"Use a checker that supports this history ({fitting}). " if fitting else ""
+    return reworded(
+        f"{what}: it knows {known}; {others}if {strange.f} changes nothing, give {ignore}",
+        f"checker {checker} supports only {known}, but operation {strange.span} is {strange.f!r}. {advice}"
+        f"If {strange.f!r} does not change the state, you can skip it with --checker {ignore}",
+    )
 
 
 def _not_empty(checker: str, history: History) -> str:
     if checker not in _BEGIN_EMPTY or history.initial in (None, [], ()):
         return ""
-    return (
-        f"the history begins with {show(freeze(history.initial), 40)}, but this checker needs empty objects"
+    return reworded(
+        f"the history begins with {show(freeze(history.initial), 40)}, but this checker needs empty objects",
+        f"the history has the initial value {show(freeze(history.initial), 40)}, but this checker "
+        "requires objects that start empty",
     )

@@ -37,6 +37,7 @@ from splitbrain.checkers.usage import NOTHING_ANSWERED, UnusedPart, notes_on, re
 from splitbrain.checkers.user_checker import given_checker, is_own
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import Verdict, merge
+from splitbrain.checkers.words import displayed
 
 
 def check(
@@ -154,7 +155,8 @@ def judge(
     if not history.names_processes and _needs_processes(judged):
         raise refusal(
             history,
-            "no field identifies the process of an operation, which this check needs: give --field process=FIELD",
+            "this check needs the process of each operation, but no field identifies it; name that "
+            "field with --field process=FIELD",
         )
     return _classified(judged.noting(settle(history, judged.verdict(history).valid, recheck)))
 
@@ -252,8 +254,8 @@ def _parts_unused_by(judged: Judgement) -> list[UnusedPart]:
         if isinstance(judged.model, StringKv) and part.op.f == "append" and isinstance(part.op.value, str):
             raise refusal(
                 judged.history,
-                f"no model checks {part.subject}, which could change the verdict: write a model of your own, or give "
-                "--field ignore=results",
+                f"no built-in model checks {part.subject}, and they could change the verdict; write "
+                "your own model, or ignore them with --field ignore=results",
             )
     return parts
 
@@ -277,9 +279,11 @@ def _by_named_model(history: History, model: Any, request: _Request) -> Judgemen
             if fuller.verdicts[0].valid != "valid":
                 raise refusal(
                     history,
-                    f"the model {judged.model.name} does not use {' and '.join(part.subject for part in parts)}, and "
-                    f"the verdict depends on them. The history is {fuller.verdicts[0].valid} with "
-                    f"{option_of(choice.target)}: give that, or --field ignore={','.join(part.part for part in parts)}",
+                    f"model {judged.model.name} ignores "
+                    f"{' and '.join(part.subject for part in parts)}, but the verdict depends on them. "
+                    f"With {option_of(choice.target)}, which checks them, the verdict is "
+                    f"{fuller.verdicts[0].valid}. Use that option, or ignore them with --field "
+                    f"ignore={','.join(part.part for part in parts)}",
                 )
     return judged.noting(_note_on(parts))
 
@@ -304,7 +308,10 @@ def _decided(history: History, choice: Choice, request: _Request) -> Judgement:
     if choice.fallback is not None and verdict.valid == "unknown" and history.has_answer():
         other = _by_target(history, choice.fallback, request)
         if other.verdicts[0].valid != "unknown":
-            why = f"model {choice.fallback} is used, since {verdict.checker} cannot decide: {verdict.cause}"
+            why = (
+                f"model {choice.fallback} was used because the {verdict.checker} check was inconclusive "
+                f"({displayed(verdict.cause or '')})"
+            )
             return replace(other, why=why)
     return judged
 
@@ -329,8 +336,9 @@ def _by_choice(history: History, choice: Choice, request: _Request, *, is_brief:
         if other not in {verdict.valid, None}:
             raise refusal(
                 history,
-                f"the verdict depends on what the operations mean. The history is {_reading(rival, other)}; otherwise "
-                f"it is {verdict.valid}, with {option_of(choice.target)}. Give the option that is right",
+                "the verdict depends on what the operations mean. The history is "
+                f"{_reading(rival, other)}, but {verdict.valid} with {option_of(choice.target)}. Pass "
+                "the option that describes your system",
             )
     if not is_brief:
         judged = judged.noting(
@@ -363,7 +371,8 @@ def _with_initial_of_test(
     if started.initial is None:
         return judged
     note = (
-        f"checked with --initial {show(started.initial, 40)}, which is never written: Knossos passed this run"
+        f"assumed --initial {show(started.initial, 40)}, because Knossos passed this run and no "
+        "operation writes that value"
     )
     return _decided(started, choice, request).noting([note])
 
@@ -377,7 +386,7 @@ def _validity_with(history: History, rival: Rival, request: _Request) -> str | N
 
 
 def _reading(rival: Rival, validity: str | None) -> str:
-    return f"{validity} with {option_of(rival.target)}, {rival.meaning}"
+    return f"{validity} with {option_of(rival.target)} (which applies {rival.meaning})"
 
 
 def _note_on_rivals(history: History, rivals: Sequence[Rival], request: _Request) -> list[str]:
@@ -394,9 +403,17 @@ def _note_on_rivals(history: History, rivals: Sequence[Rival], request: _Request
                 replace(request, budget=replace(request.budget, seconds=seconds, started_s=now_s())),
             )
         if validity == "unknown":
-            notes = notes or [f"not decided with {option_of(rival.target)}, {rival.meaning}"]
+            notes = notes or [
+                (
+                    f"a second check with {option_of(rival.target)} was inconclusive; use that option "
+                    f"{rival.meaning}"
+                )
+            ]
         elif validity not in {rival.against, None}:
-            return [*notes, f"the history is {_reading(rival, validity)}"]
+            note = (
+                f"the history is {validity} with {option_of(rival.target)}; use that option {rival.meaning}"
+            )
+            return [*notes, note]
     return notes
 
 
@@ -425,7 +442,8 @@ def own_model(place: str) -> Model:
         return validate_model(found)
     except Exception as error:
         raise ValueError(
-            f"--model {place}: {type(error).__name__}: {error}; give a class without arguments, see docs/own-model.md"
+            f"--model {place}: {type(error).__name__}: {error}; give a class without arguments in its "
+            "constructor; see docs/own-model.md"
         ) from error
 
 
@@ -440,8 +458,8 @@ def _by_checker(call: CheckerCall, history: History, budget: Budget) -> Verdict:
         return Verdict(valid="unknown", checker=call.name, cause=OUT_OF_MEMORY)
     except Exception as error:  # noqa: BLE001 - a checker that crashes is never a pass
         cause = (
-            f"the checker {call.name} failed with {type(error).__name__}: {error}; does the history hold the "
-            "operations that it reads (docs/workloads.md)? Otherwise this is a bug in splitbrain"
+            f"the checker {call.name} failed with {type(error).__name__}: {error}; if the history has "
+            "the operations that this checker expects (docs/workloads.md), this is a bug in splitbrain"
         )
         return Verdict(valid="unknown", checker=call.name, cause=cause)
     uses = CHECKERS[call.name].uses if call.name in CHECKERS else None
@@ -467,10 +485,13 @@ def as_known(verdict: Verdict, history: History) -> Verdict:
     if verdict.valid != "valid":
         return verdict
     if history.truncated:
-        cause = "the history is truncated; the part before that is valid"
+        cause = "the history is truncated, so only its beginning was checked; no violation was found there"
         return replace(verdict, valid="unknown", cause=cause)
     if lacks_real_time(verdict, history):
-        cause = "no violation was found, but stale reads cannot be detected without invocations: record them"
+        cause = (
+            "no violation was found, but the history has no invoke events, so stale reads cannot be "
+            "detected; record the invocation of each operation too"
+        )
         return replace(verdict, valid="unknown", cause=cause)
     if not history.has_answer():
         return replace(verdict, valid="unknown", cause=NOTHING_ANSWERED)

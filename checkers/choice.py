@@ -30,7 +30,7 @@ from splitbrain.checkers.history import (
     is_transaction,
     why_empty,
 )
-from splitbrain.checkers.models import MODELS, model_by_name, uses_of
+from splitbrain.checkers.models import model_by_name, uses_of
 from splitbrain.checkers.synonyms import FINAL_READ, SPELLINGS, in_terms_of
 from splitbrain.checkers.usage import unused_parts
 
@@ -167,7 +167,8 @@ def default_model(history: History) -> tuple[str, str]:
         return "strict-multi-register", _fits("strict-multi-register", sorted(history.client_fs()))
     there = ", ".join(sorted(history.client_fs()))
     raise HistoryError(
-        f"{_file(history)}no model fits the operations {there}: {option_of(choice.target)} is for them"
+        f"{_file(history)}no linearizability model fits the operations in this history ({there}); use "
+        f"{option_of(choice.target)}"
     )
 
 
@@ -195,7 +196,10 @@ def _sample_invocations(history: History) -> Iterator[Op]:
 
 def _fits(target: Target, fs: Sequence[str], more: str = "") -> str:
     kind, _, name = option_of(target).removeprefix("--").partition(" ")
-    return f"{kind} {name} was chosen because it fits the operations ({', '.join(fs)}){more}; --{kind} chooses another"
+    return (
+        f"{kind} {name} was chosen because it fits the operations ({', '.join(fs)}){more}; use --{kind} to "
+        "choose another"
+    )
 
 
 class _Shape:
@@ -237,14 +241,21 @@ class _Shape:
         from splitbrain.checkers.catalogue import checkers_that_know  # noqa: PLC0415 - most histories need no catalogue
 
         checkers = " or ".join(checkers_that_know(self.fs))
-        remedy = f"give --checker {checkers}" if checkers else f"name one of {', '.join(sorted(MODELS))}"
+        remedy = (
+            f"give --checker {checkers}"
+            if checkers
+            else "choose a model with --model (splitbrain check --help lists them)"
+        )
         known = frozenset[str]().union(*(fs for fs, _ in _MODEL_BY_FS))
         example = next((f for f in sorted(self.names) if f not in known), None)
         rename = (
-            f", or rename operations, as with --field f=f:{example}=write" if example and not checkers else ""
+            f", or map the operation names to known ones, e.g. --field f=f:{example}=write"
+            if example and not checkers
+            else ""
         )
         raise HistoryError(
-            f"{_file(self.history)}no model fits the operations {', '.join(self.fs)}: {remedy}{rename}"
+            f"{_file(self.history)}no model fits the operations in this history "
+            f"({', '.join(self.fs)}); {remedy}{rename}"
         )
 
     def _sends(self) -> bool:
@@ -263,14 +274,16 @@ class _Shape:
         name = transaction_checker(self.history)
         level = "strong-session-serializable" if self.history.format == "plume" else "strict-serializable"
         weaker = [
-            Rival(CheckerCall(name, {"model": model}), "if that is the isolation level")
+            Rival(CheckerCall(name, {"model": model}), "if your system promises only that isolation level")
             for model in _WEAKER_ISOLATION
             if model != level
         ]
         choice = self._plain(CheckerCall(name, {"model": level}), "", *weaker)
         if self.history.format == "plume":
             causal = Rival(
-                CheckerCall(name, {"model": "causal"}), "if that is the isolation level", "unknown"
+                CheckerCall(name, {"model": "causal"}),
+                "if your system promises only that isolation level",
+                "unknown",
             )
             return replace(choice, rivals=(*choice.rivals, causal))
         if name == "list-append":
@@ -284,7 +297,7 @@ class _Shape:
                 if self._reads_null()
                 else []
             )
-            return self._plain("multi-register", "; keys start with any value", *rivals)
+            return self._plain("multi-register", "; this model allows any initial value for a key", *rivals)
         if isinstance(self.history.initial, dict):
             return self._plain("strict-multi-register")
         return replace(choice, fallback="strict-multi-register")
@@ -305,15 +318,23 @@ class _Shape:
     def _register(self, model: str) -> Choice:
         """Knossos takes a read of nil for one that says nothing; other recorders mean an absent key."""
         if self.history.format not in {"edn", "jepsen-log"}:
-            lenient = Rival(model, "if a read of null and a failed cas prove nothing")
-            return self._plain("etcd-register", "; a read of null means that the key is absent", lenient)
+            lenient = Rival(model, "if a read of null and a failed cas say nothing about the value")
+            return self._plain(
+                "etcd-register", "; in this model, a read of null means that the key is absent", lenient
+            )
         rivals = []
         if self._has_late_null_read():
             meaning = "if a read of null means that the key is absent"
             rivals.append(Rival("etcd-register", meaning, "valid", is_decisive=True))
         elif any(op.type == "fail" and is_mismatch(op, bare=True) for op in self.history.samples):
-            rivals.append(Rival("etcd-register", "if a failed cas means that the value differed", "valid"))
-        return self._plain(model, "; an ok read of null matches any value", *rivals)
+            rivals.append(
+                Rival(
+                    "etcd-register", "if a failed cas means that the value was not the expected one", "valid"
+                )
+            )
+        return self._plain(
+            model, "; in this model, a read that returns null is consistent with any value", *rivals
+        )
 
     def _has_late_null_read(self) -> bool:
         """Whether a read of null began after its key was known to hold a value. Earlier ones fit both readings."""
@@ -358,11 +379,15 @@ class _Shape:
         if "results" in unused and all(type(token) is int for token in tokens):
             reentrant = Rival("reentrant-fenced-mutex", again, is_decisive=True)
             expiring = Rival("lease", "if the lock expires")
-            return self._plain("fenced-mutex", "; acquire returns a fencing token", reentrant, expiring)
+            return self._plain(
+                "fenced-mutex", "; in this model, acquire returns a fencing token", reentrant, expiring
+            )
         has_owners = any(op.value is not None for op in _invocations(self.history))
         reentrant = Rival("reentrant-mutex", again, is_decisive=has_owners)
         if "arguments" in unused:
-            return self._plain("owned-mutex", "; the values name owners", reentrant)
+            return self._plain(
+                "owned-mutex", "; in this model, an operation's value names the lock's owner", reentrant
+            )
         owned = Rival("owned-mutex", "if only the process that acquired the lock may release it", "valid")
         return self._plain(model, "", reentrant, owned)
 
@@ -382,18 +407,28 @@ class _Shape:
         if self.names <= {"add", "subtract", "read", FINAL_READ} and self._has_final_reads():
             stricter = Rival(model, "if every read must be up to date", "valid")
             return self._plain(
-                CheckerCall(f"eventual-{model}"), "; only the final reads must be up to date", stricter
+                CheckerCall(f"eventual-{model}"),
+                "; this checker requires only the final reads to be up to date",
+                stricter,
             )
         if "results" in self._unused_by(model) and self._returns(bool if is_set else int):
             if is_set:
-                return self._plain("set-with-results", "; add and remove return whether they changed the set")
+                return self._plain(
+                    "set-with-results", "; in this model, add and remove return whether they changed the set"
+                )
             return replace(
-                self._plain("add-and-get", "; an addition returns the counter"), convention="get-and-add"
+                self._plain("add-and-get", "; in this model, an addition returns the counter's value"),
+                convention="get-and-add",
             )
         if is_set:
-            return self._plain(model, "", Rival(_EVENTUAL_SET, "if reads may lag behind"))
+            return self._plain(model, "", Rival(_EVENTUAL_SET, "if reads may be stale"))
         return self._plain(
-            model, "", Rival(CheckerCall("counter"), "if a read only has to be within its bounds")
+            model,
+            "",
+            Rival(
+                CheckerCall("counter"),
+                "if a read may return any value between the lowest and the highest possible sum",
+            ),
         )
 
     def _has_final_reads(self) -> bool:
@@ -420,7 +455,9 @@ def _by_test(test: StoredTest, shape: _Shape, choice: Choice) -> Choice | None:
     if isinstance(target, str) and is_knossos:
         rivals = tuple(replace(rival, is_decisive=False) for rival in choice.rivals)
         return replace(
-            choice, why=f"{choice.why}; the stored test {test.name} was checked by Knossos", rivals=rivals
+            choice,
+            why=f"{choice.why}; the Jepsen test {test.name} also checked linearizability, with Knossos",
+            rivals=rivals,
         )
     if name in {"list-append", "rw-register"}:
         call = _isolation_of(test, name)
@@ -434,7 +471,10 @@ def _by_test(test: StoredTest, shape: _Shape, choice: Choice) -> Choice | None:
     if call is None:
         return None
     kind = option_of(call).removeprefix("--")
-    return Choice(call, f"{kind}: the stored test {test.name} used it; --checker chooses another")
+    return Choice(
+        call,
+        f"{kind} was chosen because the Jepsen test {test.name} used it; use --checker to choose another",
+    )
 
 
 def _isolation_of(test: StoredTest, checker: str) -> CheckerCall | None:

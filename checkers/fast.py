@@ -32,4 +32,7 @@ def slowness() -> str:
     if compiled.IS_COMPILED:
         return ""
     remedy = "unset it" if compiled.WHY_INTERPRETED.endswith("is set") else "install splitbrain again"
-    return f"checks are slower, because their kernels run interpreted: {compiled.WHY_INTERPRETED}; {remedy}"
+    return (
+        "checks are slower, because their inner loops are interpreted instead of compiled: "
+        f"{compiled.WHY_INTERPRETED}; {remedy}"
+    )

@@ -69,17 +69,20 @@ def _read_though_failed(calls: Sequence[Call], readers: Sequence[Call], *, bare:
                 continue
             told.add(writer.invoke.index)
             seen = show(one[1], _CHARS)
-            yield f"{call.span} saw {seen}, which only {writer.span} wrote, and {_why_not(writer, bare)}"
+            yield (
+                f"operation {call.span} saw {seen}, which only {writer.span} wrote, but that write "
+                f"{_why_not(writer, bare)}"
+            )
 
 
 def _why_not(writer: Call, bare: bool) -> str:  # noqa: FBT001 - as `is_mismatch` has it
     """What the history says of an operation that failed."""
     if is_mismatch(writer.complete, bare=bare):
-        return "that was rejected: did it take effect anyway, or was it retried?"
+        return "was rejected; check whether it took effect anyway or was retried"
     error = f" ({writer.complete.error})" if writer.complete.error else ""
     return (
-        f"that is recorded as fail{error}: fail means that it had no effect; record timeouts and other unknown "
-        "outcomes as info"
+        f"is recorded as fail{error}. Use fail only for operations that had no effect; record timeouts "
+        "and other unknown outcomes as info"
     )
 
 
@@ -96,7 +99,10 @@ def _first_writers(
 
 
 def _on_initial(value: Any) -> str:
-    return f"with --initial {show(value, _CHARS)} the history is valid: no client wrote that value"
+    return (
+        f"the history is valid if the initial value is {show(value, _CHARS)}; if it was, pass --initial "
+        f"{show(value, _CHARS)}"
+    )
 
 
 def other_initial(history: History, model: Model, part: History | None = None) -> Any:

@@ -46,6 +46,7 @@ from typing import Any, Literal
 import msgspec
 
 from splitbrain.checkers.values import freeze, show
+from splitbrain.checkers.words import reworded
 
 OpType = Literal["invoke", "ok", "fail", "info"]
 Status = Literal["ok", "info", "mismatch"]
@@ -368,15 +369,13 @@ def check_answer(history: History, call: Op, op: Op) -> None:
     if op.f != call.f:
         raise HistoryError(
             f"{_where(history, op)}: process {op.process} completes {op.f!r} but had invoked "
-            f"{call.f!r} at index "
-            f"{call.index}: a completion repeats the f of its invocation"
+            f"{call.f!r} at index {call.index}: a completion must have the same f as its invocation"
         )
     if op.key is not None and freeze(op.key) != freeze(call.key):
         raise HistoryError(
-            f"{_where(history, op)}: process {op.process} completes {op.f!r} of key "
-            f"{show(freeze(op.key), 40)} but "
-            f"had invoked it of key {show(freeze(call.key), 40)} at index {call.index}: a completion "
-            "repeats the key"
+            f"{_where(history, op)}: process {op.process} completes {op.f!r} on key "
+            f"{show(freeze(op.key), 40)} but had invoked it on key {show(freeze(call.key), 40)} at "
+            f"index {call.index}: a completion must have the same key as its invocation"
         )
 
 
@@ -446,8 +445,8 @@ def _stands_twice(history: History, operations: Sequence[Operation]) -> HistoryE
     index = Counter(operation.invoke_index for operation in operations).most_common(1)[0][0]
     where = f"{history.source}: " if history.source else ""
     return HistoryError(
-        f"{where}index {index} appears on two lines: number the lines, or leave index out so that their order "
-        "counts"
+        f"{where}index {index} appears on two lines: give each line a unique index, or omit index to "
+        "use the line order"
     )
 
 
@@ -463,17 +462,21 @@ def why_empty(history: History) -> str | None:
     if named is not None:
         where = f"{history.source}: " if history.source else ""
         raise HistoryError(
-            f"{where}no process is a number: lines of a name such as {show(freeze(named), 40)} are notes, which "
-            "are not checked; give each client an integer"
+            f"{where}the history has no client operations, because no process is a number and "
+            f"events of a named process such as {show(freeze(named), 40)} are not checked; give "
+            "each client an integer process"
         )
-    return "no client did anything in this history: there is nothing to check"
+    return reworded(
+        "no client did anything in this history: there is nothing to check",
+        "the history has no client operations: there is nothing to check",
+    )
 
 
 def backwards(where: str, before: Op, op: Op) -> HistoryError:
     """The error of a line whose time is before that of the line before it."""
     return HistoryError(
-        f"{where}: time_ns {op.time_ns} is before {before.time_ns} of the line before it: write a history in the "
-        "order of its times, or leave time_ns out so that the order of lines counts"
+        f"{where}: time_ns {op.time_ns} is earlier than the previous line's {before.time_ns}: sort the "
+        "history by time, or omit time_ns to use the line order"
     )
 
 
@@ -485,9 +488,8 @@ def invoked_twice(history: History, first: Op, second: Op) -> HistoryError:
     """The error of a process that has two operations open."""
     return HistoryError(
         f"{_where(history, second)}: process {second.process} invokes {second.f!r} while its "
-        f"{first.f!r} from index "
-        f"{first.index} is still open: give each process one operation at a time, and a new number "
-        "after an info"
+        f"{first.f!r} from index {first.index} is still pending: a process may run only one operation "
+        "at a time, and a client needs a new process number after an info (unknown) outcome"
     )
 
 

@@ -24,7 +24,7 @@ from splitbrain.checkers.values import freeze, number, show
 Lines: TypeAlias = "Iterable[Op] | Iterable[Mapping[str, Any]] | IO[Any]"
 """What `history_of` takes."""
 
-_GIVE = "give lines of splitbrain.Op, dicts as in a JSON file, an open file, or a path"
+_GIVE = "give a sequence of splitbrain.Op objects or dicts, an open file, or a path"
 _SHOWN = 60
 
 
@@ -68,7 +68,9 @@ def _of_file(file: Any, fields: Sequence[str]) -> History:
         return parse_history(data.encode("utf-8", "surrogateescape"), source=source, fields=fields)
     text = unpack(io.BytesIO(data), source)
     if text.cut:
-        raise HistoryError(f"{source}: is cut off: give its path, to check the complete part")
+        raise HistoryError(
+            f"{source}: the file is truncated; give its path instead to check the complete part"
+        )
     return parse_history(text.data, source=source, fields=fields)
 
 

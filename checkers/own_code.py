@@ -101,7 +101,8 @@ def made(option: str, place: str, see: str) -> Any:
         return found() if isinstance(found, type) else found
     except (Exception, SystemExit) as error:
         raise OwnCodeError(
-            f"{option} {place}: {type(error).__name__}: {error}; give a class without arguments, see {see}"
+            f"{option} {place}: {type(error).__name__}: {error}; give a class without arguments in its "
+            f"constructor; see {see}"
         ) from error
 
 

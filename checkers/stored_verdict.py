@@ -69,16 +69,18 @@ def compared_with_test(verdict: Verdict, test: StoredTest) -> Verdict:
     """Set a verdict beside the one that Jepsen recorded. A history that did not pass there does not pass here."""
     recorded, failed = test.recorded()
     if recorded == verdict.valid == "valid" and failed:
-        note = f"other checks of the run did not pass, as its results.edn says: {', '.join(failed)}"
+        note = (
+            f"according to Jepsen's results.edn, other checks of this run did not pass: {', '.join(failed)}"
+        )
         return replace(verdict, notes=(*verdict.notes, note))
     if recorded in {None, verdict.valid}:
         return verdict
-    link = ", apart from its checks" if recorded == "valid" else " because of"
+    link = ", except for these checks:" if recorded == "valid" else " because of these checks:"
     parts = f"{link} {', '.join(failed)}" if failed else ""
-    sentence = f"the run's own results.edn says {recorded}{parts}"
+    sentence = f"Jepsen's results.edn for this run says {recorded}{parts}"
     if verdict.valid == "valid":
         cause = (
-            f"this check found no violation, but {sentence}; --model or --checker judges the history alone"
+            f"this check found no violation, but {sentence}; pass --model or --checker to ignore results.edn"
         )
         return replace(verdict, valid="unknown", cause=cause)
     return replace(verdict, notes=(*verdict.notes, sentence))

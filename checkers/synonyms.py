@@ -55,6 +55,9 @@ def empty_as_absent(history: History) -> History:
     other = history.with_lines(lines)
     other.notes = (
         *history.notes,
-        "a read of the empty string, which is never written, means that the key is absent",
+        (
+            "a read of the empty string was taken to mean that the key is absent, because no operation "
+            "writes an empty string"
+        ),
     )
     return other

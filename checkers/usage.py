@@ -58,7 +58,10 @@ class UnusedPart(msgspec.Struct, frozen=True):
     @property
     def subject(self) -> str:
         """The part and an example, for a message."""
-        return f"the {self.part} of {self.op.f} ({show(freeze(self.op.value), 30)} at index {self.op.index})"
+        return (
+            f"the {self.part} of {self.op.f} operations (e.g. {show(freeze(self.op.value), 30)} at index "
+            f"{self.op.index})"
+        )
 
 
 def unused_parts(history: History, uses: Mapping[str, Use]) -> list[UnusedPart]:
@@ -133,7 +136,7 @@ def settle(history: History, validity: str, recheck: Callable[[History], str]) -
     doubts = [unused for unused in history.unused if validity in unused.overturns]
     for doubt in doubts:
         if not doubt.mappings or history.reinterpret is None:
-            raise refusal(history, f"{_state(doubt)}, and could change the verdict: {doubt.remedy}")
+            raise refusal(history, f"{_state(doubt)}, but could change the verdict; {doubt.remedy}")
     verdicts: dict[tuple[str, ...], str] = {}
 
     def verdict_with(mappings: tuple[str, ...]) -> str:
@@ -175,8 +178,8 @@ def _disagreement(
     remedies = " and ".join(doubt.remedy for doubt in involved)
     return refusal(
         history,
-        f"{subjects}, and the verdict depends on it. The history is {listed}; and {validity} as it was read. "
-        f"Give the option that is right, or {remedies}",
+        f"{subjects}, but the verdict depends on it. The history is {validity} as it was read, but "
+        f"{listed}. Pass the option that describes your file, or {remedies}",
     )
 
 
@@ -202,4 +205,4 @@ def notes_on(unused: Sequence[Unused]) -> tuple[str, ...]:
     """Name the unused input in at most one note."""
     subjects = [one.subject for one in unused if not one.is_partly_used]
     more = f", and {len(subjects) - _NAMED} more" if len(subjects) > _NAMED else ""
-    return (f"not used: {', '.join(subjects[:_NAMED])}{more}",) if subjects else ()
+    return (f"the check ignored {', '.join(subjects[:_NAMED])}{more}",) if subjects else ()

@@ -78,7 +78,7 @@ def _check_of(checker: Any, what: str) -> Callable[..., Any]:
         inspect.signature(check).bind_partial(None)
     except TypeError:
         raise CheckerCallError(
-            f"{what}: its check takes no history; write check(self, history), see {MANUAL}"
+            f"{what}: its check method has no history parameter; write check(self, history), see {MANUAL}"
         ) from None
     except ValueError:  # a function in C, which does not say what it takes
         pass

@@ -13,7 +13,7 @@ from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
 
 from splitbrain.checkers.text import one_line
-from splitbrain.checkers.words import counted, legend, notation
+from splitbrain.checkers.words import counted, displayed, legend, notation
 
 if TYPE_CHECKING:
     import networkx as nx
@@ -58,8 +58,8 @@ class Confirmation:
 
         >>> Confirmation(53, 53).line()
         'an independent graph checker reached the same verdict on 53 of 53 keys'
-        >>> Confirmation(3, 2, "counterexample", counterexample=True, reason="its search reached the bound").line()
-        'an independent graph checker reached the same verdict on 2 of 3 failing keys, and confirmed the counterexample; on the other keys its search reached the bound'
+        >>> Confirmation(3, 2, "counterexample", counterexample=True, reason="its search reached its limit").line()
+        'an independent graph checker reached the same verdict on 2 of 3 failing keys, and confirmed the counterexample; on the other keys its search reached its limit'
         """  # noqa: E501 - one line of output
         total = counted(self.keys, "key" if self.scope == "all" else "failing key")
         if self.keys and not self.confirmed_keys:
@@ -70,7 +70,8 @@ class Confirmation:
             False: ", but could not confirm the counterexample",
         }[self.counterexample]
         rest = f"; on the other keys {self.reason}" if self.reason else ""
-        scope = f"{self.confirmed_keys} of {total}"
+        is_only_failure = self.keys == 1 and self.scope != "all"
+        scope = "the failing key" if is_only_failure else f"{self.confirmed_keys} of {total}"
         return f"an independent graph checker reached the same verdict on {scope}{example}{rest}"
 
 
@@ -86,7 +87,8 @@ class Verdict:
         operations: how many operations were checked.
         keys: how many objects they were of.
         configurations: how many configurations the search went through, 0 where there was none.
-        cause: for ``unknown``, a sentence that says why, how far it got, and what to change.
+        cause: for ``unknown``, a sentence that says why, how far it got, and what to change. Failure
+            signatures are made from it, so a new wording goes through `checkers.words.reworded`.
         failing_keys: the keys that are invalid, as JSON text, in the order of their first operation.
         unknown_keys: the keys that could not be decided.
         evidence: for ``invalid``, the counterexample, at most 20 lines.
@@ -152,9 +154,11 @@ class Verdict:
         if self.model:
             out |= {"model": self.model, "algorithm": self.algorithm}
         out["operations"] = self.operations
-        for name in ("keys", "configurations", "cause"):
+        for name in ("keys", "configurations"):
             if getattr(self, name):
                 out[name] = getattr(self, name)
+        if self.cause:
+            out["cause"] = str(self.cause)  # encoders reject the subclass that `reworded` returns
         if self.anomalies:
             out["anomalies"] = dict(self.anomalies)
         for name in ("failing_keys", "unknown_keys", "violated", "also_violated", "evidence", "at", "notes"):
@@ -224,9 +228,11 @@ class Verdict:
         means = f"checker {self.checker}" if self._is_isolation_violation else f"model {self.model}"
         if self.valid != "invalid" and self.algorithm == "dependency graph":
             subject, means = f"satisfies {self.model}", f"checker {self.checker}"
-        doubt = "perhaps " if self.valid == "unknown" else ""
+        if self.valid == "unknown":
+            name = self.model if self.algorithm == "dependency graph" else self.checker
+            subject = f"{'linearizability' if name == 'linearizable' else name} check was inconclusive"
         keys = f" on {self.keys} keys" if self.keys > 1 else ""
-        return f"{doubt}{subject} with {means}: {operations}{keys}"
+        return f"{subject} with {means}: {operations}{keys}"
 
     def _lines(self) -> list[str]:
         names = self._named_anomalies[:_ANOMALIES_SHOWN]
@@ -234,7 +240,7 @@ class Verdict:
         if self.parts:
             return [*out, *(f"  {line}" for part in self.parts for line in part.lines())]
         if self.cause:
-            out.append(f"  {self.cause}")
+            out.append(f"  {displayed(self.cause)}")
         out += [
             f"  {what} keys ({len(keys)}): "
             f"{', '.join(keys[:_KEYS_SHOWN])}{', ...' if len(keys) > _KEYS_SHOWN else ''}"

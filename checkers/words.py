@@ -17,8 +17,10 @@ _MEANINGS = {
     "G-nonadjacent": "a dependency cycle in which non-adjacent transactions miss writes",
     "G2-item": "a dependency cycle in which several transactions miss writes, as in write skew",
     "G2": "two inserts succeeded, although each required the other's row to be absent",
-    "OTV": "observed transaction vanishes",
+    "OTV": "a transaction misses a write of an earlier transaction that is visible to it",
     "fractured-read": "a transaction saw only some writes of another",
+    "lost-update": "two transactions read the same version of a key, and both wrote that key",
+    "unexpected-element": "a read of a value that no transaction wrote",
     "internal": "a read contradicts earlier operations of its own transaction",
     "future-read": "a transaction read its own later write",
     "incompatible-order": "reads disagree on the order of a list",
@@ -30,6 +32,7 @@ _MEANINGS = {
     "cyclic-cf": "readers disagree on the order of writes",
     "thin-air-read": "a read of a value that was never written",
     "missing-cause": "a read saw a write, but not one that completed before it",
+    "long-fork": "two reads saw two writes in opposite orders",
     "lost": "an acknowledged element disappeared",
     "stale": "a read missed an element that had already been added",
     "duplicated": "an element appeared more often than it was added",
@@ -40,6 +43,9 @@ _MEANINGS = {
     "not-empty": "a dequeue found nothing although the queue held elements",
     "queue order": "elements were dequeued out of order",
     "watch order": "a watch delivered changes out of order",
+    "watch unique": "a watch delivered an event twice",
+    "watch ordered": "a watch delivered events out of revision order",
+    "watch reliable": "a watch missed an event, or delivered one that did not happen",
     "gap": "a watch missed changes",
     "out-of-range": "a watch delivered changes outside its range of revisions",
     "not-resumed": "a watch did not start where the client's previous one ended",
@@ -64,14 +70,18 @@ _MEANINGS = {
     "nonmonotonic-send": "a producer's later message got an earlier offset",
     "int-nonmonotonic-send": "a later message of one transaction got an earlier offset",
 }
-_ORDERS = {"-process": ", given each client's order", "-realtime": ", given real-time order"}
+_ORDERS = {
+    "-process": ", when each client's own order is included",
+    "-realtime": ", when real-time order is included",
+}
 _SPAN = re.compile(r"\[(\d+)\.\.(\d+)\]")
+_OPEN_SPAN = re.compile(r"\[(\d+)\.\.\]")
 _EDGES = {
-    "-[ww]->": "is overwritten by",
-    "-[wr]->": "is read by",
-    "-[rw]->": "misses a write of",
-    "-[process]->": "is run by the same client before",
-    "-[realtime]->": "ends before the start of",
+    "-[ww]->": "B overwrote a write of A",
+    "-[wr]->": "B read a write of A",
+    "-[rw]->": "A did not see a write of B",
+    "-[process]->": "one client ran A before B",
+    "-[realtime]->": "A ended before B began",
 }
 
 
@@ -84,11 +94,39 @@ def counted(count: int, noun: str, plural: str | None = None) -> str:
     return f"{count} {noun if count == 1 else plural or f'{noun}s'}"
 
 
+class _Reworded(str):
+    """A cause that is stored as one text and displayed as another."""
+
+    __slots__ = ("displayed",)
+    displayed: str
+
+
+def reworded(stored: str, text: str) -> str:
+    """Return the cause `stored`, to be displayed as `text`.
+
+    The signature of an unknown verdict is made from its cause, so the stored wording must never change.
+
+    >>> cause = reworded("nothing was echoed", "no echo request succeeded")
+    >>> cause, displayed(cause)
+    ('nothing was echoed', 'no echo request succeeded')
+    """
+    cause = _Reworded(stored)
+    cause.displayed = text
+    return cause
+
+
+def displayed(cause: str) -> str:
+    """Return the text that users see for a cause."""
+    return cause.displayed if isinstance(cause, _Reworded) else cause
+
+
 def meaning(checker: str, anomaly: str) -> str:
     """Return what the name of a checker's anomaly means, or "" if the name says it.
 
-    >>> meaning("list-append", "OTV-realtime"), meaning("linearizable", "stale read")
-    ('observed transaction vanishes, given real-time order', '')
+    >>> meaning("list-append", "G1a"), meaning("linearizable", "stale read")
+    ('a read of an aborted write', '')
+    >>> meaning("list-append", "G0-realtime")
+    'a cycle of writes that overwrite each other, when real-time order is included'
     """
     order = next((suffix for suffix in _ORDERS if anomaly.endswith(suffix)), "")
     text = _MEANINGS.get(f"{checker} {anomaly}") or _MEANINGS.get(anomaly.removesuffix(order))
@@ -109,18 +147,22 @@ def notation(evidence: Iterable[str]) -> list[str]:
     """Explain the notation that a counterexample uses, with its own first operation as the example.
 
     >>> notation(["[3..7] process 1 read -> 2"])
-    ['notation: [3..7] or [3] is the operation invoked at history index 3 and completed at 7; a process is a client']
+    ['notation: [3..7], or [3] for short, is the operation invoked at history index 3 and completed at index 7']
+    >>> notation(["[4..] process 1 write 2"])
+    ['notation: [4..] is an operation invoked at history index 4 whose outcome is unknown']
     >>> notation(["T1 -[rw]-> T2 -[wr]-> T1"])
-    ['notation: A -[wr]-> B: A is read by B; A -[rw]-> B: A misses a write of B']
+    ['notation: A -[wr]-> B means that B read a write of A; A -[rw]-> B means that A did not see a write of B']
     """
     text = "\n".join(evidence)
     lines = []
     if span := _SPAN.search(text):
         start, end = span.groups()
+        short = f", or [{start}] for short,"
         lines.append(
-            f"{span[0]} or [{start}] is the operation invoked at history index {start} and completed at {end}; "
-            "a process is a client"
+            f"{span[0]}{short} is the operation invoked at history index {start} and completed at index {end}"
         )
-    if edges := [f"A {arrow} B: A {verb} B" for arrow, verb in _EDGES.items() if arrow in text]:
+    if span := _OPEN_SPAN.search(text):
+        lines.append(f"{span[0]} is an operation invoked at history index {span[1]} whose outcome is unknown")
+    if edges := [f"A {arrow} B means that {fact}" for arrow, fact in _EDGES.items() if arrow in text]:
         lines.append("; ".join(edges))
     return [f"notation: {line}" for line in lines]

@@ -36,7 +36,9 @@ def check_etcd(history: History, *, seconds: float = math.inf) -> Verdict:
     violations = list(timing_violations(operations))
     violations += [
         Violation(
-            "wrong revision", f"{one.call.span} changed a key but reported the initial revision", (one,)
+            "wrong revision",
+            f"operation {one.call.span} changed a key but reported the initial revision",
+            (one,),
         )
         for one in operations
         if one.revision == FIRST_REVISION and one.changed_keys()
@@ -95,14 +97,20 @@ def _notes(operations: Sequence[Operation], watches: Sequence[Watch]) -> tuple[s
     indeterminate = sum(one.call.status == "info" for one in operations)
     events = sum(1 for watch in watches for _ in watch.events())
     notes = [
-        f"{counted(len(operations), 'request')} ({indeterminate} indeterminate) linearizable in revision order",
-        f"{counted(len(watches), 'watch', 'watches')} with {counted(events, 'event')} checked against the watch "
-        "guarantees"
+        (
+            f"{counted(len(operations), 'request')} ({indeterminate} with unknown outcome) can be "
+            "linearized in revision order"
+        ),
+        (
+            f"checked {counted(len(watches), 'watch', 'watches')} with {counted(events, 'event')} against "
+            "etcd's watch guarantees"
+        )
         if watches
-        else "the report has no watches",
+        else "the etcd report contains no watches, so the watch guarantees were not checked",
     ]
     if omitted := omitted_previous_values(watches):
         notes.append(
-            f"{counted(omitted, 'event')} without the requested previous value, which a compaction permits"
+            f"{counted(omitted, 'watch event')} lacked the requested previous value; etcd permits this "
+            "after a compaction"
         )
     return tuple(notes)

@@ -37,6 +37,7 @@ from splitbrain.checkers.etcd.store import Change, Store
 from splitbrain.checkers.etcd.timing import returned_at
 from splitbrain.checkers.etcd.violations import Precedence, Violation
 from splitbrain.checkers.etcd.watches import Deliveries, agrees, effect_text, entry_text, pair_text
+from splitbrain.checkers.words import counted
 
 #: Operations that one replay tries in gaps before its result is unknown.
 ATTEMPTS_MAX = 2_000_000
@@ -175,7 +176,7 @@ class Replay:
             witness = self._seen.first_to_prove(revision)
             witness = witness or (self._deliveries.last[1] if self._deliveries.last else None)
         assert witness is not None, "only revisions that something proves are replayed"
-        sentence = f"{witness.call.span} {what}, but no operation can have created that revision"
+        sentence = f"operation {witness.call.span} {what}, but no operation can have created that revision"
         return Violation("unexplained revision", sentence, (witness,))
 
     def _advance(self, writer: Operation) -> Violation | None:
@@ -226,8 +227,9 @@ class Replay:
         if not witnesses:
             return _NOT_A_CANDIDATE
         sentence = (
-            f"{denial.reader.call.span} {_sighting_text(denial)} when the store was at revision {denial.revision}, "
-            f"but {writer.call.span} changed that key at revision {revision}, as {witnesses[0].call.span} shows"
+            f"operation {denial.reader.call.span} {_sighting_text(denial)} when the store was at "
+            f"revision {denial.revision}, but operation {writer.call.span} changed that key at "
+            f"revision {revision} (as operation {witnesses[0].call.span} shows)"
         )
         involved = (writer, denial.reader, witnesses[0])
         shown = Precedence(writer, witnesses[0], "saw")
@@ -279,7 +281,8 @@ class Replay:
         commands = txn.branch(is_failure=outcome.failure)
         if len(commands) != len(outcome.results or ()):
             sentence = (
-                f"{operation.call.span} has {len(outcome.results or ())} results for {len(commands)} commands"
+                f"operation {operation.call.span} has {counted(len(outcome.results or ()), 'result')} "
+                f"for {counted(len(commands), 'command')}"
             )
             return Violation("wrong result", sentence, (operation,), is_certain=True)
         for command, result in operation.steps():
@@ -295,7 +298,9 @@ class Replay:
             return None
         if has_failed and len(conditions) != 1:
             return Violation(
-                "wrong condition", f"{operation.call.span} failed, but its conditions held", (operation,)
+                "wrong condition",
+                f"transaction {operation.call.span} reported that its conditions were false, but they were true",
+                (operation,),
             )
         condition = (broken or conditions)[0]
         what = f"found its condition on {condition.key} {'false' if has_failed else 'true'}"
@@ -313,8 +318,8 @@ class Replay:
         if command.type == PUT:
             if command.put.lease and command.put.lease not in store.leases:
                 sentence = (
-                    f"{operation.call.span} attached {command.put.key} to lease {command.put.lease}, which did not "
-                    f"exist at revision {self._revision}"
+                    f"operation {operation.call.span} attached key {command.put.key} to lease "
+                    f"{command.put.lease}, which did not exist at revision {self._revision}"
                 )
                 return Violation("lease", sentence, (operation,))
             store.put(command.put, revision)
@@ -322,7 +327,10 @@ class Replay:
             key = command.delete.key
             if result.deleted != (key in store.entries):
                 return self._wrong(
-                    operation, "wrong result", key, f"reported {result.deleted} deletions of {key}"
+                    operation,
+                    "wrong result",
+                    key,
+                    f"reported {result.deleted} as the number of deletions of key {key}",
                 )
             store.delete(key)
         else:
@@ -338,12 +346,17 @@ class Replay:
         returned = {pair.key for pair in pairs}  # a report does not record the sort order that was requested
         for key in keys:
             if key not in returned:
-                return self._wrong(operation, "missing key", key, f"did not return {key}")
+                return self._wrong(operation, "missing key", key, f"did not return key {key}")
         if len(pairs) != len(keys):
-            sentence = f"{operation.call.span} returned a key twice, or one beyond its range or limit"
+            sentence = (
+                f"operation {operation.call.span} returned a key twice, or a key beyond its range or limit"
+            )
             return Violation("wrong range", sentence, (operation,))
         if result.count is not None and result.count != count:
-            sentence = f"{operation.call.span} counted {result.count} keys, but revision {self._revision} has {count}"
+            sentence = (
+                f"operation {operation.call.span} counted {counted(result.count, 'key')}, but the correct "
+                f"count at revision {self._revision} is {count}"
+            )
             return Violation("wrong count", sentence, (operation,))
         return None
 
@@ -351,7 +364,7 @@ class Replay:
         entry = self._store.entries.get(pair.key)
         last = self._last_change(pair.key)
         is_stale = last is not None and 0 < pair.mod_revision < last[0]
-        what = f"read {pair.key} as {pair_text(pair)}"
+        what = f"read key {pair.key} as {pair_text(pair)}"
         violation = self._wrong(operation, "stale read" if is_stale else "wrong value", pair.key, what)
         if 0 < pair.mod_revision < self._seen.last_acknowledged(pair.key, self._revision):
             return replace(violation, is_certain=True)
@@ -371,15 +384,15 @@ class Replay:
     def _wrong(self, operation: Operation, name: str, key: str, what: str) -> Violation:
         """Describe an operation that contradicts the state of a key."""
         revision, last = self._revision, self._last_change(key)
-        state = f"at revision {revision} it was {entry_text(self._store.entries.get(key))}"
-        cause = f", after {last[1].call.span}" if last else ""
+        state = f"at revision {revision} that key was {entry_text(self._store.entries.get(key))}"
+        cause = f"; it was last changed by operation {last[1].call.span}" if last else ""
         latest_gap = self._gaps[-1].revision if self._gaps else FIRST_REVISION
         is_certain = self._seen.is_determinate(key) or latest_gap <= self._seen.last_acknowledged(
             key, revision
         )
         return Violation(
             name,
-            f"{operation.call.span} {what}, but {state}{cause}",
+            f"operation {operation.call.span} {what}, but {state}{cause}",
             (last[1] if last else None, operation),
             _missed(last[1], operation) if last and last[1] is not operation else (),
             # With a limit, whether a key is returned also depends on the keys before it.

@@ -63,18 +63,19 @@ def _revision_violations(operations: Sequence[Operation], reached: RunningMaximu
         span, is_write = one.call.span, bool(one.changed_keys())
         highest, earlier = reached.before(one.call.call)
         if is_write and (other := writers.setdefault(one.revision, one)) is not one:
-            sentence = f"{other.call.span} and {span} both created revision {one.revision}"
+            sentence = f"operations {other.call.span} and {span} both created revision {one.revision}"
             yield Violation("duplicate revision", sentence, (other, one))
         elif earlier and one.revision < highest + is_write:
             sentence = (
-                f"{span} {'created' if is_write else 'returned'} revision {one.revision}, but it began after "
-                f"{earlier.call.span} had completed at revision {highest}"
+                f"operation {span} {'created' if is_write else 'returned'} revision {one.revision}, "
+                f"but it began after operation {earlier.call.span} had completed at revision {highest}"
             )
             cycle = (Precedence(earlier, one, "real time"), Precedence(one, earlier, "revision"))
             yield Violation("stale revision", sentence, (earlier, one), cycle)
         elif one.request.range and one.request.range.revision > one.revision:
             sentence = (
-                f"{span} read revision {one.request.range.revision} while the store was at {one.revision}"
+                f"operation {span} read at revision {one.request.range.revision} while the store was "
+                f"only at revision {one.revision}"
             )
             yield Violation("future read", sentence, (one,))
 
@@ -108,8 +109,8 @@ def _compaction_violations(operations: Sequence[Operation]) -> Iterator[Violatio
             is_wrong = 0 < revision < floor
         if other and is_wrong:
             sentence = (
-                f"{one.call.span} succeeded at revision {revision}, although {other.call.span} had compacted the "
-                f"store to revision {floor}"
+                f"operation {one.call.span} succeeded at revision {revision}, although operation "
+                f"{other.call.span} had compacted the store to revision {floor}"
             )
             yield Violation("compacted revision", sentence, (other, one))
 
@@ -128,15 +129,16 @@ def _refusal_violations(operations: Sequence[Operation], reached: RunningMaximum
         if is_compacted(one.response):
             if attempted.before(returned_at(one))[0] < revision + bool(one.request.range):
                 sentence = (
-                    f"{span} was told that revision {revision} is compacted, but no compaction had reached it"
+                    f"operation {span} was told that revision {revision} is compacted, but no "
+                    "compaction had reached it"
                 )
                 yield Violation("wrong refusal", sentence, (one,))
             continue
         highest, earlier = reached.before(one.call.call)
         if earlier and highest >= revision:
             sentence = (
-                f"{span} was told that revision {revision} is in the future, but it began after "
-                f"{earlier.call.span} had completed at revision {highest}"
+                f"operation {span} was told that revision {revision} is in the future, but it began "
+                f"after operation {earlier.call.span} had completed at revision {highest}"
             )
             yield Violation(
                 "wrong refusal", sentence, (earlier, one), (Precedence(earlier, one, "real time"),)

@@ -22,7 +22,7 @@ Effect = tuple[str, Content | None]
 def stream_violation(watch: Watch) -> Violation | None:
     """Return the first violation that shows in the responses of this watch alone."""
     for guarantee, what in _stream_faults(watch):
-        return Violation(f"watch {guarantee}", f"{watch.call.span} received {what}", (watch,))
+        return Violation(f"watch {guarantee}", f"watch {watch.call.span} received {what}", (watch,))
     return None
 
 
@@ -164,9 +164,15 @@ def _delivery_faults(
     expected = Counter((change.key, change.after.content if change.after else None) for change in changes)
     received = Counter(map(effect_of, events))
     for effect in received - expected:
-        yield "reliable", f"received {effect_text(effect)} at revision {revision}, which {span} did not do"
+        yield (
+            "reliable",
+            (
+                f"received {effect_text(effect)} at revision {revision}, but operation {span}, which created "
+                "that revision, made no such change"
+            ),
+        )
     for effect in expected - received:
-        missed = f"never received {effect_text(effect)}, which {span} did at revision {revision}"
+        missed = f"never received {effect_text(effect)}, a change that operation {span} made at revision {revision}"
         if events:
             yield "atomic", f"{missed}, although it received other events of that revision"
         elif not coverage.events or revision > max(coverage.events):
@@ -179,7 +185,10 @@ def _delivery_faults(
         else:
             yield "reliable", f"{missed}, although it received later events"
     if 0 < coverage.received_ns.get(revision, 0) < writer.call.invoke.time_ns:
-        yield "reliable", f"received revision {revision} before {span}, which created it, was invoked"
+        yield (
+            "reliable",
+            f"received revision {revision} before the invocation of operation {span}, which created that revision",
+        )
     previous = {change.key: change.before for change in reversed(changes)}
     for event in events:
         before = previous[event.key]
@@ -187,7 +196,10 @@ def _delivery_faults(
             claim = f"{'a' if event.is_create else 'not a'} creation"
             yield (
                 "is-create",
-                f"was told that revision {revision} is {claim} of {event.key}, which was {entry_text(before)}",
+                (
+                    f"was told that revision {revision} is {claim} of key {event.key}, but before that "
+                    f"revision the key was {entry_text(before)}"
+                ),
             )
         if event.prev_value is not None and (before is None or not agrees(event.prev_value, before)):
             claim = f"{event.key} was {pair_text(event.prev_value)} before revision {revision}"

@@ -222,13 +222,16 @@ def _read_report(
     source = str(stores.run_of(files))
     if stores.lacks_clients(files):
         raise HistoryError(
-            f"{source}: is one client of an etcd report, and cannot be checked alone: give the report's directory"
+            f"{source}: this is the data of only one client of an etcd report; give the directory of "
+            "the whole report"
         )
 
     def records(names: Sequence[unpack.Place], contents: Sequence[unpack.Text]) -> Iterator[etcd.Located]:
         for file, text in zip(names, contents, strict=True):
             if text.cut:
-                raise HistoryError(f"{file}: is cut off, and a part of an etcd report cannot be checked")
+                raise HistoryError(
+                    f"{file}: the file is truncated, and a partial etcd report cannot be checked"
+                )
             yield from etcd.records_of(text.data, _short_name(file), source)
 
     with collector_paused():
@@ -261,7 +264,7 @@ def _parse(
     mapping = NO_MAPPING.extended([fields] if isinstance(fields, str) else fields)
     data = text.data
     if not data or data.isspace():
-        raise NoHistoryError(f"{source}: is empty: a history has at least one line; did the run record any?")
+        raise NoHistoryError(f"{source}: the input is empty; check that the run recorded any operations")
     if form == "auto":
         form = _sniff(data, source, mapping)
     reader = _READERS.get(form)
@@ -285,7 +288,7 @@ def _parse(
         history.truncated = True
         history.notes = (
             *history.notes,
-            f"{source}: the file is truncated; the complete operations were checked",
+            f"{source}: the file is truncated; only the operations before the truncation were checked",
         )
     return history
 
@@ -299,7 +302,7 @@ def _history_of(reading: Reading, source: str, order: str, mapping: FieldMapping
         suggested = [] if reading.regular else suggest_missing(reading.lines, reading.extras)
         if not suggested:
             raise
-        raise HistoryError(f"{error}, or give {field_options(suggested)}") from None
+        raise HistoryError(f"{error}, or map the file's fields with {field_options(suggested)}") from None
     return history
 
 
@@ -317,18 +320,23 @@ def _expect_values(history: History, source: str) -> None:
         writes = writes or is_write
     if writes:
         raise HistoryError(
-            f"{source}: no line has a value, though values are written: what was written and what was read belongs in "
-            "the field value; rename yours"
+            f"{source}: the history has writes, but no line has a field named value; store the values "
+            "written and read in a field with that name"
         )
 
 
 def _sniff(data: bytes, source: str, mapping: FieldMapping) -> str:
     head = data[:_SNIFF_BYTES]
     if b"\0" in head:
-        hint = "; Jepsen stores history.edn beside it" if head.startswith(b"JEPSEN") else ""
+        hint = (
+            "; in a Jepsen run, use the history.edn in the same directory"
+            if head.startswith(b"JEPSEN")
+            else ""
+        )
         hint = "; unpack this tar archive, or pack a zip file" if head[257:262] == b"ustar" else hint
         raise NoHistoryError(
-            f"{source}: is a binary file, not a history: give one of {', '.join(FORMATS)}{hint}"
+            f"{source}: this is a binary file, not a history; the supported formats are "
+            f"{', '.join(FORMATS)}{hint}"
         )
     text = head.decode("utf-8", "replace")
     form = _form_of(text)
@@ -341,18 +349,18 @@ def _sniff(data: bytes, source: str, mapping: FieldMapping) -> str:
     first = text.strip().partition("\n")[0]
     if table.is_row(first):
         raise NoHistoryError(
-            f"{source}: is a table without a header, since it begins with {first[:40]!r}: write the names of the "
-            "columns above them, such as process,type,f,value"
+            f"{source}: the table has no header row (it begins with {first[:40]!r}); add a first row "
+            "of column names, such as process,type,f,value"
         )
     suggested = table.suggest_columns(text)
     if suggested:
         raise HistoryError(
-            f"{source}: is a table whose columns have other names: give {field_options(suggested)}"
+            f"{source}: the table's column names are not recognized; map them with {field_options(suggested)}"
         )
     raise NoHistoryError(
-        f"{source}: does not look like a history, since it begins with {first[:40]!r}: it should be JSON, EDN "
-        "maps, the log of a Jepsen test or a table (docs/history-format.md); remove the text before it, or "
-        "name the format"
+        f"{source}: unrecognized history format (the text begins with {first[:40]!r}); expected JSON, "
+        "EDN, a Jepsen log or CSV (docs/history-format.md); remove any text before the history, or "
+        "use --format"
     )
 
 

@@ -40,12 +40,14 @@ def open_archive(path: Path) -> zipfile.Path:
     members = folder.root.infolist()
     if len(members) > MEMBERS_MAX:
         raise HistoryError(
-            f"{path}: has {len(members)} members, and the limit is {MEMBERS_MAX}: unpack it yourself"
+            f"{path}: the archive has {len(members)} members, and the limit is {MEMBERS_MAX}: unpack "
+            "it yourself"
         )
     for member in members:
         if member.filename.count("/") > FOLDER_DEPTH_MAX:
             raise HistoryError(
-                f"{path}: has folders nested deeper than {FOLDER_DEPTH_MAX} levels: unpack it yourself"
+                f"{path}: the archive has folders nested deeper than {FOLDER_DEPTH_MAX} levels: unpack "
+                "it yourself"
             )
         if member.flag_bits & _ENCRYPTED:
             raise HistoryError(f"{path}: {member.filename} is encrypted: unpack it yourself")

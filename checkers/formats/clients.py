@@ -33,13 +33,13 @@ def number_clients(lines: Sequence[Op], ignored: frozenset[str]) -> Interpretati
     numbers = {name: number for number, name in enumerate(names, first)}
     others = Counter(op.process for op in named if op.process not in numbers)
     unused = tuple(
-        Unused(f"{counted(count, 'line')} of the process {name}") for name, count in others.items()
+        Unused(f"{counted(count, 'line')} of the non-client process {name}") for name, count in others.items()
     )
     if not numbers:
         return Interpretation(lines, unused=unused)
     listed = ", ".join(f"{name} is process {number}" for name, number in list(numbers.items())[:_NAMED])
     return Interpretation(
         [replace(op, process=numbers[op.process]) if op.process in numbers else op for op in lines],
-        (f"clients with names are numbered: {listed}{', ...' if len(numbers) > _NAMED else ''}",),
+        (f"named clients were assigned process numbers: {listed}{', ...' if len(numbers) > _NAMED else ''}",),
         unused,
     )

@@ -83,7 +83,7 @@ def read_members(text: str) -> Iterator[Any]:
         there, value = reader.form(0)
         if not there:
             if reader.closer:
-                raise reader.error(f"{reader.closer!r} closes nothing")
+                raise reader.error(f"{reader.closer!r} has no matching opening bracket")
             return
         if isinstance(value, list):  # after something that was discarded
             yield from value
@@ -102,7 +102,7 @@ def read_forms(text: str) -> Iterator[Any]:
         found, value = reader.form(0)
         if not found:
             if reader.closer:
-                raise reader.error(f"{reader.closer!r} closes nothing")
+                raise reader.error(f"{reader.closer!r} has no matching opening bracket")
             return
         yield value
 

@@ -91,8 +91,8 @@ def records_of(data: bytes, name: str, source: str) -> Iterator[Located]:
             value, end = decoder.raw_decode(text, start)
         except (ValueError, RecursionError) as error:
             raise HistoryError(
-                f"{source}: {name}, line {line} is not complete JSON ({error}): give the whole report, since a "
-                "part of one cannot be checked"
+                f"{source}: {name}, line {line} is not complete JSON ({error}): a truncated etcd "
+                "report cannot be checked, so give the complete report"
             ) from None
         if isinstance(value, list):
             yield from (Located(one, f"{name}, record {number}") for number, one in enumerate(value, 1))
@@ -141,10 +141,12 @@ def _convert(located: Located, kind: type[_RecordT], *, source: str, ignored: Co
             if unknown and field_of(unknown[1]) in ignored and _remove(record, unknown[1]):
                 continue
             remedy = (
-                f"if it cannot affect a result, give --field ignore={unknown[1]}" if unknown else "correct it"
+                f"if that field cannot affect a result, give --field ignore={unknown[1]}"
+                if unknown
+                else "correct it"
             )
             raise HistoryError(
-                f"{source}: {located.place} is not a record of etcd's robustness tests that can be checked "
+                f"{source}: {located.place} is not a supported record of an etcd robustness report "
                 f"({error}): {remedy}"
             ) from None
 

@@ -46,6 +46,12 @@ from splitbrain.checkers.usage import EITHER, VALID, field_options
 from splitbrain.checkers.values import freeze, show
 
 EXTRA_FIELDS_MAX = 256
+_ROLE_NAMES = {
+    "old": "the value that a cas expects",
+    "found": "a flag that says whether the key existed",
+    "version": "the version that a put expects",
+    "result": "each operation's result",
+}
 VERSIONED_PUT = "versioned-put"
 
 
@@ -175,8 +181,9 @@ class _Fields(FieldTable):
                 outcome = value if value in MEANINGS else outcome_of_code(source.path, value)
             if outcome is None:
                 raise HistoryError(
-                    f"{self.source}: {self.where(place)} has the {source.path} {show(freeze(value), 40)}, which is not "
-                    f"a known outcome: add {word(value)}=ok, =fail or =info to --field outcome={source.path}:"
+                    f"{self.source}: {self.where(place)} has {source.path} = "
+                    f"{show(freeze(value), 40)}, which is not a known outcome; map it with --field "
+                    f"outcome={source.path}:{word(value)}=MEANING, where MEANING is ok, fail or info"
                 )
             outcomes[place] = outcome
         return outcomes
@@ -325,7 +332,10 @@ class _Fields(FieldTable):
         for name in [name for name in self.columns if fits(name)]:
             apply(self.columns.pop(name))
             if is_noted:
-                self.notes.append(f"read with {field_options([f'{role}={name}'])}")
+                self.notes.append(
+                    f"the field {name} was taken as {_ROLE_NAMES.get(role, role)}, as if you had given "
+                    f"{field_options([f'{role}={name}'])}"
+                )
 
     def _doubt_late_values(self) -> None:
         """A write whose value stands only in its completion would be taken for a write of null."""
@@ -335,7 +345,9 @@ class _Fields(FieldTable):
                 value = self.lines[completed].value
                 if value is not None and self.lines[completed].type == "ok" and outcome_of(value) is None:
                     subject = f"the value {show(freeze(value), 30)} of the write on {self.where(completed)}"
-                    self.doubts.append(Unused(subject, ("invalid",), remedy="give it in the invocation too"))
+                    self.doubts.append(
+                        Unused(subject, ("invalid",), remedy="record the value in the write's invocation too")
+                    )
                     return
 
     def _take_errors(self) -> None:
@@ -413,7 +425,10 @@ class _Fields(FieldTable):
             self._set_outcomes(name, outcomes)
             del self.columns[name]
             if any(outcome != "ok" for outcome in outcomes.values()):
-                self.notes.append(f"read with {field_options([f'outcome={name}'])}")
+                self.notes.append(
+                    f"the field {name} was taken as each operation's outcome, as if you had given "
+                    f"{field_options([f'outcome={name}'])}"
+                )
 
     def _certain_outcomes(self, name: str, answered: Sequence[int]) -> dict[int, str] | None:
         column, outcomes = self.columns[name], {}

@@ -113,8 +113,8 @@ class FieldMapping(msgspec.Struct, frozen=True):
         if missing is not None:
             names = dict.fromkeys(name for record in records[:100] for name, _ in leaves(record))
             raise HistoryError(
-                f"{source}: no record has the field {missing.path}, which --field {missing.role} names: "
-                f"give one of {', '.join(list(names)[:20])}"
+                f"{source}: --field {missing.role} names the field {missing.path!r}, but no record has "
+                f"that field; the fields in the file are {', '.join(list(names)[:20])}"
             )
         return mapped
 

@@ -79,12 +79,13 @@ def read_edn(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Re
                 continue
             if not isinstance(form, dict):
                 raise HistoryError(
-                    f"{source}: {_where(text, len(records))} is {str(form)[:40]!r}: an EDN history is made of maps"
+                    f"{source}: {_where(text, len(records))} is {str(form)[:40]!r}, but each event of "
+                    "an EDN history must be a map"
                 )
             records.append(form)
     except EdnError as error:
         if not isinstance(error, EdnEndsError) or not records:
-            raise HistoryError(f"{source}: {error}: correct the EDN there") from None
+            raise HistoryError(f"{source}: {error}: fix the EDN syntax at that position") from None
         notes = (_cut(source, len(records)),)
     reading = read_maps(
         records,
@@ -144,7 +145,8 @@ def read_jepsen_log(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING
     lines = [Op(place, 0, who, kind, f, None, *said) for place, (who, kind, f, said) in enumerate(told)]
     if not lines:
         raise HistoryError(
-            f"{source}: has no line of an operation (PROCESS :type :f value): give a log of Jepsen, or another --format"
+            f"{source}: no line has the form of a Jepsen log operation (PROCESS :type :f value); give "
+            "a Jepsen log, or choose another --format"
         )
     notes = () if whole is text else (_cut(source, len(lines)),)
     reading = Reading(lines, "jepsen-log", where=where)
@@ -166,13 +168,13 @@ def _skipped_lines(text: str, read: int) -> tuple[Unused, ...]:
             number = text.count("\n", 0, start) + 1
             remedy = "write it as PROCESS :type :f value with a number for the process, or give --field ignore=lines"
             return (Unused(f"line {number}, which looks like an operation,", EITHER, remedy=remedy),)
-    return (Unused(f"{counted(skipped, 'line')} without an operation"),)
+    return (Unused(f"{counted(skipped, 'log line')} with no operation"),)
 
 
 def _cut(source: str, count: int) -> str:
     return (
-        f"{source}: the last line is cut off (its writer was stopped), or has no newline at its end; the {count} whole "
-        "lines before it were checked"
+        f"{source}: the last line has no newline and may be truncated, so only the "
+        f"{counted(count, 'complete line')} before it could be checked"
     )
 
 

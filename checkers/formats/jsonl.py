@@ -49,6 +49,7 @@ from splitbrain.checkers.history import (
     collector_paused,
 )
 from splitbrain.checkers.values import freeze, number, show
+from splitbrain.checkers.words import counted
 
 #: So much of a file tells which names it uses.
 _NAMES_LINES, _NAMES_BYTES = 32, 1 << 16
@@ -333,8 +334,8 @@ def read_json(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> R
     for place, record in enumerate(records):
         if not isinstance(record, dict):
             raise HistoryError(
-                f"{source}: {where(place)}: element {place} is {show(freeze(record), 40)}: a history in JSON is made "
-                "of objects"
+                f"{source}: {where(place)}: element {place} is {show(freeze(record), 40)}, but each "
+                "event of a JSON history must be an object"
             )
     return with_header(
         read_maps(records, "json", source, where, mapping=mapping, where_inside=where_inside), header
@@ -363,7 +364,9 @@ def _values(text: str, source: str) -> Iterator[Any]:
         except ValueError as error:
             line = text.count("\n", 0, getattr(error, "pos", at)) + 1
             reason = getattr(error, "msg", error)
-            raise HistoryError(f"{source}: line {line} is not JSON ({reason}): correct it there") from None
+            raise HistoryError(
+                f"{source}: line {line} is not JSON ({reason}): fix the syntax of that line"
+            ) from None
         yield from value if isinstance(value, list) else [value]
         at = _blank(text, end)
 
@@ -417,15 +420,14 @@ def header_of(found: dict[str, Any], source: str) -> Header:
         raise _no_header(source, error) from None
     if header.splitbrain != "history" or header.version != 1:
         raise NoHistoryError(
-            f"{source}: line 1 announces {header.splitbrain!r} version {header.version}: this "
-            "splitbrain reads "
-            "'history' version 1"
+            f"{source}: the header on line 1 declares the format {header.splitbrain!r} version "
+            f"{header.version}, but this splitbrain reads only 'history' version 1"
         )
     return header
 
 
 def _no_header(source: str, error: Exception) -> HistoryError:
-    return HistoryError(f"{source}: line 1 is not a header: {error}: see docs/history-format.md")
+    return HistoryError(f"{source}: line 1 is not a valid header: {error}: see docs/history-format.md")
 
 
 def is_cut(line: bytes) -> bool:
@@ -444,9 +446,8 @@ def _drop_cut_line(body: bytes, first_line: int, source: str) -> tuple[bytes, tu
         number = first_line + body.count(b"\n")
         nesting.check_json_lines(body[start:], source, number)
         note = (
-            f"{source}: line {number} is cut off (its writer was stopped); the {number - first_line} "
-            "whole lines "
-            "before it were checked"
+            f"{source}: line {number} is truncated, so only the "
+            f"{counted(number - first_line, 'complete line')} before it could be checked"
         )
         return body[:start], (note,)
     return body, ()

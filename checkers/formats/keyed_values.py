@@ -15,7 +15,9 @@ import msgspec
 
 from splitbrain.checkers.history import Op
 
-KEYED = "all values are pairs of a key and a value, as in Jepsen's independent tests: each key is checked separately"
+KEYED = (
+    "every value is a [key, value] pair, as in Jepsen's independent tests, so each key is checked separately"
+)
 _READS = frozenset({"read", "get"})
 _WITHOUT_ARGUMENT = frozenset({"acquire", "release", "lock", "unlock", "dequeue", "pop", "drain", "generate"})
 

@@ -55,7 +55,7 @@ def read_maps(
         suggested = suggest_layout(records)
         if not suggested:
             raise
-        raise HistoryError(f"{error}; or name the fields: {field_options(suggested)}") from None
+        raise HistoryError(f"{error}; or map the file's fields with {field_options(suggested)}") from None
 
 
 def _read_events(
@@ -109,7 +109,7 @@ def _with_envelope(reading: Reading, envelope: Record, mapping: FieldMapping) ->
     initial = fields.pop("initial", None)
     unused = [
         Unused(
-            f"the field {name} beside the operations",
+            f"the top-level field {name}",
             EITHER if name.startswith("init") else (),
             remedy=f"give its value with --initial, and add --field ignore={name}",
         )
@@ -152,7 +152,7 @@ def told_times(reading: Reading, times_ns: Sequence[Any], source: str) -> Readin
     if 0 < missing < len(times_ns):
         first = reading.where(next(place for place, time in enumerate(times_ns) if time is None))
         raise HistoryError(
-            f"{source}: {missing} of {len(times_ns)} lines have no time_ns, the first is {first}: give it on all lines "
-            "or none"
+            f"{source}: time_ns is missing on {missing} of {len(times_ns)} lines (first on {first}); "
+            "give it on all lines or on none"
         )
     return reading if missing else replace(reading, timed=any(op.time_ns for op in reading.lines))

@@ -116,14 +116,15 @@ def _by_lines(
     if sorted_ and (_alternates(_sorted(ops, known)) or not _alternates(ops)):  # else by rule 3
         one, other = next(pair for pair in itertools.pairwise(known) if pair[0] > pair[1])
         raise HistoryError(
-            f"{source}: {without} has no time, and the lines are not in the order of events (time {one} stands before "
-            f"{other}): give each line its time, or choose --order lines if they are"
+            f"{source}: the lines are not in time order (time {one} comes before time {other}) and "
+            f"cannot be sorted, because {without} has no time; give each line a time, or use --order "
+            "lines to keep the file's order"
         )
     missing = sum(time is None for time in times)
     return Ordered(
         lines,
-        note=f"{source}: {missing} of {len(lines)} lines have no time ({without} is the first), so line order is used"
-        "",
+        note=f"{source}: events were taken in line order, because the time is missing on {missing} of "
+        f"{len(lines)} lines (first on {without})",
     )
 
 
@@ -163,8 +164,9 @@ def _sorted(lines: Sequence[Op], keys: Sequence[int]) -> Sequence[Op]:
 def _note(keys: Sequence[int], name: str, source: str) -> str:
     place = next(n for n, (one, other) in enumerate(itertools.pairwise(keys), 1) if one > other)
     return (
-        f"{source}: the lines are not in the order of events ({name} {keys[place - 1]} stands before "
-        f"{keys[place]}), and were sorted by their {name}; --order lines keeps the order of the file"
+        f"{source}: events were sorted by {name}, because the file has them out of order ({name} "
+        f"{keys[place - 1]} comes before {name} {keys[place]}); use --order lines to keep the file's "
+        "order"
     )
 
 

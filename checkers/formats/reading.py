@@ -141,6 +141,6 @@ class Reading:
             return moments(self.times or (), self.unit)
         except NoTimeError as error:
             raise HistoryError(
-                f"{source}: {self.where(error.place)} {error}: write it as a number or as 2026-12-20T10:00:00.010, or "
-                "choose --order lines if the lines are in the order of events"
+                f"{source}: {self.where(error.place)} {error}: write times as numbers or like "
+                "2026-12-20T10:00:00.010, or use --order lines if the lines are already in event order"
             ) from None

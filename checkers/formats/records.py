@@ -75,11 +75,11 @@ _WHOLE = ("index", "time_ns", "revision")
 #: The process of an operation of which nobody said whose it is, until `with_processes` has looked at all of them.
 _NOBODY = ""
 ALONE = (
-    "there are only completions: each operation may have begun at any time after the last one of its process, so "
-    "real-time order can hardly be checked"
+    "the history has no invoke events, so each operation is assumed to begin at any time after the "
+    "previous operation of its process; most violations of real-time order cannot be detected"
 )
 
-TRANSACTIONS_ALONE = f"{ALONE}: transactions are checked with that limitation"
+TRANSACTIONS_ALONE = f"{ALONE}; transactions are checked with that limitation"
 READS, _WRITES = frozenset({"read", "get"}), frozenset({"write", "put"})
 _SINGLE = frozenset({"r", "read", "w", "write", "append"})
 
@@ -161,8 +161,8 @@ def _answered(fields: dict[str, Any], kind: str | None, where: Position | str) -
     kind = "" if kind is None else kind.lower()
     if kind == "invoke" and f in TAKE_VALUES and "value" not in fields:
         raise HistoryError(
-            f"{where} writes, and has the result {show(freeze(result), 40)} and no value: what was written belongs in "
-            "the field value; rename yours"
+            f"{where} is a write with the result {show(freeze(result), 40)} but no value; store the "
+            "written value in a field named value"
         )
     if kind != "ok" or f == "cas" or f in TAKE_VALUES or (isinstance(result, bool) and f not in READS):
         return value
@@ -188,7 +188,7 @@ def _whole(value: Any, name: str, where: Position | str) -> int | None:
         return int(value)
     if name != "revision" and says_nothing(value):
         return None
-    raise HistoryError(f"{where} has the {name} {show(freeze(value), 40)}: give a whole number")
+    raise HistoryError(f"{where} has the {name} {show(freeze(value), 40)}: give an integer")
 
 
 def says_nothing(value: Any) -> bool:
@@ -320,10 +320,11 @@ def _matched(history: History) -> list[Op]:
                     process for process in fits if freeze(open_[process].value) == freeze(op.value)
                 ] or fits
             if len(fits) != 1:
-                what = "more than one operation is" if fits else "nothing is"
+                what = "more than one pending invocation" if fits else "no pending invocation"
                 raise HistoryError(
-                    f"{history.where(op.index, op.type)}: no line has a process, and {what} open that index "
-                    f"{op.index} ({op.f}) can complete: give each line its process"
+                    f"{history.where(op.index, op.type)}: this completion of {op.f} matches {what}, "
+                    "and the history has no process field to pair events by; add a process to each "
+                    "line"
                 )
             process = fits[0]
             del open_[process]

@@ -60,7 +60,10 @@ _ERROR_PATHS = _paths(_RESPONSES, _ERRORS)
 _ENDS = (True, False)  # whether it is the call
 #: A return from that time on (the largest number of 64 bits) never came.
 _NEVER = (1 << 63) - 1
-NUMBERED = "Op 0, 1 and 2 are read as get, put and append, as in Porcupine's key-value model; names are safer"
+NUMBERED = (
+    "the numeric Op codes 0, 1 and 2 were read as get, put and append, as in Porcupine's key-value model; "
+    "write operation names to avoid this guess"
+)
 
 
 class Span(NamedTuple):
@@ -198,15 +201,16 @@ def _times(
             both = [*begun, *(begun[n] if ret is None else ended[n] for n, ret in enumerate(returned))]
     except NoTimeError as error:
         raise HistoryError(
-            f"{source}: {where(error.place % len(rows))} {error}: write it as a number or as 2026-12-20T10:00:00.010"
+            f"{source}: {where(error.place % len(rows))} {error}: write times as numbers or like "
+            "2026-12-20T10:00:00.010"
         ) from None
     known = [time for time in both if time is not None]
     if len(known) < len(both):
         place = both.index(None)
         what, told = "call" if place < len(rows) else "return", show(freeze(times[place]), 40)
         raise HistoryError(
-            f"{source}: {where(place % len(rows))} has no time of its {what} (it has {told}): "
-            "give each operation the time of its call, and leave that of its return empty if it never returned"
+            f"{source}: {where(place % len(rows))} has no {what} time (it has {told}); give each "
+            "operation a call time, and leave its return time empty only if it never returned"
         )
     calls, ends = known[: len(rows)], known[len(rows) :]
     rets = [None if told is None or end >= _NEVER else end for told, end in zip(returned, ends, strict=True)]

@@ -137,9 +137,12 @@ def only_history(path: Path, source: str) -> tuple[Place, ...]:
     if len(found) == 1:
         return found[0]
     if not found:
-        raise NoHistoryError(f"{source}: holds no history: give the folder of a run, or a file")
+        raise NoHistoryError(
+            f"{source}: no history file was found there; give a run's directory or a history file"
+        )
     raise HistoryError(
-        f"{source}: holds {len(found)} histories, such as {found[0][0].name} and {found[1][0].name}: give one of them"
+        f"{source}: found {len(found)} histories, such as {found[0][0].name} and {found[1][0].name}: "
+        "give one of them"
     )
 
 

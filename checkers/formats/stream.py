@@ -23,7 +23,7 @@ from splitbrain.checkers.history import HistoryError, Op
 from splitbrain.checkers.usage import AmbiguousHistoryError, field_options
 from splitbrain.checkers.values import freeze, show
 
-_OFFLINE = "check it without --online"
+_OFFLINE = "check the history without --online"
 
 
 class LineReader:
@@ -64,7 +64,9 @@ class LineReader:
                 return op, has_time
             op = replace(op, process=self._numbers.setdefault(op.process, -1 - len(self._numbers)))
         if op.type == "invoke" and op.f in READS and op.key is None and isinstance(op.value, list):
-            raise HistoryError(f"{where} has its key in its value: give the field key, or {_OFFLINE}")
+            raise HistoryError(
+                f"{where} has a [key, value] pair as its value: put the key in a field named key, or {_OFFLINE}"
+            )
         self._has_keys = self._has_keys or op.key is not None
         if op.type == "ok" and op.error and "error" not in self.mapping.ignored:
             extras["error"] = op.error
@@ -80,7 +82,8 @@ class LineReader:
         if self._last_index is not None and has_index:
             if op.index < self._last_index:
                 raise HistoryError(
-                    f"{where} has the index {op.index} after {self._last_index}: sort the lines, or {_OFFLINE}"
+                    f"{where} has index {op.index}, but an earlier line has index {self._last_index}: "
+                    f"sort the lines by index, or {_OFFLINE}"
                 )
             self._is_numbered = op.index > self._last_index
         if (has_index and op.index != self.count) or (not has_index and (time is not None or op.time_ns)):
@@ -93,7 +96,7 @@ class LineReader:
             and _is_before(time, self._last_time)
         ):
             raise HistoryError(
-                f"{where} has a time before that of the line above it: sort the lines, or {_OFFLINE}"
+                f"{where} has an earlier time than the line above it: sort the lines by time, or {_OFFLINE}"
             )
         self._last_time = self._last_time if time is None else time
 
@@ -122,8 +125,8 @@ class LineReader:
         ]
         if names and not self._has_keys:
             raise AmbiguousHistoryError(
-                f"{self.source}: the history is invalid unless the field {names[0]} names the object of an operation: "
-                f"{_OFFLINE}, or give {field_options([f'ignore={names[0]}'])}"
+                f"{self.source}: the history is invalid unless the field {names[0]} is the key of each "
+                f"operation: {_OFFLINE}, or give {field_options([f'ignore={names[0]}'])}"
             )
 
 

@@ -28,6 +28,7 @@ from splitbrain.checkers.formats.suggestions import suggest_layout
 from splitbrain.checkers.formats.unpack import text_of
 from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.values import number
+from splitbrain.checkers.words import counted
 
 _SEPARATORS = ",;\t|"
 _HEADER_LINES = 20
@@ -82,16 +83,17 @@ def read_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> 
     found = header_of(text, mapping)
     if found is None:
         raise HistoryError(
-            f"{source}: has no header with process, type, f and value: write their names above the columns"
+            f"{source}: the table has no header row with process, type, f and value; add a first row "
+            "with these column names"
         )
     place, separator = found
     csv.field_size_limit(_CELL_BYTES_MAX)
     try:
         rows = list(csv.reader(io.StringIO(text, newline=""), delimiter=separator))[place:]
     except csv.Error as error:
-        raise HistoryError(f"{source}: is not a table ({error}): write it again as CSV") from None
+        raise HistoryError(f"{source}: the file is not valid CSV ({error}); export it again") from None
     if not rows:
-        raise HistoryError(f"{source}: has a quote that is never closed: write it again as CSV")
+        raise HistoryError(f"{source}: the CSV file has a quote that is never closed; export it again")
     names = [field_of(name) for name in rows[0]]
     filled = [
         (number, row) for number, row in enumerate(rows[1:], place + 2) if any(cell.strip() for cell in row)
@@ -99,8 +101,10 @@ def read_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> 
     notes: tuple[str, ...] = ()
     if not text.endswith("\n") and len(filled) > 1 and not _is_whole(names, [row for _, row in filled]):
         filled.pop()
-        lost = "the last row is cut off (its writer was stopped), or has no newline at its end"
-        notes = (f"{source}: {lost}; the {len(filled)} whole rows before it were checked",)
+        lost = "the last row has no newline and may be truncated"
+        notes = (
+            f"{source}: {lost}, so only the {counted(len(filled), 'complete row')} before it could be checked",
+        )
     for line, row in filled:
         if any(len(cell) > nesting.DEPTH_MAX and _is_too_deep(cell) for cell in row):
             raise nesting.too_deep(source, line)

@@ -254,7 +254,9 @@ def _in_one_way(read: Mapping[int, _Time], times: Sequence[Any]) -> dict[int, An
     if not possible:
         best = max(ways, key=lambda found: sum(one is not None for one in found.values()))
         odd = next(place for place, one in best.items() if one is None)
-        raise NoTimeError(odd, f"has the time {_shown(times[odd])}, which has a different format from others")
+        raise NoTimeError(
+            odd, f"has the time {_shown(times[odd])}, which has a different format from the other times"
+        )
     orders = [sorted(found, key=lambda place, found=found: found[place]) for found in possible]  # type: ignore[misc]
     if any(order != orders[0] for order in orders):
         odd = next(place for place, one in read.items() if len(set(one.readings) - {None}) > 1)
@@ -384,7 +386,7 @@ def _over_midnight(clocks: Sequence[int | None], times: Sequence[Any]) -> Sequen
     odd = next(places[n + 1] for n, (one, two) in enumerate(itertools.pairwise(told)) if one > two)
     raise NoTimeError(
         odd,
-        f"has the time {_shown(times[odd])} without a date, and the history passes midnight or lasts long",
+        f"has the time {_shown(times[odd])} without a date, and the history may span more than one day",
     )
 
 

@@ -103,8 +103,9 @@ def check_expansion(size: int, compressed_size: int, source: str) -> None:
     """
     if size > EXPANSION_FREE_BYTES and size > EXPANSION_MAX * compressed_size:
         raise HistoryError(
-            f"{source}: unpacks to more than {size_text(EXPANSION_FREE_BYTES)} and to more than {EXPANSION_MAX} times "
-            "its size, which is the limit: if you trust the file, unpack it yourself"
+            f"{source}: the file unpacks to more than {size_text(EXPANSION_FREE_BYTES)} and more than "
+            f"{EXPANSION_MAX} times its size, which exceeds the limit; if you trust the file, unpack "
+            "it yourself"
         )
 
 
@@ -240,7 +241,7 @@ def read_document(path: Path, source: str, bytes_max: int) -> bytes:
         HistoryError: it is longer than `bytes_max`, damaged, or in another encoding.
     """
     too_long = HistoryError(
-        f"{source}: is longer than {size_text(bytes_max)}, which is the limit: shorten it"
+        f"{source}: the file exceeds the size limit of {size_text(bytes_max)}; shorten it"
     )
     if stored(path).stat().st_size > bytes_max:
         raise too_long
@@ -304,7 +305,9 @@ def unpacking(name: str, source: str) -> Iterator[None]:
         raise
     except Exception as error:
         if isinstance(error, OSError | ValueError) or type(error).__name__ in _DAMAGED:
-            raise HistoryError(f"{source}: is damaged {name} ({error}): copy it again") from None
+            raise HistoryError(
+                f"{source}: the {name} data is damaged ({error}); copy the file again"
+            ) from None
         raise
 
 
@@ -324,7 +327,7 @@ def lines_of(file: IO[bytes], source: str) -> Iterator[bytes]:
             yield from _decoded_lines(stream, source)
         except EOFError:
             raise HistoryError(
-                f"{source}: is cut off: check it without --online to check the complete part"
+                f"{source}: the file is truncated; run without --online to check the complete part"
             ) from None
 
 
@@ -350,8 +353,8 @@ def _decoded_lines(stream: io.BufferedReader, source: str) -> Iterator[bytes]:
 
 def _without_zstd(source: str) -> HistoryError:
     return HistoryError(
-        f"{source}: is compressed with zstd, which this Python cannot read: pip install backports.zstd, or "
-        f"zstd -dc {source} | splitbrain check -"
+        f"{source}: the file is compressed with zstd, which this Python cannot read: pip install "
+        f"backports.zstd, or zstd -dc {source} | splitbrain check -"
     )
 
 
@@ -401,16 +404,16 @@ def _by_lines(head: bytes) -> bool:
 
 def _long_line(source: str) -> HistoryError:
     return HistoryError(
-        f"{source}: has a line of more than {LINE_BYTES_MAX >> 20} MiB: write one operation per line, and store "
-        "long values as a name or a digest"
+        f"{source}: a line is longer than {LINE_BYTES_MAX >> 20} MiB: write one operation per line, "
+        "and store long values as a name or a digest"
     )
 
 
 def long_text(source: str) -> HistoryError:
     """Build the error for a history beyond `TEXT_BYTES_MAX`."""
     return HistoryError(
-        f"{source}: is longer than {TEXT_BYTES_MAX >> 30} GiB, unpacked: check it with --online, or in parts, since "
-        "keys are checked separately"
+        f"{source}: the uncompressed history is larger than {TEXT_BYTES_MAX >> 30} GiB; check it with "
+        "--online, or split it by key and check each part"
     )
 
 

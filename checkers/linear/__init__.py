@@ -178,7 +178,7 @@ def _crashed(history: History, model: Model, error: Exception) -> Verdict:
         model=model.name,
         algorithm="none",
         operations=0 if isinstance(error, MemoryError) else sum(op.type == "invoke" for op in history.lines),
-        cause=str(error)
+        cause=error.args[0]  # `str` would drop the text that `reworded` attached
         if isinstance(error, ModelError)
         else OUT_OF_MEMORY
         if isinstance(error, MemoryError)

@@ -38,6 +38,7 @@ from splitbrain.checkers.models.validation import (
 )
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import KEY_CHARS, Validity, Verdict
+from splitbrain.checkers.words import counted, reworded
 
 if TYPE_CHECKING:
     from splitbrain.checkers.linear import containers, revisions
@@ -264,9 +265,8 @@ class Check:
         if not uses_revisions(self.model) and not self.notes:
             where = "" if key is None else f"key {show(key, 40)}: "
             self.notes.append(
-                f"{where}the revisions contradict each other: {found.why}. "
-                f"The model {self.model.name} ignores revisions; "
-                "--model revision-register checks them"
+                f"{where}the revisions contradict each other: {found.why}. Model {self.model.name} "
+                "ignores revisions; use --model revision-register to check them"
             )
         return uses_revisions(self.model)
 
@@ -406,7 +406,11 @@ class Check:
             if outcome.valid:
                 raise OrderError(f"two searches disagree on key {show(key, KEY_CHARS)}")
         if outcome.valid is None:
-            return Explanation(("no order is possible; the budget did not suffice to find a counterexample",))
+            return Explanation(
+                (
+                    "the operations have no linearization, but the budget ran out before a counterexample was built",
+                )
+            )
         return explain(operations, self.model, name, outcome)
 
     def _blocked(self, key: Hashable, name: Hashable) -> Explanation:
@@ -417,7 +421,10 @@ class Check:
         outcome = failed_search(operations, self.model)
         if outcome is not None:
             return explain(operations, self.model, name, outcome)
-        why = f"no order of the operations up to index {blocked.complete_index} explains [{blocked.invoke_index}]"
+        why = (
+            f"no order of the operations up to index {blocked.complete_index} explains the result of "
+            f"operation [{blocked.invoke_index}]"
+        )
         return explain_told([blocked], self.model, name, len(operations), [why], summary=why)
 
     def _clash(self, key: Hashable, name: Hashable) -> Explanation:
@@ -495,7 +502,11 @@ def _how_far(problem: Problem, outcome: Outcome, key: Hashable, budget: Budget) 
     """Says what ran out, what is proved, where it is hard and what to lower."""
     levels = Levels(problem)
     if not levels.rets:  # then the search has not even begun: what never returned may never have happened
-        return f"ran out of its budget of {budget.seconds:g} s before the search: raise the budget"
+        return reworded(
+            f"ran out of its budget of {budget.seconds:g} s before the search: raise the budget",
+            f"the time limit of {budget.seconds:g} s was reached before the search began; raise it "
+            "with --seconds",
+        )
     level = min(outcome.level, len(levels.rets) - 1)
     returning = problem.operations[levels.rets[level]]
     pending = len(levels.pending[level])
@@ -512,7 +523,16 @@ def _how_far(problem: Problem, outcome: Outcome, key: Hashable, budget: Budget) 
     where = "" if key is None else f" on key {show(key, 40)}"
     reached = f"linearizable up to completion {outcome.level} of {len(levels.rets)}"
     there = f"where {pending} operations are open and {infos} earlier ones never returned"
-    return (
+    limit, option = {
+        "configurations": (counted(budget.configurations, "step"), "--configurations"),
+        "bytes": (f"{budget.bytes_max >> 20} MiB", "--mib"),
+        "seconds": (f"{budget.seconds:g} s", "--seconds"),
+    }[outcome.cause or "configurations"]
+    return reworded(
         f"ran out of its budget of {amount}{where}; {reached} (index {returning.complete_index}), {there}: "
-        "raise the budget, or run fewer clients or fewer operations per key"
+        "raise the budget, or run fewer clients or fewer operations per key",
+        f"the search reached its limit of {limit}{where}. It found no violation in the first {outcome.level} of "
+        f"{counted(len(levels.rets), 'completed operation')}, and stopped at history index "
+        f"{returning.complete_index} with {counted(pending, 'operation')} in flight and {infos} of unknown outcome. "
+        f"Raise the limit (splitbrain check {option}), or use fewer clients or fewer operations per key",
     )

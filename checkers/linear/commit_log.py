@@ -87,8 +87,9 @@ def read_log(path: Path) -> tuple[LoggedRequest, ...]:
                     requests.append(_decode(line))
                 except msgspec.DecodeError as error:
                     raise HistoryError(
-                        f"{path}: line {number} is not a request of a committed log ({error}); write op, "
-                        "client, seq and, of what is in the log, index and time_ns"
+                        f"{path}: line {number} is not a valid record of a committed log ({error}); "
+                        "each record needs op, client and seq, and a committed request also needs "
+                        "index and time_ns"
                     ) from None
     except OSError as error:
         raise HistoryError(
@@ -214,8 +215,9 @@ def check_with_log(
         notes=(
             *verdict.notes,
             (
-                f"the committed log shows that {narrower.left_out} operations of unknown outcome never happened, and "
-                f"that {narrower.bounded} happened by the time at which their entry was committed"
+                f"the committed log resolves operations with unknown outcome: {narrower.left_out} "
+                f"never took effect, and {narrower.bounded} took effect no later than the commit of "
+                "the log entry"
             ),
         ),
     )
@@ -225,7 +227,7 @@ def _contradiction(ops: Sequence[int], what: str) -> tuple[str, ...]:
     if not ops:
         return ()
     shown = ", ".join(map(str, ops[:_SHOWN])) + (", ..." if len(ops) > _SHOWN else "")
-    return (f"operations that {what}: {len(ops)}, invoked at index {shown}",)
+    return (f"operations that {what}: {len(ops)} (invoked at history index {shown})",)
 
 
 def _happened(call: Op, end: Op | None, at_ns: int) -> Op:
@@ -250,7 +252,8 @@ def _completions(history: History, wanted: Mapping[int, object]) -> dict[int, tu
     for op in wanted:
         if op not in found:
             raise HistoryError(
-                f"the committed log has requests of an operation that was invoked at index {op}, and "
-                f"{history.source or 'the history'} has no invocation there; give the log of the same run"
+                f"the committed log refers to an operation invoked at index {op}, but "
+                f"{history.source or 'the history'} has no invocation at that index; use the log and "
+                "the history of the same run"
             )
     return found

@@ -86,7 +86,7 @@ def confirmed(verdict: Verdict, history: History, model: Model, scope: Confirmat
         decided,
         scope=scope,
         counterexample=any(results[key] is False for key in example_keys or suspects) if suspects else None,
-        reason="" if decided == len(objects) else "its search reached the bound",
+        reason="" if decided == len(objects) else "its search reached its limit",
     )
     return replace(verdict, confirmation=confirmation)
 

@@ -62,6 +62,7 @@ from splitbrain.checkers.models import Register, model_by_name
 from splitbrain.checkers.usage import NOTHING_ANSWERED, notes_on
 from splitbrain.checkers.values import freeze, show
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.words import reworded
 
 _READS, _WRITES = frozenset({"read", "get"}), frozenset({"write", "put"})
 _SHOWN = 48
@@ -163,8 +164,9 @@ class Online:
     def _invoke(self, op: Op, process: int, moment: int) -> None:
         name = freeze(op.key)
         if op.f not in _READS | _WRITES:
-            self.unfit = (
-                f"index {op.index}: a register that is checked online has reads and writes only, not {op.f!r}"
+            self.unfit = reworded(
+                f"index {op.index}: a register that is checked online has reads and writes only, not {op.f!r}",
+                f"index {op.index}: online checking supports only reads and writes, not {op.f!r}",
             )
             return
         if process in self._open:
@@ -178,15 +180,20 @@ class Online:
             value = freeze(op.value)
             blocks = self._key(name).blocks
             if value in blocks:
-                self.unfit = (
-                    f"index {op.index}: {show(value, _SHOWN)} is written twice; check the stored history"
+                self.unfit = reworded(
+                    f"index {op.index}: {show(value, _SHOWN)} is written twice; check the stored history",
+                    f"index {op.index}: the value {show(value, _SHOWN)} is written twice, but "
+                    "online checking requires unique values; check the history without --online",
                 )
                 return
             blocks[value] = _Block(NEVER, moment, value)
 
     def _complete(self, op: Op, process: int, moment: int) -> None:
         if process not in self._open:
-            self.unfit = f"index {op.index}: process {process} completes {op.f!r} but has nothing open"
+            self.unfit = reworded(
+                f"index {op.index}: process {process} completes {op.f!r} but has nothing open",
+                f"index {op.index}: process {process} completes {op.f!r} but has no pending invocation",
+            )
             return
         call, asked, name = self._open.pop(process)
         if op.f != asked.f:
@@ -215,7 +222,8 @@ class Online:
             block = blocks.pop(freeze(asked.value), None)
             if block is not None and block.first_ret < NEVER:
                 self.evidence = (
-                    f"the write at index {op.index} failed, but {show(block.value, _SHOWN)} was read"
+                    f"the write at index {op.index} failed, but a client read its value "
+                    f"{show(block.value, _SHOWN)}"
                 )
                 self._anomaly = "read of a failed write"
         _forget(blocks, earliest)
@@ -225,8 +233,8 @@ class Online:
         if block is None:
             if op.f in _READS:
                 self.evidence = (
-                    f"the {op.f} at index {op.index} returned {show(value, _SHOWN)}, which no client wrote, or "
-                    f"which was overwritten before the {op.f} was called"
+                    f"the {op.f} at index {op.index} returned {show(value, _SHOWN)}, a value that was "
+                    f"either never written or overwritten before the {op.f} was called"
                 )
                 self._anomaly = "stale read or value never written"  # overwritten values are forgotten
             return  # a write whose block was forgotten: somebody saw its value before it returned
@@ -236,8 +244,9 @@ class Online:
             clash = other.first_ret < block.last_call and block.first_ret < other.last_call
             if clash and other is not block:
                 self.evidence = (
-                    f"no order is possible at index {op.index}: the value {show(value, _SHOWN)} must have been "
-                    f"written both before and after the value {show(other.value, _SHOWN)}"
+                    f"the history stops being linearizable at index {op.index}: to explain the "
+                    f"results, the value {show(value, _SHOWN)} would have to be written both before "
+                    f"and after the value {show(other.value, _SHOWN)}"
                 )
                 self._anomaly = "stale read" if op.f in _READS else ""
                 return
@@ -312,8 +321,7 @@ class _Stream:
             return
         if is_cut(line):
             raise HistoryError(
-                f"{self.source}: line {number} is cut off (its writer was stopped): check it without --online to "
-                "check the lines before it"
+                f"{self.source}: line {number} is truncated; run without --online to check the lines before it"
             )
         op, has_time = self.reader.read(number, line)
         if type(op.process) is int:
@@ -335,11 +343,14 @@ class _Stream:
         others = [name for name in names if name != "revisions"]
         if others:
             raise HistoryError(
-                f"{self.source}: the header names the checker {others[0]}, and --online checks registers: "
-                "remove it"
+                f"{self.source}: the header names the checker {others[0]}, but --online checks only "
+                "registers: remove --online"
             )
         if names:
-            self.notes.append("not used: the checker revisions of the header, which needs the whole history")
+            self.notes.append(
+                "the revisions checker named in the header was skipped, because --online does not keep "
+                "the whole history"
+            )
 
     def _pair(self, op: Op, number: int) -> None:
         """Refuse a line that does not pair, in the words of a stored history."""
@@ -365,7 +376,7 @@ class _Stream:
         register = model_by_name(name, self.initial)
         if not isinstance(register, Register):
             raise HistoryError(
-                f"{self.source}: --online checks registers, not the model {name}: remove --online"
+                f"{self.source}: --online checks only registers, not the model {name}: remove --online"
             )
         check = Online(register.start, not register.strict_nil, name, timed)
         for op in self.held:
@@ -383,7 +394,7 @@ class _Stream:
         """What is known at the end."""
         if self.reader.count == 0 and not self.headed:
             raise HistoryError(
-                f"{self.source}: is empty: a history has at least one line; did the run record any?"
+                f"{self.source}: the input is empty; check that the run recorded any operations"
             )
         check = self.check or self._begin(timed=False)
         verdict = check.verdict()

@@ -244,7 +244,7 @@ def groups_of(history: History, model: Model) -> dict[Hashable, list[Operation]]
             continue
         problem = misfit(model, operation)
         if problem is not None:
-            raise HistoryError(f"{history.where(operation.invoke_index)}: {problem}: choose another model")
+            raise HistoryError(f"{history.where(operation.invoke_index)}: {problem}; choose another model")
         groups.setdefault(operation.key if split else None, []).append(operation)
     return groups
 

@@ -45,6 +45,7 @@ from splitbrain.checkers.linear.problem import NEVER
 from splitbrain.checkers.models import Model, Register, RegisterCode
 from splitbrain.checkers.models.revisions import RevisionRegister
 from splitbrain.checkers.values import show
+from splitbrain.checkers.words import counted
 
 _SHOWN = 48
 
@@ -185,7 +186,7 @@ class _Check:
             else:
                 other = self.writers.setdefault(revision, operation)
                 if other is not operation:
-                    why = f"{self.text(other)} and {self.text(operation)} both made revision {revision}"
+                    why = f"{self.text(other)} and {self.text(operation)} both created revision {revision}"
                     raise _Clash(why, other, operation)
         self.spare.update({value: len(infos) for value, infos in self.infos.items()})
 
@@ -237,7 +238,11 @@ class _Check:
             infos = sorted(self.infos.get(value, []), key=lambda operation: operation.call)
             if len(infos) < len(places):
                 read = self.slots[places[len(infos)]].reads[0]
-                times = f" (writes of that value with unknown outcome: only {len(infos)})" if infos else ""
+                times = (
+                    f" (only {counted(len(infos), 'write')} of that value had an unknown outcome)"
+                    if infos
+                    else ""
+                )
                 why = (
                     f"{self.text(read)} saw revision {read.revision}, but no write of that value can have "
                     f"created that revision{times}"
@@ -276,13 +281,17 @@ class _Check:
                 before = self.slots[at - 1]
                 if self.spare[code[1]]:
                     raise _UndecidedError
-                why = f"{self.text(slot.writer)} made revision {slot.revision}, but the value was "
-                why += f"{show(before.value, _SHOWN)} then, since {self._made(before)}"
+                why = (
+                    f"{self.text(slot.writer)} created revision {slot.revision}, but the value before it was "
+                )
+                why += f"{show(before.value, _SHOWN)} ({self._made(before)})"
                 raise _Clash(why, *(op for op in (before.writer, slot.writer) if op is not None))
 
     def _made(self, slot: _Slot) -> str:
         return (
-            "the start" if slot.writer is None else f"{self.text(slot.writer)} made revision {slot.revision}"
+            "the initial value"
+            if slot.writer is None
+            else f"written at revision {slot.revision} by {self.text(slot.writer)}"
         )
 
     def _look(self, read: Operation, slot: _Slot) -> None:
@@ -310,7 +319,7 @@ class _Check:
         first = f"{self.text(operation)} returned revision {revision}"
         told = self.given.get(later.invoke_index, later.revision)
         return _Clash(
-            f"{first}, but {self.text(later)}, which was called after that, has revision {told}",
+            f"{first}, but {self.text(later)}, which was called later, has revision {told}",
             operation,
             later,
         )
@@ -349,12 +358,18 @@ class _Check:
         if self.spare.total():
             return _UndecidedError()
         after = self.slots[start]
-        why = f"{self.text(operation)} comes at revision {after.revision} or later, since others saw that before"
+        why = (
+            f"{self.text(operation)} must take effect at revision {after.revision} or later, because that "
+            "revision was reached before it was called"
+        )
         if at is None:
-            return _Clash(f"{why}; from there on it is impossible", *after.fixed[:1], operation)
+            return _Clash(
+                f"{why}, but its result is impossible at all of those revisions", *after.fixed[:1], operation
+            )
         upcoming = self.slots[at]
         why += (
-            f"; it would be possible at revision {upcoming.revision} only, which was made after it returned"
+            f", but its result is not possible until revision {upcoming.revision}, which was created "
+            "after it returned"
         )
         return _Clash(why, operation, *upcoming.fixed[:1])
 

@@ -125,7 +125,7 @@ def misfit(model: Model, operation: Operation) -> str | None:
 
 
 def _unknown_f(model: str, operation: Operation, known: str) -> str:
-    return f"the model {model} knows {known} only, not {operation.f!r}"
+    return f"model {model} does not support the operation {operation.f!r} (it supports {known})"
 
 
 _MISFIT = Inconsistent("is not an operation of this model")
@@ -230,7 +230,7 @@ def _step_cas(state: State, code: RegisterCode) -> State | Inconsistent:
 def _step_differs(state: State, code: RegisterCode) -> State | Inconsistent:
     if state != code[1]:
         return state
-    return Inconsistent(f"failed although the value was {show(state)} as expected")
+    return Inconsistent(f"failed its comparison although the value was the expected {show(state)}")
 
 
 _REGISTER_STEPS: dict[str, Callable[[State, RegisterCode], State | Inconsistent]] = {
@@ -358,7 +358,7 @@ class MultiRegister:
                 values[key] = value
             elif values.get(key, self.default) != value:
                 return Inconsistent(
-                    _holds(values.get(key, self.default), f"read {show(value)} of {show(key)}")
+                    _holds(values.get(key, self.default), f"read {show(value)} from key {show(key)}")
                 )
         return Map(sorted(values.items(), key=lambda pair: show(pair[0])))
 
@@ -448,8 +448,8 @@ def model_by_name(name: str, initial: Any = None) -> Model:
         import difflib  # noqa: PLC0415  (only for the message)
 
         close = difflib.get_close_matches(name, MODELS, n=1)
-        hint = f"did you mean {close[0]!r}? " if close else ""
-        raise ValueError(f"unknown model {name!r}: {hint}Known models: {', '.join(sorted(MODELS))}")
+        hint = f"did you mean {close[0]!r}?" if close else f"known models: {', '.join(sorted(MODELS))}"
+        raise ValueError(f"unknown model {name!r}; {hint}")
     return make(initial)
 
 

@@ -65,10 +65,10 @@ class OwnedLock:
     def misfit(self, operation: Operation) -> str | None:
         """Explain why the operation is not one of this model, if it is not."""
         if operation.f not in self.uses:
-            return f"the model {self.name} knows acquire, release only, not {operation.f!r}"
+            return f"model {self.name} does not support the operation {operation.f!r} (it supports acquire, release)"
         is_granted = operation.f == "acquire" and operation.status == "ok"
         if self.is_fenced and is_granted and type(operation.result) is not int:
-            return f"acquire must return a token, a whole number, not {show(operation.result, _CHARS)}"
+            return f"acquire must return an integer token, not {show(operation.result, _CHARS)}"
         return None
 
     def step(self, state: LockState, operation: Operation, /) -> State | Inconsistent:
@@ -85,9 +85,9 @@ class OwnedLock:
         if token is None:
             return LockState(holder, process, state.holds + 1, state.token, state.highest)
         if state.token is not None and token != state.token:
-            return Inconsistent(f"got the token {token} while it held the lock with {state.token}")
+            return Inconsistent(f"got the token {token} while it held the lock with token {state.token}")
         if state.token is None and state.highest is not None and token <= state.highest:
-            return Inconsistent(f"got the token {token} after {state.highest} had been granted")
+            return Inconsistent(f"got the token {token} after token {state.highest} had been granted")
         return LockState(holder, process, state.holds + 1, token, token)
 
     def _release(self, state: LockState, operation: Operation) -> State | Inconsistent:
@@ -111,7 +111,8 @@ def _factory(name: str, *, is_reentrant: bool = False, is_fenced: bool = False) 
     def make(initial: Any) -> OwnedLock:
         if initial is not None:
             raise ValueError(
-                f"initial value {show(freeze(initial), _CHARS)} of {name}: give none, it starts free"
+                f"model {name} takes no initial value, because the lock starts free; remove "
+                f"{show(freeze(initial), _CHARS)}"
             )
         return OwnedLock(name, is_reentrant, is_fenced)
 

@@ -18,6 +18,7 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
 from splitbrain.checkers.usage import Use
 from splitbrain.checkers.values import FALSE, TRUE, freeze, show, show_apart
+from splitbrain.checkers.words import counted
 
 _SHOWN = 60
 
@@ -59,7 +60,10 @@ class Machine:
     def misfit(self, operation: Operation) -> str | None:
         """See `checkers.models.misfit`."""
         if operation.f not in self.steps:
-            return f"the model {self.name} knows {', '.join(self.steps)} only, not {operation.f!r}"
+            return (
+                f"model {self.name} does not support the operation {operation.f!r} (it supports "
+                f"{', '.join(self.steps)})"
+            )
         asked = operation.argument
         if operation.f == "contains" and operation.status == "ok" and operation.result not in (TRUE, FALSE):
             return f"contains must return true or false, not {show(operation.result, _SHOWN)}"
@@ -80,7 +84,12 @@ class Machine:
 
 def _saw(result: Hashable, there: Hashable) -> Inconsistent:
     got, held = show_apart(result, there, _SHOWN)
-    return Inconsistent(f"got {got} instead of {held}")
+    return Inconsistent(f"returned {got} while the model expected {held}")
+
+
+def _not_held(result: Hashable, elements: tuple[Hashable, ...]) -> Inconsistent:
+    state = f"held only {show(elements, _SHOWN)}" if elements else "was empty"
+    return Inconsistent(f"returned {show(result, _SHOWN)} while the collection {state}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +148,7 @@ def _contains(state: Any, argument: Any, result: Any, _known: bool) -> State | I
 
 def _membership(state: Any, element: Any, result: Any) -> Inconsistent:
     where = "in" if element in state else "not in"
-    return Inconsistent(f"got {show(result)} while {show(element, _SHOWN)} was {where} the set")
+    return Inconsistent(f"returned {show(result)} while {show(element, _SHOWN)} was {where} the set")
 
 
 def _add_element(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
@@ -166,7 +175,7 @@ def _taking(choose: Callable[[Any], int]) -> Step:
 
     def take(state: Any, _argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
         if not state:
-            return state if not known or result is None else _saw(result, None)
+            return state if not known or result is None else _not_held(result, ())
         place = choose(state)
         if known and result != state[place]:
             return _saw(result, state[place])
@@ -190,13 +199,13 @@ def _from_bags(state: Any, _argument: Any, result: Any, known: bool) -> State | 
                 after.add(bag[:place] + bag[place + 1 :])
     if after:
         return frozenset(after)
-    return _saw(result, min(state, key=show))
+    return _not_held(result, min(state, key=show))
 
 
 def _acquire(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
     wanted = 1 if argument is None else argument
     if state < wanted:
-        return Inconsistent(f"acquired {wanted} while {state} were free")
+        return Inconsistent(f"acquired {counted(wanted, 'permit')} with only {state} free")
     return state - wanted  # type: ignore[no-any-return]
 
 
@@ -219,7 +228,7 @@ def _lease(state: Any, _argument: Any, result: Any, known: bool) -> State | Inco
         return (highest, _LEASE_LOST)
     if isinstance(result, int) and result > highest:
         return (result, result)
-    return Inconsistent(f"granted the token {show(result, _SHOWN)} after {highest}")
+    return Inconsistent(f"got the token {show(result, _SHOWN)} after token {highest} had been granted")
 
 
 def _holding_lease(*, after: bool) -> Step:
@@ -230,9 +239,12 @@ def _holding_lease(*, after: bool) -> Step:
         if not isinstance(argument, int) or (
             token != argument and not (token == _LEASE_LOST and argument > highest)
         ):
-            holder = {_LEASE_FREE: "it was not held", _LEASE_LOST: "it was held with a newer one"}
-            there = holder.get(token, f"it was held with {token}")
-            return Inconsistent(f"accepted the token {show(argument, _SHOWN)} while {there}")
+            holder = {
+                _LEASE_FREE: "the lease was not held",
+                _LEASE_LOST: "the lease was held with a newer token",
+            }
+            there = holder.get(token, f"the lease was held with token {token}")
+            return Inconsistent(f"succeeded with the token {show(argument, _SHOWN)} while {there}")
         return (max(highest, argument), argument if after else _LEASE_FREE)
 
     return step

@@ -64,7 +64,10 @@ class RevisionRegister:
             return None
         if operation.f == "cas":
             return f"cas needs the pair [old, new], not {show(operation.argument)}"
-        return f"the model {self.name} knows read, write, cas, delete only, not {operation.f!r}"
+        return (
+            f"model {self.name} does not support the operation {operation.f!r} (it supports read, write, "
+            "cas, delete)"
+        )
 
     def step(self, state: RegisterState, operation: Operation, /) -> State | Inconsistent:
         """See `checkers.models.Model.step`."""
@@ -74,7 +77,9 @@ class RevisionRegister:
         value = state[0]
         told = None if operation.status == "info" else operation.revision
         if code[0] == "differs" and value == code[1]:
-            return Inconsistent(f"failed although the value was {show(value, _SHOWN)} as expected")
+            return Inconsistent(
+                f"failed its comparison although the value was the expected {show(value, _SHOWN)}"
+            )
         if code[0] in {"read", "cas"} and value != code[1]:
             did = "read" if code[0] == "read" else "expected"
             return Inconsistent(f"{did} {show(code[1], _SHOWN)} while the value was {show(value, _SHOWN)}")
@@ -91,7 +96,7 @@ def _saw(state: RegisterState, told: int | None) -> RegisterState | Inconsistent
         return state
     if hidden and told >= revision + hidden:
         return value, told, 0
-    return Inconsistent(f"saw revision {told} while it was {_at_least(revision, hidden)}")
+    return Inconsistent(f"saw revision {told} while the current revision was {_at_least(revision, hidden)}")
 
 
 def _changed(state: RegisterState, value: Hashable, told: int | None) -> RegisterState | Inconsistent:
@@ -100,7 +105,7 @@ def _changed(state: RegisterState, value: Hashable, told: int | None) -> Registe
         return value, revision, hidden + 1
     if told > revision + hidden:
         return value, told, 0
-    return Inconsistent(f"made revision {told} after revision {_at_least(revision, hidden)}")
+    return Inconsistent(f"created revision {told} after revision {_at_least(revision, hidden)}")
 
 
 def _at_least(revision: int, hidden: int) -> str:
@@ -159,7 +164,9 @@ class RevisionKv:
             return _bad_txn(argument)
         if f in _READS | _WRITES or f in {"cas", "delete"}:
             return None
-        return f"the model {self.name} knows get, put, delete, cas, txn only, not {f!r}"
+        return (
+            f"model {self.name} does not support the operation {f!r} (it supports get, put, delete, cas, txn)"
+        )
 
     def step(self, state: Any, operation: Operation, /) -> State | Inconsistent:
         """See `checkers.models.Model.step`."""
@@ -168,7 +175,7 @@ class RevisionKv:
         if wrong is None and operation.status != "info" and operation.revision is not None:
             seen = store.revision if operation.f == "txn" else store.last_change(operation.key)
             if operation.revision != seen:
-                wrong = f"returned revision {operation.revision} while it was {seen}"
+                wrong = f"returned revision {operation.revision} while the current revision was {seen}"
         return store.state() if wrong is None else Inconsistent(wrong)
 
 
@@ -232,7 +239,11 @@ def _on_cas(store: _Store, operation: Operation) -> str | None:
     old, new = cast("tuple[Hashable, Hashable]", operation.argument)
     held = store.value(operation.key)
     if operation.status == "mismatch":
-        return f"failed although the value was {show(held, _SHOWN)} as expected" if held == old else None
+        return (
+            f"failed its comparison although the value was the expected {show(held, _SHOWN)}"
+            if held == old
+            else None
+        )
     if held != old:
         return f"expected {show(old, _SHOWN)} while the value was {show(held, _SHOWN)}"
     store.put(operation.key, new)
@@ -243,7 +254,7 @@ def _on_txn(store: _Store, operation: Operation) -> str | None:
     result = freeze(_run(store, _decide(store, operation.argument)))
     if operation.status == "info" or operation.result in (None, result):
         return None
-    return f"answered {show(operation.result, _SHOWN)} where {show(result, _SHOWN)} is right"
+    return f"returned {show(operation.result, _SHOWN)} while the model expected {show(result, _SHOWN)}"
 
 
 _KV_STEPS: dict[str, Callable[[_Store, Operation], str | None]] = {
@@ -287,13 +298,13 @@ def _bad_txn(txn: Hashable) -> str | None:
     parts = cast("dict[str, Any]", dict(txn))
     for name, part in parts.items():
         if not isinstance(part, tuple) or not all(isinstance(one, tuple) for one in part):
-            return f"{name} of txn is a list of lists, not {show(part)}"
+            return f"{name} of txn must be a list of lists, not {show(part)}"
     for compare in parts.get("compare", ()):
         if len(compare) != 4 or compare[1] not in _TARGETS or compare[2] not in _RELATIONS:
-            return f"a condition is [key, target, relation, operand], not {show(compare)}"
+            return f"a condition must be [key, target, relation, operand], not {show(compare)}"
     for command in (*parts.get("then", ()), *parts.get("else", ())):
         if len(command) != _LENGTHS.get(command[0] if command else ""):
-            return f"a command is get, put, delete or txn with its arguments, not {show(command)}"
+            return f"a command must be get, put, delete or txn with its arguments, not {show(command)}"
         inner = _bad_txn(command[1]) if command[0] == "txn" else None
         if inner is not None:
             return inner

@@ -23,6 +23,7 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
 from splitbrain.checkers.values import show
+from splitbrain.checkers.words import reworded
 
 if TYPE_CHECKING:
     from splitbrain.checkers.models.hidden_state import Kept
@@ -140,15 +141,23 @@ class UserModel:
         if isinstance(after, Inconsistent) and isinstance(again, Inconsistent):
             if self._says(operation) is Effect.OVERWRITE:
                 raise ModelError(
-                    f"effect of the model {self.name} says OVERWRITE, which is possible in every state, but step is "
-                    f"not {at}: return GENERAL"
+                    reworded(
+                        f"effect of the model {self.name} says OVERWRITE, which is possible in every state, but "
+                        f"step is not {at}: return GENERAL",
+                        f"effect() of the model {self.name} returned OVERWRITE, which means that the "
+                        f"operation is possible in every state, but step() rejected it {at}: return "
+                        "GENERAL",
+                    )
                 )
             self._sample.add((state, operation, after))
             return after
         self._look_at(after, at)
         if hash(state) != before:
             raise ImpureError(
-                f"step of the model {self.name} changed the state {at}: return a new one instead"
+                reworded(
+                    f"step of the model {self.name} changed the state {at}: return a new one instead",
+                    f"step() of the model {self.name} mutated the state {at}: return a new state instead",
+                )
             )
         if after != again:
             changed = "" if self._kept is None else " and ".join(self._kept.changed())
@@ -185,15 +194,24 @@ class UserModel:
         asked = [(before, one) for before, one, _ in self._sample.steps[:_LOOKS]]
         if is_reason(self._model, state, operation, after, asked):
             raise ModelError(
-                f"step of the model {self.name} returned {_text(after)} {_At(state, operation)}, as for any wrong "
-                f"result: return Inconsistent({'reason' if after is None else _text(after)}) there"
+                reworded(
+                    f"step of the model {self.name} returned {_text(after)} {_At(state, operation)}, as for any wrong "
+                    f"result: return Inconsistent({'reason' if after is None else _text(after)}) there",
+                    f"step() of the model {self.name} returned {_text(after)} {_At(state, operation)}, "
+                    "and does so for any wrong result: return "
+                    f"Inconsistent({'reason' if after is None else _text(after)}) to reject an "
+                    "operation",
+                )
             )
         self._no_reasons[operation.f] = looks + 1
         if isinstance(after, str) and " " in after and not is_said(state, operation, after):
             self.remarks.setdefault(
                 "text",
-                f"step of the model {self.name} returned {_text(after)} {_At(state, operation)}, which was taken for a "
-                "state; if it is a reason, return Inconsistent(reason)",
+                (
+                    f"step() of the model {self.name} returned {_text(after)} {_At(state, operation)}, "
+                    "which was treated as the next state; to reject the operation, return "
+                    "Inconsistent(reason)"
+                ),
             )
 
     def look_back(self) -> None:

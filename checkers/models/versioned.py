@@ -45,8 +45,11 @@ class VersionedKv:
     def misfit(self, operation: Operation) -> str | None:
         """Explain why the operation is not one of this model, if it is not."""
         if operation.f not in self.uses:
-            remedy = "--field version=FIELD names the version of a put"
-            return f"the model {self.name} knows get, {PUT} only, not {operation.f!r} ({remedy})"
+            remedy = "use --field version=FIELD to name the field that holds a put's version"
+            return (
+                f"model {self.name} does not support the operation {operation.f!r} (it supports get, "
+                f"{PUT}; {remedy})"
+            )
         pair = _pair(operation)
         if not isinstance(pair, tuple) or len(pair) != 2 or not isinstance(pair[1], int | None):
             return f"{operation.f} needs [value, version], not {show(pair, _CHARS)}"
@@ -65,7 +68,9 @@ class VersionedKv:
             )
         if operation.result is FALSE:
             return (
-                Inconsistent(f"failed although the version was {version}") if version == state[1] else state
+                Inconsistent(f"failed its comparison although the version was the expected {version}")
+                if version == state[1]
+                else state
             )
         if version == state[1]:
             return (value, version + 1)
@@ -88,6 +93,7 @@ def versioned_kv(initial: Any) -> VersionedKv:
     """
     if initial is not None:
         raise ValueError(
-            f"initial value {show(freeze(initial), _CHARS)} of versioned-kv: keys start absent; give none"
+            "model versioned-kv takes no initial value, because keys start absent; remove "
+            f"{show(freeze(initial), _CHARS)}"
         )
     return VersionedKv()

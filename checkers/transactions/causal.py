@@ -34,6 +34,7 @@ from splitbrain.checkers.transactions import (
 from splitbrain.checkers.transactions.graph import find_cycle, sorted_by
 from splitbrain.checkers.transactions.versions import Versions
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.words import reworded
 
 MODEL = "causal"
 #: Causal consistency implies this model, and rules out the same anomalies of single reads.
@@ -56,8 +57,10 @@ def with_causality(verdict: Verdict, history: History) -> Verdict:
     """Turn a valid verdict by rule 1 into the verdict of causal consistency."""
     order = _CausalOrder(without_retried(transactions_of(history)))
     if len(order.nodes) * len(order.sessions) > CLOCK_ENTRIES_MAX:
-        cause = (
-            f"{len(order.nodes)} transactions of {len(order.sessions)} processes are too many: check fewer"
+        cause = reworded(
+            f"{len(order.nodes)} transactions of {len(order.sessions)} processes are too many: check fewer",
+            f"the history is too large for the causal check ({len(order.nodes)} transactions from "
+            f"{len(order.sessions)} processes); check a shorter history",
         )
         return replace(verdict, valid="unknown", cause=cause)
     violation = order.violation()
@@ -68,9 +71,11 @@ def with_causality(verdict: Verdict, history: History) -> Verdict:
     return replace(
         verdict,
         valid="invalid",
-        evidence=(f"not {MODEL}: {_ANOMALY}", *(f"  {line}" for line in reasons), *described)[
-            :EVIDENCE_LINES
-        ],
+        evidence=(
+            f"causal consistency is violated ({_ANOMALY}):",
+            *(f"  {line}" for line in reasons),
+            *described,
+        )[:EVIDENCE_LINES],
         at=(max(order.everyone[node].call.complete.index for node in members),),
         anomalies={**verdict.anomalies, _ANOMALY: 1},
         anomaly_names=(_ANOMALY,),
@@ -133,7 +138,9 @@ class _CausalOrder:
         """Return the transactions of a violation and the reasons, or None."""
         order = sorted_by(self.effects)
         if len(order) < len(self.nodes):
-            return find_cycle(self.effects), ["each of these transactions causes the next"]
+            return find_cycle(self.effects), [
+                "each of these transactions causally precedes the next, in a cycle"
+            ]
         constraints: dict[tuple[int, int], tuple[int, Any]] = {}
         for node, clock in self._clocks(order):
             for key, value, writers in self._reads(node) if self.everyone[node].committed else ():
@@ -160,11 +167,11 @@ class _CausalOrder:
                 )
                 members.append(reader)
                 reasons.append(
-                    f"{self._span(first)} before {self._span(second)}: "
+                    f"transaction {self._span(first)} must precede {self._span(second)}: "
                     + self._reason(reader, key, value, first)
                 )
             else:
-                reasons.append(f"{self._span(first)} causes {self._span(second)}")
+                reasons.append(f"transaction {self._span(first)} causally precedes {self._span(second)}")
         return members, reasons
 
     def _clocks(self, order: Sequence[int]) -> Iterator[tuple[int, list[int]]]:
@@ -184,7 +191,10 @@ class _CausalOrder:
                 yield writers[count - 1]
 
     def _reason(self, reader: int, key: Any, value: Any, cause: int) -> str:
-        return f"{self._span(reader)} read {key} as {show_value(value)}, and its cause {self._span(cause)} wrote {key}"
+        return (
+            f"transaction {self._span(reader)} read key {key} as {show_value(value)}, although "
+            f"{self._span(cause)}, which causally precedes it, also wrote that key"
+        )
 
     def _span(self, node: int) -> str:
         return self.everyone[node].call.span

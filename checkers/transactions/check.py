@@ -53,6 +53,7 @@ from splitbrain.checkers.transactions.violations import (
     violations,
 )
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.words import legend, reworded
 
 if TYPE_CHECKING:
     from splitbrain.checkers.drawing import Figure
@@ -143,7 +144,7 @@ def check_transactions(
     levels = list(map(level_of, bases))
     if not has_real_time and any(level.extra == 2 for level in levels):
         joined = " and ".join(names)
-        cause = f"{joined} needs real time, which Plume's format does not have: choose a strong-session model"
+        cause = f"{joined} needs real-time order, which Plume's format does not record: choose a strong-session model"
         return Verdict(valid="unknown", checker=checker, model=joined, cause=cause)
     with collector_paused():
         read = _read(history, data.write)
@@ -311,7 +312,11 @@ class _Check:
         verdict = self._judged(bad, undecided, ruled_out, allowed)
         if verdict.valid != "valid" or not hidden:
             return verdict
-        cause = f"the allowed cycles are cases of {hidden} and may hide others: allow it too, or choose a weaker model"
+        cause = reworded(
+            f"the allowed cycles are cases of {hidden} and may hide others: allow it too, or choose a weaker model",
+            f"the cycles that you allowed are special cases of {hidden} and may hide other cases; allow "
+            f"{hidden} too, or choose a weaker model",
+        )
         return replace(verdict, valid="unknown", cause=cause)
 
     def _look_for_allowed(self) -> None:
@@ -336,9 +341,10 @@ class _Check:
             weakest = list(self._weakest(violation))
             if ruled_out and not any(self._name(broken) in ruled_out for broken in weakest):
                 weakest.append(violation)
+            keys = self.versions.columns.keys
             for broken in weakest:
                 name = self._name(broken)
-                self.findings.note(told(name, broken.proof, self.everyone, self.data.reason))
+                self.findings.note(told(name, broken.proof, self.everyone, self.data.reason, keys))
 
     def _weakest(self, violation: Violation) -> Iterable[Violation]:
         """The same transactions at the weakest levels that they break."""
@@ -377,10 +383,10 @@ class _Check:
         allowed = [name for name in self.findings.examples if name not in ruled_out]
         names = " and ".join(self.models)
         notes = [
-            f"also found, and allowed by {by}: {', '.join(found)}"
+            f"these anomalies were found, but {by} permits them: {', '.join(found)}{legend(self.checker, found[:3])}"
             for by, found in (
                 (names, [name for name in allowed if name not in excused]),
-                ("the option allow", [name for name in allowed if name in excused]),
+                ("the allow option", [name for name in allowed if name in excused]),
             )
             if found
         ]
@@ -417,12 +423,18 @@ class _Check:
 
     def _cause(self, undecided: NotDecided) -> str:
         if time.process_time() > self.meter.deadline_s:
-            return "the search for an order of versions ran out of time: raise it with --seconds"
+            return reworded(
+                "the search for an order of versions ran out of time: raise it with --seconds",
+                "the search for a valid order of the writes ran out of time; raise the limit with --seconds",
+            )
         spans = [self.everyone[place].call.span for place in undecided.members[:3]]
         more = ", ..." if len(undecided.members) > 3 else ""
-        return (
+        return reworded(
             f"it was not decided whether any order of versions explains {len(undecided.members)} transactions "
-            f"({', '.join(spans)}{more}): the search reached its bound; check fewer transactions, or a weaker model"
+            f"({', '.join(spans)}{more}): the search reached its bound; check fewer transactions, or a weaker model",
+            "the search reached its limit before it could decide whether any order of the writes "
+            f"explains {len(undecided.members)} transactions ({', '.join(spans)}{more}); check "
+            "fewer transactions, or use a weaker model",
         )
 
 
@@ -470,7 +482,7 @@ def _evidence(
         example = min(found, key=lambda one: (len(one.lines), one.at))
         new = [f"{name}: {example.lines[0]}", *(f"  {line}" for line in example.lines[1:])]
         if example.lines in before:
-            new = [f"{name}: the example of {before[example.lines]} above shows this anomaly too"]
+            new = [f"{name}: the {before[example.lines]} example above is also an example of {name}"]
         before.setdefault(example.lines, name)
         if len(lines) + len(new) <= EVIDENCE_LINES or len(lines) == 1:
             lines += new[: EVIDENCE_LINES - len(lines)]

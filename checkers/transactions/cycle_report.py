@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import Any
 
 from splitbrain.checkers.calls import Call, seconds
 from splitbrain.checkers.drawing import Arrow, Box, Figure
@@ -10,6 +11,7 @@ from splitbrain.checkers.transactions import Anomaly, Transaction, shown
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import PROCESS, REALTIME, RW, WR, WW
 from splitbrain.checkers.transactions.parts import Step
+from splitbrain.checkers.words import counted
 
 #: Explains a dependency, given the names of its two transactions.
 Reason = Callable[[Edge, str, str], str]
@@ -19,7 +21,9 @@ _MEMBERS_MAX = 12
 _OTHERS_MAX = 3
 
 
-def told(name: str, proof: Sequence[Step], everyone: Sequence[Transaction], reason: Reason) -> Anomaly:
+def told(
+    name: str, proof: Sequence[Step], everyone: Sequence[Transaction], reason: Reason, keys: Sequence[Any]
+) -> Anomaly:
     """An anomaly with a line for each step of its circle, and for what the order of versions in it rests on.
 
     Args:
@@ -27,6 +31,7 @@ def told(name: str, proof: Sequence[Step], everyone: Sequence[Transaction], reas
         proof: circles, of which the last one is the anomaly; see `checkers.transactions.parts`.
         everyone: all transactions.
         reason: tells a dependency.
+        keys: the keys, by the numbers that edges use.
     """
     main = _turned(proof[-1].circle)
     others = (edge for step in reversed(proof[:-1]) for edge in step.circle)
@@ -36,20 +41,24 @@ def told(name: str, proof: Sequence[Step], everyone: Sequence[Transaction], reas
     if len(members) > _MEMBERS_MAX:
         lines[0] = f"cycle {_arrows(main[:_MEMBERS_MAX], names).rpartition(' ')[0]} ... ({len(main)} steps)"
     if len(proof) > 1:
-        lines[0] += " (other orders of the writes create the cycles below; the name covers all these cycles)"
+        lines[0] += (
+            " (assuming the write order derived below; any other write order also creates a cycle, and "
+            "the anomaly name covers them all)"
+        )
     lines += [f"{names[place]} = {shown(everyone[place])}" for place in members[:_MEMBERS_MAX]]
     known: set[Edge] = set()
     for edge in main[:_MEMBERS_MAX]:
         known.add(edge)
         lines.append(
-            f"{names[edge.first]} before {names[edge.second]}: {_why(edge, names, everyone, reason)}"
+            f"{names[edge.first]} precedes {names[edge.second]}: {_why(edge, names, everyone, reason)}"
         )
     settled = [step for step in proof[:-1] if step.choice is not None]
     for step in settled[::-1][:_OTHERS_MAX]:
-        lines += _settled(step, names, known, everyone, reason)
+        lines += _settled(step, names, known, everyone, reason, key=_contested_key(step, everyone, keys))
     if len(settled) > _OTHERS_MAX:
         lines.append(
-            f"{len(settled) - _OTHERS_MAX} more pairs of writes are in the only order that is possible"
+            f"the order of {counted(len(settled) - _OTHERS_MAX, 'more pair')} of writes is derived in "
+            "the same way (not shown)"
         )
     at = max(everyone[place].call.complete.index for place in members)
     return Anomaly(name, at, tuple(lines), _figure(name, main, names, everyone, reason))
@@ -66,20 +75,39 @@ def _arrows(cycle: Sequence[Edge], names: dict[int, str]) -> str:
     return "".join(f"{names[edge.first]} -[{edge.name}]-> " for edge in cycle) + names[cycle[0].first]
 
 
+def _contested_key(step: Step, everyone: Sequence[Transaction], keys: Sequence[Any]) -> Any:
+    """Return a key that both transactions of the step's choice wrote, preferably one that its cycle depends on."""
+    assert step.choice is not None
+    first, second = ([key for f, key, _ in everyone[place].ops if f != "r"] for place in step.choice)
+    in_cycle = [
+        keys[edge.why] for edge in step.circle if edge.kind in (WW, RW) and edge.second == step.choice[1]
+    ]
+    return next(key for key in (*in_cycle, *first) if key in first and key in second)
+
+
 def _settled(
-    step: Step, names: dict[int, str], known: set[Edge], everyone: Sequence[Transaction], reason: Reason
+    step: Step,
+    names: dict[int, str],
+    known: set[Edge],
+    everyone: Sequence[Transaction],
+    reason: Reason,
+    *,
+    key: Any,
 ) -> list[str]:
     """Why one of two transactions wrote first: the other way round there is a circle as well."""
     assert step.choice is not None
     later, earlier = (names[place] for place in step.choice)
     lines = [
-        f"{earlier} wrote before {later}, since the opposite order would create the cycle {_arrows(step.circle, names)}"
+        (
+            f"{earlier} must have written key {key} before {later} did, because the opposite order would "
+            f"create the cycle {_arrows(step.circle, names)}"
+        )
     ]
     for edge in step.circle:
         if edge not in known and edge.kind not in (WW, RW):
             known.add(edge)
             lines.append(
-                f"{names[edge.first]} before {names[edge.second]}: {_why(edge, names, everyone, reason)}"
+                f"{names[edge.first]} precedes {names[edge.second]}: {_why(edge, names, everyone, reason)}"
             )
     return lines
 

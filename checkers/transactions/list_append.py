@@ -105,20 +105,32 @@ class Lists:
         number = self._number(key)
         if len(set(elements)) != len(elements):
             again = next(e for n, e in enumerate(elements) if e in elements[:n])
-            self._note("duplicate-elements", one, f"{show_value(again)} is in key {key} twice")
+            self._note(
+                "duplicate-elements",
+                one,
+                f"a read of key {key} contains the element {show_value(again)} twice",
+            )
         for element in elements:
             if element in later:
                 self._note(
-                    "future-read", one, f"a transaction read {show_value(element)} before appending it"
+                    "future-read",
+                    one,
+                    f"a transaction read {show_value(element)} from key {key} before appending it",
                 )
                 continue
             by = self._writer(number, element)
             if by is None:
                 self._note(
-                    "unexpected-element", one, f"no transaction appended {show_value(element)} to key {key}"
+                    "unexpected-element",
+                    one,
+                    f"a transaction read {show_value(element)} from key {key}, but no transaction "
+                    "appended that element",
                 )
             elif by.call.status == "fail":
-                told = f"{show_value(element)} was read from key {key}, but its append failed"
+                told = (
+                    f"a transaction read {show_value(element)} from key {key}, but the transaction that "
+                    "appended it failed"
+                )
                 self._note("G1a", one, told, by)
         self._incompatible(place, key, number, elements)
         while elements and self._writer(number, elements[-1]) is one:
@@ -160,9 +172,12 @@ class Lists:
 
     def _displaced(self, key: Any, number: int, one: Transaction, version: int, where: str) -> None:
         longest = self.everyone[self.longest(number)[0]]
-        after = "was appended after it" if where.startswith("before") else "which was appended before it"
-        joint = ", and " if where.startswith("before") else ", "
-        told = f"{show_value(self.value(version))} appears {where} in key {key}{joint}{after}"
+        reason = (
+            "it was appended later"
+            if where.startswith("before")
+            else "the same transaction appended that element earlier"
+        )
+        told = f"in a read of key {key}, {show_value(self.value(version))} appears {where}, although {reason}"
         self.findings.add("incompatible-order", longest.call.complete.index, told, shown(one), shown(longest))
 
     def look_at_keys(self) -> None:
@@ -177,7 +192,10 @@ class Lists:
                 if by is not None and by.call.status == "fail":
                     aborted = element
                 elif by is not None and aborted is not None:
-                    told = f"{show_value(element)} in key {key} follows {show_value(aborted)}, whose append failed"
+                    told = (
+                        f"in key {key}, the element {show_value(element)} follows {show_value(aborted)}, "
+                        "which a failed transaction appended"
+                    )
                     self._note("dirty-update", self.everyone[place], told, by)
                     break
 
@@ -242,8 +260,8 @@ class Lists:
         place, order = self.longest(edge.why)
         span = self.everyone[place].call.span
         if later not in order:
-            return f": the read {span} saw {show_value(earlier)} without {show_value(later)}"
-        return "" if place in (edge.first, edge.second) else f": the read {span} shows this order"
+            return f" (transaction {span} read {show_value(earlier)} but not {show_value(later)})"
+        return "" if place in (edge.first, edge.second) else f" (transaction {span} read them in this order)"
 
     def _neighbours(self, edge: Edge, wrote: Mapping[Any, Any], writes: Mapping[Any, Any]) -> tuple[Any, Any]:
         """Two elements of which the second stands behind the first, as near as there are."""

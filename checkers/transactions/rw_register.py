@@ -80,18 +80,29 @@ class Registers:
         if version == INITIAL:
             return
         if version == NO_WRITER:
-            self._note("unexpected-element", one, f"no transaction wrote {show_value(value)} to key {key}")
+            self._note(
+                "unexpected-element",
+                one,
+                f"a transaction read {show_value(value)} from key {key}, but no transaction wrote that value",
+            )
             return
         writer = self.everyone[self.versions.by[version]]
         if writer is one:
-            self._note("future-read", one, f"a transaction read {show_value(value)} before writing it")
+            self._note(
+                "future-read", one, f"a transaction read {show_value(value)} from key {key} before writing it"
+            )
         elif writer.call.status == "fail":
             self._note(
-                "G1a", one, f"key {key} was read as {show_value(value)}, but that write failed", writer
+                "G1a",
+                one,
+                f"a transaction read {show_value(value)} from key {key}, but the transaction that "
+                "wrote it failed",
+                writer,
             )
         elif not self.versions.columns.last[version]:
             told = (
-                f"key {key} was read as {show_value(value)}, which the writing transaction itself overwrote"
+                f"a transaction read {show_value(value)} from key {key}, an intermediate value that "
+                "its writer overwrote in the same transaction"
             )
             self._note("G1b", one, told, writer)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from splitbrain.checkers.calls import calls_of
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.words import counted, reworded
 from splitbrain.checkers.workloads.findings import Findings
 
 ANSWERED = "answered"
@@ -29,13 +29,15 @@ def check_answered(history: History, *, share: float = 1.0) -> Verdict:
         findings.add(
             "unanswered",
             first.complete.index,
-            f"{found - pending / len(calls):.2%} of the operations succeeded, and {share:.2%} must; the "
-            f"first that did not is the {first.f} {first.span} of process {first.process} "
-            f"({first.complete.error or 'no answer'})",
+            f"{found - pending / len(calls):.2%} of the operations succeeded, but {share:.2%} are "
+            f"required; the first unsuccessful one was the {first.f} {first.span} of process "
+            f"{first.process} ({first.complete.error or 'no response'})",
         )
     cause = "" if calls else "there were no requests: there is nothing to check"
     if pending and found - pending / len(calls) < share:
-        cause = (
-            f"the history ends with {counted(pending, 'request')} in flight, whose outcome decides the share"
+        cause = reworded(
+            f"the history ends with {counted(pending, 'request')} in flight, whose outcome decides the share",
+            f"the history ends with {counted(pending, 'request')} in flight, so it is unknown "
+            "whether the required fraction succeeded",
         )
     return findings.verdict(ANSWERED, len(calls), 1, cause)

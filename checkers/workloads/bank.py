@@ -20,6 +20,7 @@ from typing import Any
 from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.words import reworded
 from splitbrain.checkers.workloads.findings import Findings, some
 
 NAME = "bank"
@@ -51,13 +52,19 @@ def check_bank(
     if total is None:
         sums = Counter(found for call in reads if (found := _sum(call.result)) is not None)
         total = USUAL_TOTAL if USUAL_TOTAL in sums or not sums else sums.most_common(1)[0][0]
-        notes.append(f"the total was not given, and is taken to be {total}; --checker bank:total=N states it")
+        notes.append(
+            f"no total balance was given, so {total} was assumed; set it with --checker bank:total=N"
+        )
         if total != USUAL_TOTAL:
-            cause = f"every read adds up to {total}; if the bank started with that, give --checker bank:total={total}"
+            cause = reworded(
+                f"every read adds up to {total}; if the bank started with that, give --checker bank:total={total}",
+                f"every read adds up to {total}, but the expected total was not given; if {total} is "
+                f"correct, pass --checker bank:total={total}",
+            )
     for call in reads:
         _judge(call, findings, total, accounts, negative=negative)
     if "negative-value" in findings.wrong:
-        notes.append("if balances may be negative, give the option negative=true")
+        notes.append("if balances may be negative, pass --checker bank:negative=true")
     keys = {hashable(call.key) for call in calls}
     return findings.verdict(NAME, len(calls), len(keys), cause, notes)
 
@@ -78,27 +85,38 @@ def _judge(call: Call, findings: Findings, total: int, accounts: int, *, negativ
     if not all(isinstance(pair, list | tuple) and len(pair) == 2 for pair in pairs):
         what = some([hashable(value)])
         findings.add(
-            "malformed", call.complete.index, f"{call.span} of process {call.process} returned {what}"
+            "malformed",
+            call.complete.index,
+            f"the read {call.span} of process {call.process} returned {what}, not balances by account",
         )
         return
     balances: dict[str, Any] = {str(name): hashable(n) for name, n in pairs}
     at = call.complete.index
     where = f"the read {call.span} of process {call.process}" + (
-        f" on {call.key}" if call.key is not None else ""
+        f" on key {call.key}" if call.key is not None else ""
     )
     strange = [name for name in balances if accounts and name not in {str(n) for n in range(accounts)}]
     if strange:
-        findings.add("unexpected-key", at, f"{where} has the accounts {some(strange)}")
+        findings.add("unexpected-key", at, f"{where} returned unknown accounts: {some(strange)}")
     elif any(not isinstance(balance, int | float) for balance in balances.values()):
-        findings.add("null-balance", at, f"{where} has these balances by account: {_shown(balances)}")
+        findings.add(
+            "null-balance",
+            at,
+            f"{where} returned a balance that is not a number; balances by account: {_shown(balances)}",
+        )
     elif sum(balances.values()) != total:
         findings.add(
             "wrong-total",
             at,
-            f"{where} adds up to {sum(balances.values())}, not {total}; balances by account: {_shown(balances)}",
+            f"{where} returned balances that add up to {sum(balances.values())}, not {total}; balances "
+            f"by account: {_shown(balances)}",
         )
     elif not negative and min(balances.values(), default=0) < 0:
-        findings.add("negative-value", at, f"{where} has these balances by account: {_shown(balances)}")
+        findings.add(
+            "negative-value",
+            at,
+            f"{where} returned a negative balance; balances by account: {_shown(balances)}",
+        )
 
 
 def _shown(balances: dict[str, Any]) -> str:

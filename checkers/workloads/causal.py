@@ -33,6 +33,7 @@ from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History
 from splitbrain.checkers.transactions.graph import cyclic_components, sorted_by
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.words import reworded
 from splitbrain.checkers.workloads.findings import Findings, some
 
 NAME = "causal"
@@ -104,13 +105,24 @@ class _Causes:
             if call.f == "write":
                 name = (hashable(call.key), hashable(call.argument))
                 if self._is_initial(call.argument):
-                    return f"{some(name[1:])}, the initial value, is written to {some(name[:1])}: values must be unique"
+                    return reworded(
+                        f"{some(name[1:])}, the initial value, is written to {some(name[:1])}: values must be unique",
+                        f"{some(name[1:])}, the initial value, is written to key {some(name[:1])}: "
+                        "values must be unique",
+                    )
                 if name in self._writer:
-                    return f"{some([name[1]])} is written twice to {some([name[0]])}: values must be unique"
+                    return reworded(
+                        f"{some([name[1]])} is written twice to {some([name[0]])}: values must be unique",
+                        f"{some([name[1]])} is written twice to key {some([name[0]])}: values must be unique",
+                    )
                 self._writer[name] = node
                 self._writes.setdefault((process, name[0]), []).append((position, node))
         if len(numbers) * len(self.calls) > WORK_MAX:
-            return f"{len(self.calls)} operations of {len(numbers)} processes are too many to check"
+            return reworded(
+                f"{len(self.calls)} operations of {len(numbers)} processes are too many to check",
+                f"the history is too large for the causal check ({len(self.calls)} operations from "
+                f"{len(numbers)} processes)",
+            )
         reads = [node for node, call in enumerate(self.calls) if call.f == "read"]
         for node in reads:
             self._draw_read(node, aborted)
@@ -126,8 +138,8 @@ class _Causes:
             self._effects[writer].append(node)
             return
         what = "aborted-read" if name in aborted else "thin-air-read"
-        whose = "whose write failed" if name in aborted else "which no client wrote"
-        sentence = f"{self._named(node)} read {some([name[1]])} of {some([name[0]])}, {whose}"
+        whose = "but the write of that value failed" if name in aborted else "but no client wrote that value"
+        sentence = f"{self._named(node)} returned {some([name[1]])} from key {some([name[0]])}, {whose}"
         self._findings.add(what, call.complete.index, sentence)
 
     def sort(self) -> bool:
@@ -136,7 +148,9 @@ class _Causes:
         if cyclic:
             shown = "; ".join(self._named(node) for node in cyclic[0][:4])
             at = max(self.calls[node].complete.index for node in cyclic[0])
-            self._findings.add("cyclic-co", at, f"each of these causes the others: {shown}")
+            self._findings.add(
+                "cyclic-co", at, f"these operations causally precede each other, in a cycle: {shown}"
+            )
             return False
         self._clock = [{} for _ in self.calls]
         for node in sorted_by(self._effects):
@@ -177,7 +191,7 @@ class _Causes:
             causes = self._last_writes(node, key)
             if self._is_initial(value) and causes:
                 by = self._named(causes[0])
-                what = f"read the initial value of key {some([key])}, although {by} causally precedes it"
+                what = f"returned the initial value of key {some([key])}, although {by} causally precedes it"
                 sentence = f"{self._named(node)} {what}"
                 self._findings.add("write-co-init-read", call.complete.index, sentence)
                 continue
@@ -187,8 +201,9 @@ class _Causes:
             )
             if over is not None:
                 sentence = (
-                    f"{self._named(node)} read {some([value])} from key {some([key])}, although that value was "
-                    f"overwritten by {self._named(over)}, which causally precedes the read"
+                    f"{self._named(node)} returned {some([value])} from key {some([key])}, although "
+                    f"that value was overwritten by {self._named(over)}, which causally precedes the "
+                    "read"
                 )
                 self._findings.add("write-co-read", call.complete.index, sentence)
 
@@ -207,7 +222,7 @@ class _Causes:
             at = max(self.calls[node].complete.index for node in cyclic[0])
             shown = "; ".join(self._named(node) for node in writes[:4])
             self._findings.add(
-                "cyclic-cf", at, f"readers have put these writes into opposite orders: {shown}"
+                "cyclic-cf", at, f"different reads imply opposite orders of these writes: {shown}"
             )
 
     def _is_initial(self, value: Any) -> bool:
@@ -215,5 +230,5 @@ class _Causes:
 
     def _named(self, node: int) -> str:
         call = self.calls[node]
-        done = f"write {some([hashable(call.argument)])}" if call.f == "write" else "read"
-        return f"{call.span} ({done}, process {call.process})"
+        done = f"write of {some([hashable(call.argument)])}" if call.f == "write" else "read"
+        return f"the {done} by process {call.process} at {call.span}"

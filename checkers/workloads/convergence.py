@@ -39,6 +39,7 @@ from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.words import reworded
 from splitbrain.checkers.workloads.findings import Findings, some
 from splitbrain.checkers.workloads.sets import latency_notes
 
@@ -91,7 +92,7 @@ def _look_at_set(key: Any, calls: Sequence[Call], findings: Findings) -> int:
         reads.append((call, there))
         findings.count("duplicated", len(elements) - len(there))
         strange = [e for e in dict.fromkeys(elements) if begun.get(e, _NEVER) > ended]
-        what = f"in {_of(call)}, but not added before that read ended"
+        what = f"returned by {_of(call)}, but not added before that read ended"
         findings.several("unexpected", strange, key, call.complete.index, what)
         for element in there:
             since = 0 if call.f == FINAL else ended  # final reads are all of the same end
@@ -135,13 +136,16 @@ def check_eventual_counter(history: History) -> Verdict:
             value = hashable(call.result)
             possible = sums.has(value)
             if possible is None:
-                undecided = (
+                undecided = reworded(
                     f"{_of(call)} is {value}: additions of unknown outcome are too large to tell whether that is one "
-                    f"of their sums, which are from {sums.low} to {sums.high}"
+                    f"of their sums, which are from {sums.low} to {sums.high}",
+                    f"{_of(call)} returned {value}; the additions with unknown outcome are too "
+                    "large to decide whether that is a possible sum (the sums range from "
+                    f"{sums.low} to {sums.high})",
                 )
             elif not possible:
-                of = f" of {some([key])}" if key is not None else ""
-                sentence = f"{_of(call)}{of} is {some([value])}, which is impossible: {sums}"
+                of = f" for key {some([key])}" if key is not None else ""
+                sentence = f"{_of(call)}{of} returned {some([value])}, which is impossible: {sums}"
                 findings.add("wrong-sum", call.complete.index, sentence)
     cause = _untested(groups, "" if added else "nothing was added") or undecided
     return findings.verdict(COUNTER, sum(map(len, groups.values())), len(groups), cause)
@@ -191,8 +195,13 @@ class _Sums:
         if not self.unknown:
             return f"all additions were acknowledged, and their sum is {self.low}"
         outcomes = "1 addition" if self.unknown == 1 else f"{self.unknown} additions"
-        return f"with {outcomes} of unknown outcome the sum is from {self.low} to {self.high}" + (
-            ", with gaps" if self._bits.bit_count() <= self.high - self.low else ""
+        return (
+            f"with {outcomes} of unknown outcome, the possible sums range from {self.low} to {self.high}"
+            + (
+                " (not every number in that range is possible)"
+                if self._bits.bit_count() <= self.high - self.low
+                else ""
+            )
         )
 
 
@@ -214,7 +223,14 @@ def _untested(groups: dict[Any, list[Call]], otherwise: str) -> str:
     if silent:
         return f"{_of(silent[0])} did not succeed: the final state of its node is unknown"
     unread = [key for key, calls in groups.items() if not any(call.f == FINAL for call in calls)]
-    return f"{some(unread)} had no {FINAL}" if unread else ""
+    return (
+        reworded(
+            f"{some(unread)} had no {FINAL}",
+            f"these keys had no {FINAL} operation, so their final state is unknown: {some(unread)}",
+        )
+        if unread
+        else ""
+    )
 
 
 def _of(call: Call) -> str:

@@ -7,6 +7,7 @@ from typing import Any
 from splitbrain.checkers.calls import calls_of, hashable
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.words import reworded
 from splitbrain.checkers.workloads.findings import Findings, some
 
 ECHO = "echo"
@@ -27,9 +28,16 @@ def check_echo(history: History) -> Verdict:
             findings.add(
                 "altered",
                 call.complete.index,
-                f"{call.span} of process {call.process} sent <{sent}>, but the reply was <{came}>",
+                f"operation {call.span} of process {call.process} sent <{sent}>, but the reply was <{came}>",
             )
-    cause = "" if answered else "nothing was echoed: there is nothing to check"
+    cause = (
+        ""
+        if answered
+        else reworded(
+            "nothing was echoed: there is nothing to check",
+            "no echo request succeeded: there is nothing to check",
+        )
+    )
     return findings.verdict(ECHO, len(calls), 1, cause)
 
 

@@ -9,6 +9,7 @@ from typing import Any
 from splitbrain.checkers.calls import Call, hashable
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.words import counted
 
 EVIDENCE_LINES = 20
 EXAMPLES_MAX = 3
@@ -20,8 +21,9 @@ HARMLESS = {
     "recovered": "recovered (not acknowledged, but present later)",
     "stable": "stable (added and never lost)",
     "never-read": "never-read (no read began after the add)",
-    "failed": "failed (the add was rejected)",
+    "failed": "absent (the add was rejected)",
     "unseen": "unseen (sent, but not yet polled when the history ends)",
+    "redelivered": "redelivered (dequeued more than once)",
 }
 
 
@@ -65,7 +67,8 @@ class Findings:
         if isinstance(call.result, list | tuple | set | frozenset):
             return list(call.result)
         sentence = (
-            f"{call.span} of process {call.process} returned {show(hashable(call.result), 40)}, not a list"
+            f"operation {call.span} of process {call.process} returned "
+            f"{show(hashable(call.result), 40)}, not a list"
         )
         self.add("malformed", call.complete.index, sentence)
         return None
@@ -80,7 +83,7 @@ class Findings:
             for _, sentence in sorted(found)[:EXAMPLES_MAX]
         ]
         harmless = {name: count for name, count in self.counts.items() if name not in self.wrong}
-        counted = ", ".join(f"{count} {HARMLESS.get(name, name)}" for name, count in harmless.items())
+        counts = ", ".join(_harmless(name, count) for name, count in harmless.items())
         return Verdict(
             valid="invalid" if lines else "unknown" if cause else "valid",
             checker=checker,
@@ -90,8 +93,15 @@ class Findings:
             evidence=tuple(lines[:EVIDENCE_LINES]),
             at=tuple(sorted(set(self.at))),
             anomalies={name: self.counts[name] for name in sorted(self.wrong)},
-            notes=(*([counted] if counted else []), *notes),
+            notes=(*([counts] if counts else []), *notes),
         )
+
+
+def _harmless(name: str, count: int) -> str:
+    if name not in HARMLESS:
+        return f"{counted(count, 'case')} of {name} (permitted here)"
+    verb = "is" if count == 1 else "are"
+    return f"{counted(count, 'message' if name == 'unseen' else 'element')} {verb} {HARMLESS[name]}"
 
 
 def some(elements: Sequence[Hashable]) -> str:

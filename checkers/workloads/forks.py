@@ -31,6 +31,7 @@ from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.words import reworded
 from splitbrain.checkers.workloads.findings import Findings, some
 
 LONG_FORK = "long-fork"
@@ -55,19 +56,31 @@ def check_long_fork(history: History) -> Verdict:
             groups.setdefault(group, []).append((call, seen))
             for member in group if _is_txn(call.result) else ():
                 if group_of.setdefault(member, group) != group:
-                    mixed = f"{member} is read in groups that differ: read each member with the same others"
+                    mixed = reworded(
+                        f"{member} is read in groups that differ: read each member with the same others",
+                        f"key {member} is read together with different sets of keys; this checker "
+                        "requires each key to be read with the same other keys every time",
+                    )
     for reads in groups.values():
         reads.sort(key=lambda read: (len(read[1]), read[0].call))
         for (one, fewer), (other, more) in itertools.pairwise(reads):
             if not fewer <= more:
                 first, second = some(_ordered(fewer - more)), some(_ordered(more - fewer))
                 sentence = (
-                    f"{one.span} of process {one.process} saw the write of {first} but not of {second}; "
-                    f"{other.span} of process {other.process} saw the write of {second} but not of {first}"
+                    f"the read {one.span} of process {one.process} saw the write of {first} but not of "
+                    f"{second}, while the read {other.span} of process {other.process} saw the write "
+                    f"of {second} but not of {first}"
                 )
                 findings.add("long-fork", max(one.complete.index, other.complete.index), sentence)
     compared = any(len(reads) > 1 for reads in groups.values())
-    cause = mixed if compared else "no group was read twice: there is nothing to check"
+    cause = (
+        mixed
+        if compared
+        else reworded(
+            "no group was read twice: there is nothing to check",
+            "no group of keys was read twice: there is nothing to check",
+        )
+    )
     return findings.verdict(LONG_FORK, len(calls), len(groups), cause)
 
 
@@ -129,14 +142,23 @@ def check_causal_reverse(history: History) -> Verdict:
             missing = [write for write in before if hashable(write.argument) not in seen]
             if missing:
                 findings.add("missing-cause", call.complete.index, _reversed(call, latest, missing))
-    cause = "" if compared else "no read saw anything: there is nothing to check"
+    cause = (
+        ""
+        if compared
+        else reworded(
+            "no read saw anything: there is nothing to check",
+            "no read returned a written value: there is nothing to check",
+        )
+    )
     return findings.verdict(CAUSAL_REVERSE, len(calls), len(groups), cause)
 
 
 def _reversed(read: Call, latest: Call, missing: Sequence[Call]) -> str:
     return (
-        f"{read.span} of process {read.process} saw {some([hashable(latest.argument)])}, written in {latest.span}, and "
-        f"not {some([hashable(one.argument) for one in missing])}, whose write {missing[0].span} had ended before that"
+        f"the read {read.span} of process {read.process} saw {some([hashable(latest.argument)])} but "
+        f"not {some([hashable(one.argument) for one in missing])}, although the write "
+        f"{missing[0].span} of {some([hashable(missing[0].argument)])} completed before the write "
+        f"{latest.span} of {some([hashable(latest.argument)])} began"
     )
 
 
@@ -155,7 +177,10 @@ def check_g2(history: History) -> Verdict:
         key = _inserted(call)
         other = first.setdefault(key, call)
         if other is not call:
-            sentence = f"both inserts of {some([key])} succeeded: {other.span} and {call.span}"
+            sentence = (
+                f"two inserts for key {some([key])} succeeded, but at most one may: operations "
+                f"{other.span} and {call.span}"
+            )
             findings.add("G2", call.complete.index, sentence)
     cause = "" if first else "no insert succeeded: there is nothing to check"
     return findings.verdict(G2, len(calls), len({_inserted(call) for call in calls}), cause)

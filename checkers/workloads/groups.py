@@ -12,6 +12,7 @@ from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.models import MultiRegister, model_by_name
 from splitbrain.checkers.values import freeze, show
 from splitbrain.checkers.verdict import Confirmation, ConfirmationScope, Verdict, worst
+from splitbrain.checkers.words import reworded
 
 NAME = "multi-register"
 
@@ -35,7 +36,12 @@ def check_multi_register(
             groups.setdefault(freeze(asked.get(op.process, op.key)), []).append(op)
     if not groups:
         return Verdict(
-            valid="unknown", checker=NAME, cause="there is not a transaction: there is nothing to check"
+            valid="unknown",
+            checker=NAME,
+            cause=reworded(
+                "there is not a transaction: there is nothing to check",
+                "the history has no transactions: there is nothing to check",
+            ),
         )
     apart = {
         show(key): History(lines, source=history.source, timed=history.timed, locate=history.locate)

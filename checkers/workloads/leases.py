@@ -75,7 +75,10 @@ def _judge(calls: Sequence[Call], findings: Findings, ttl_ns: int) -> int:
         if dropped is not None and dropped.rets[0] <= look.call:
             what = some([hashable(look.result)])
             by = dropped.calls[0].span
-            sentence = f"{look.span} of process {look.process} found {what}, which {by} had dropped"
+            sentence = (
+                f"the read {look.span} of process {look.process} still found the value {what} after "
+                f"operation {by} had released its lease"
+            )
             findings.add("alive-after-drop", look.complete.index, sentence)
     return judged
 
@@ -137,7 +140,7 @@ def _note_early(findings: Findings, hold: Call, look: Call, until_ns: int) -> No
     left_ms = (until_ns - look.complete.time_ns) / 1e6
     where = some([hashable(look.key)])
     sentence = (
-        f"{look.span} of process {look.process} found key {where} gone, {left_ms:.0f} ms before the lease from "
-        f"operation {hold.span} was due to expire"
+        f"the read {look.span} of process {look.process} found key {where} gone, {left_ms:.0f} ms "
+        f"before the lease from operation {hold.span} was due to expire"
     )
     findings.add("expired-early", look.complete.index, sentence)

@@ -36,6 +36,7 @@ import msgspec
 from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.words import counted, reworded
 from splitbrain.checkers.workloads.findings import Findings, some
 
 QUEUE = "queue"
@@ -72,15 +73,16 @@ def check_queue(history: History, *, fifo: bool = False, redelivery: bool = Fals
                     continue
                 inside[element] -= 1
                 if inside[element] < 0:
-                    of = f" from {some([key])}" if key is not None else ""
+                    of = f" from queue {some([key])}" if key is not None else ""
                     sentence = (
-                        f"{some([element])} was dequeued{of} in {call.span}, more often than it was enqueued"
+                        f"element {some([element])} was dequeued{of} more often than it was enqueued; the excess "
+                        f"dequeue is operation {call.span}"
                     )
                     findings.add("not-in-queue", call.complete.index, sentence)
         if fifo:
             _orders(calls, findings)
     cause = "" if groups else "nothing was enqueued: there is nothing to check"
-    notes = () if taken_out or not groups else ("nothing was dequeued",)
+    notes = () if taken_out or not groups else ("nothing was dequeued, so no dequeue result was checked",)
     return findings.verdict(QUEUE, sum(map(len, groups.values())), len(groups), cause, notes)
 
 
@@ -112,8 +114,8 @@ def _orders(calls: Sequence[Call], findings: Findings) -> None:
         leaves, other = lasting.longest(call.call)
         if leaves > taken.ret:
             sentence = (
-                f"element {some([other])} was enqueued before {some([element])}, but {taken.span} dequeued "
-                f"{some([element])} first"
+                f"element {some([other])} was enqueued before {some([element])}, but operation "
+                f"{taken.span} dequeued {some([element])} first"
             )
             findings.add("order", taken.complete.index, sentence)
     _never_empty(takes, inside, findings)
@@ -148,9 +150,8 @@ def _never_empty(takes: Sequence[Call], inside: Sequence[_Inside], findings: Fin
         if place >= 0 and stretches[place][1] > (call.ret or _NEVER):
             what = some(stretches[place][2])
             sentence = (
-                f"{call.span} of process {call.process} found the queue empty, although it always held at "
-                "least one of: "
-                f"{what}"
+                f"the dequeue {call.span} of process {call.process} found the queue empty, although "
+                f"throughout that operation the queue held at least one of these elements: {what}"
             )
             findings.add("not-empty", call.complete.index, sentence)
 
@@ -214,26 +215,35 @@ def _total(key: Any, calls: Sequence[Call], findings: Findings, *, redelivery: b
         late = left[_LATE] - (perhaps - left[_INSIDE])  # or they are lost: nobody looked
         if not late:
             return ""
-        return f"the queue {some([key])} was not emptied at the end, and {late.total()} elements are missing"
+        return reworded(
+            f"the queue {some([key])} was not emptied at the end, and {late.total()} elements are missing",
+            f"the queue {some([key])} was not drained at the end, so "
+            f"{counted(late.total(), 'element')} may be either lost or still queued",
+        )
     # One of these may have taken all there was.
     drains = any(call.f == "drain" and call.result is None for call in lost)
     if drains or missing.total() <= nameless:
-        return (
+        return reworded(
             f"{missing.total()} elements of the queue {some([key])} are missing, and {nameless} dequeues without a "
-            "known outcome may have taken them"
+            "known outcome may have taken them",
+            f"the queue {some([key])} is missing {counted(missing.total(), 'element')}, which "
+            f"{counted(nameless, 'dequeue')} with unknown outcome may have taken",
         )
     puts = [
         call
         for call in calls
         if call.f == "enqueue" and call.status == "ok" and hashable(call.argument) in missing
     ]
-    by = f"enqueued by {', '.join(call.span for call in puts[:3])}{' and others' if len(puts) > 3 else ''}"
+    by = (
+        f"enqueued by {'operation' if len(puts) == 1 else 'operations'} "
+        f"{', '.join(call.span for call in puts[:3])}{' and others' if len(puts) > 3 else ''}"
+    )
     findings.several(
         "lost",
         list(missing),
         key,
         last,
-        f"{by}, and never dequeued, although the queue was drained after that",
+        f"{by} but never dequeued, although the queue was drained afterwards",
     )
     return ""
 

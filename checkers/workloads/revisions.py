@@ -54,7 +54,7 @@ def check_revisions(history: History, *, reads: str = "key") -> Verdict:
         CheckerCallError: `reads` is something else.
     """
     if reads not in ("key", "store"):
-        raise CheckerCallError(f"the option reads of the checker {NAME} is {reads!r}; give key or store")
+        raise CheckerCallError(f"option reads of checker {NAME} is {reads!r}; give key or store")
     calls = calls_of(history)
     told = [call for call in calls if call.status == "ok" and call.complete.revision is not None]
     findings = Findings()
@@ -118,4 +118,4 @@ def _writes(micro: Any) -> bool:
 
 
 def _who(call: Call) -> str:
-    return f"{call.span} of process {call.process}"
+    return f"operation {call.span} of process {call.process}"

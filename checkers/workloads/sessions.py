@@ -46,7 +46,9 @@ def check_sessions(history: History, *, guarantees: str = "+".join(GUARANTEES)) 
     wanted = guarantees.split("+")
     for name in wanted:
         if name not in GUARANTEES:
-            raise CheckerCallError(f"unknown session guarantee {name!r}; there are {', '.join(GUARANTEES)}")
+            raise CheckerCallError(
+                f"unknown session guarantee {name!r}; the guarantees are {', '.join(GUARANTEES)}"
+            )
     calls = calls_of(history)
     findings = Findings()
     session = _Sessions()
@@ -108,7 +110,7 @@ class _Sessions:
         known = self._read.get(place, last)
         if values[: len(last.values)] != last.values:
             gone = [value for value in last.values if value not in there]
-            change = f"lacks {some(gone)}" if gone else "has its values in another order"
+            change = f"lacks {some(gone)}" if gone else "reordered values"
             what = (
                 f"{change}: it returned {_end(values)}, after the same process had read {_end(last.values)}"
             )
@@ -134,7 +136,7 @@ class _Sessions:
         key = hashable(call.key)
         strange = [value for value in seen.values if (key, value) not in self._before]
         if strange:
-            self._note(UNEXPECTED, call, f"has {some(strange)}, which no client appended")
+            self._note(UNEXPECTED, call, f"contains {some(strange)}, which no client appended")
         place: dict[Any, int] = {}
         for n, value in enumerate(seen.values):
             place.setdefault(value, n)
@@ -151,7 +153,7 @@ class _Sessions:
     def _note_missing(self, name: str, call: Call, value: Any, missing: Sequence[Any], verb: str) -> None:
         later, earlier = some([value]), some(missing)
         cause = f"the process that appended {later} had {verb} {earlier} first"
-        self._note(name, call, f"has {later} without {earlier} before it, although {cause}")
+        self._note(name, call, f"contains {later} without {earlier} before it, although {cause}")
 
     def _note(self, name: str, call: Call, what: str) -> None:
         sentence = (

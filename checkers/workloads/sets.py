@@ -101,10 +101,10 @@ def _check_final_read(
     read = f"the last read {final.span} of process {final.process}"
     missing = f"acknowledged before {read} began, but missing from that read"
     findings.several("lost", [e for e in acknowledged if e not in there], key, at, missing)
-    strange = f"in {read}, but not added before that read ended"
+    strange = f"returned by {read}, but not added before that read ended"
     findings.several("unexpected", [e for e in there if e not in possible], key, at, strange)
     twice = [e for e, count in there.items() if count > 1]
-    findings.several("duplicated", twice, key, at, f"more than once in {read}")
+    findings.several("duplicated", twice, key, at, f"returned more than once by {read}")
     if counts:
         findings.count("recovered", sum(e in there and e not in acknowledged for e in possible))
 
@@ -202,10 +202,10 @@ def _go_through(key: Any, calls: Sequence[Call], findings: Findings) -> _Set:
             read = f"the read {call.span} of process {call.process}"
             if len(inside) < len(there):
                 twice = [e for e, n in Counter(there).items() if n > 1]
-                findings.several("duplicated", twice, key, at, f"more than once in {read}")
+                findings.several("duplicated", twice, key, at, f"returned more than once by {read}")
             strange = [e for e in there if e not in one.elements or (call.ret or 0) < one.elements[e].begun]
             findings.several(
-                "unexpected", strange, key, at, f"in {read}, but not added before that read ended"
+                "unexpected", strange, key, at, f"returned by {read}, but not added before that read ended"
             )
     for call, inside in sorted(reads, key=lambda read: read[0].ret or 0):
         for element in inside:  # known by the first read that has it, if no add was acknowledged before
@@ -264,11 +264,12 @@ def _judge(key: Any, one: _Set, findings: Findings, *, linearizable: bool, timed
         if not lost:
             findings.count("stable", 1)
         if missed is not None:
-            known = f"at {seconds(found.shown)}" if timed else f"at index {found.shown.index}"
+            known = f"at {seconds(found.shown)}" if timed else f"at history index {found.shown.index}"
             begun = f"at {seconds(missed.invoke)}" if timed else "later"
             sentence = (
                 f"{_named(element, key)} was present {known}, but is missing from the read {missed.span} of "
-                f"process {missed.process}, which began {begun}" + ("; no later read has it" if lost else "")
+                f"process {missed.process}, which began {begun}"
+                + ("; no later read contains it" if lost else "")
             )
             findings.add(
                 "lost" if lost else "stale", missed.complete.index, sentence, wrong=lost or linearizable

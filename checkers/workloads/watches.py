@@ -109,8 +109,11 @@ def _collect(
     for call, event in sorted([*acknowledged, *seen], key=lambda told: told[0].call):
         known, by = happened.setdefault(event.revision, {}).setdefault(event.key, (event.value, call))
         if known != event.value:
-            both = f"{some([known])} in {by.span}, and {some([event.value])} in {call.span}"
-            sentence = f"revision {event.revision} of {some([event.key])} is {both}"
+            both = (
+                f"{some([known])} according to operation {by.span}, but {some([event.value])} according to "
+                f"operation {call.span}"
+            )
+            sentence = f"at revision {event.revision}, key {some([event.key])} has the value {both}"
             findings.add("diverged", max(by.complete.index, call.complete.index), sentence)
     return {
         revision: {key: value for key, (value, _) in found.items()} for revision, found in happened.items()
@@ -165,15 +168,17 @@ def _compare(watch: _Watch, changes: _Changes, findings: Findings) -> None:
     revisions = [event.revision for event in watch.events]
     names = {(event.revision, event.key) for event in watch.events}
     if revisions != sorted(revisions) or len(names) != len(watch.events):
-        findings.add("order", at, f"{watch} has the revisions {some(revisions)}")
-    span = f"{watch}, from revision {watch.first + 1} to {watch.last},"
+        findings.add(
+            "order", at, f"{watch} delivered revisions out of order or more than once: {some(revisions)}"
+        )
+    span = f"{watch}, which covers revisions {watch.first + 1} to {watch.last},"
     outside = [revision for revision in revisions if not watch.first < revision <= watch.last]
     if outside:
-        findings.add("out-of-range", at, f"{span} has the revisions {some(outside)}")
+        findings.add("out-of-range", at, f"{span} delivered revisions outside that range: {some(outside)}")
     missing, count = changes.missing(watch)
     if missing:
         more = f" and {count - len(missing)} more" if count > len(missing) else ""
-        findings.add("gap", at, f"{span} misses the revisions {some(missing)}{more}, which other clients saw")
+        findings.add("gap", at, f"{span} missed revisions that other clients saw: {some(missing)}{more}")
 
 
 def _resumes(calls: Sequence[Call], watches: Sequence[_Watch], findings: Findings) -> None:
@@ -192,7 +197,10 @@ def _resumes(calls: Sequence[Call], watches: Sequence[_Watch], findings: Finding
             continue
         before = ended.get(call.process)
         if call.argument is None and before is not None and before != watch.first:
-            sentence = f"{watch} begins after revision {watch.first}, but its process had seen {before}"
+            sentence = (
+                f"{watch} begins after revision {watch.first}, but the previous watch of that process "
+                f"ended at revision {before}"
+            )
             findings.add("not-resumed", call.complete.index, sentence)
         ended[call.process] = watch.last
 
@@ -211,5 +219,5 @@ def _unexpected(calls: Sequence[Call], watches: Sequence[_Watch], findings: Find
             strange,
             None,
             watch.call.complete.index,
-            f"in {watch}, but no client wrote that to the key",
+            f"delivered by {watch}, but never written to that key",
         )

@@ -148,7 +148,7 @@ def test_a_history_without_clients_is_unknown_whatever_it_is_checked_with(capsys
         file.write_text(text + "\n")
         for options in ([], ["--model", "etcd-register"], ["--online"]):
             code, out, _ = check(capsys, file, *options)
-            assert (code, "no client did anything in this history" in out) == (2, True), options
+            assert (code, "the history has no client operations" in out) == (2, True), options
 
 
 @pytest.mark.parametrize(("lines", "code"), [(GOOD, 254), (STALE, 1)])
@@ -202,7 +202,7 @@ def test_a_directory_with_a_history_that_cannot_be_checked(capsys, tmp_path):
         code, out, _ = check(capsys, tmp_path)
         assert code == 254
         assert "could not be checked: bad.jsonl (" in out
-        assert "skipped, since it is not a history: plan.json (line 1" in out
+        assert "skipped (not a history): plan.json (the header on line 1" in out
         bad.write_text((tmp_path / "good.jsonl").read_text() + "{\n")
     history(tmp_path, *STALE, name="stale.jsonl")
     assert check(capsys, tmp_path)[0] == 1
@@ -214,7 +214,7 @@ def test_a_checker_of_other_histories(capsys, tmp_path, monkeypatch):
     """It does not know these operations: no pass, and no traceback. What there is not is named."""
     file = history(tmp_path, *GOOD)
     code, out, _ = check(capsys, file, "--checker", "session")
-    assert (code, "is write, which the checker session does not know" in out) == (2, True)
+    assert (code, "supports only append, read, but operation [0..1] is 'write'" in out) == (2, True)
     code, out, _ = check(capsys, file, "--checker", "list-append")
     assert (code, "so use --checker rw-register" in out) == (2, True)
     with monkeypatch.context() as patch:
@@ -236,8 +236,8 @@ def test_a_note_is_told_once(capsys, tmp_path):
     """Whoever makes it."""
     file = history(tmp_path, *GOOD)
     file.write_text(file.read_text() + '{"inde')
-    assert check(capsys, file)[1].count("is cut off") == 1
-    assert check(capsys, file, "--checker", "causal")[1].count("is cut off") == 1
+    assert check(capsys, file)[1].count("before it could be checked") == 1
+    assert check(capsys, file, "--checker", "causal")[1].count("before it could be checked") == 1
 
 
 def test_a_directory_with_what_is_expected(capsys, tmp_path):
@@ -251,14 +251,14 @@ def test_a_directory_with_what_is_expected(capsys, tmp_path):
     table.write_text("\n".join([*rows, "stale.jsonl\tregister\tlinearizable"]))
     code, out, _ = check(capsys, tmp_path, "--expect", table)
     assert code == 1
-    assert "surprise: stale.jsonl: expected valid, found invalid" in out
+    assert "unexpected verdict: stale.jsonl: expected valid, found invalid" in out
     table.write_text("path\tverdict\n")
     code, _, err = check(capsys, tmp_path, "--expect", table)
     assert code == 254
     assert "it needs path, model, verdict" in err
     table.write_text("model\tverdict\tpath\nregister\tvalid\n")
     code, _, err = check(capsys, tmp_path, "--expect", table)
-    assert (code, "is not a row; give path, model" in err) == (254, True)
+    assert (code, "is not a valid row; give path, model" in err) == (254, True)
 
 
 def test_a_table_as_editors_write_it(capsys, tmp_path):
@@ -270,7 +270,7 @@ def test_a_table_as_editors_write_it(capsys, tmp_path):
     assert check(capsys, tmp_path, "--expect", table)[0] == 0
     table.write_text(f"path\tmodel\tverdict\n{row}nonsense\n")
     code, out, err = check(capsys, tmp_path, "--expect", table)
-    assert (code, out, "'nonsense' is not a row" in err) == (254, "", True)
+    assert (code, out, "'nonsense' is not a valid row" in err) == (254, "", True)
     table.write_text("path\tmodel\tverdict\n")
     code, _, err = check(capsys, tmp_path, "--expect", table)
     assert (code, "has no row; give one for each history" in err) == (254, True)
@@ -329,14 +329,14 @@ def test_online(capsys, tmp_path, monkeypatch):
         assert check(capsys, tmp_path / name, "--online")[0] == 1
     (tmp_path / "cut.gz").write_bytes(gzip.compress(good.read_bytes())[:-20])
     code, _, err = check(capsys, tmp_path / "cut.gz", "--online")
-    assert (code, "is cut off" in err) == (254, True)
+    assert (code, "is truncated" in err) == (254, True)
     code, _, err = check(capsys, good, "--online", "--model", "stack")
     assert code == 254
-    assert "--online checks registers" in err
+    assert "--online checks only registers" in err
     code, _, err = check(capsys, good, "--online", "--model", "regster")
     assert (code, "did you mean 'register'" in err) == (254, True)
     code, _, err = check(capsys, good, "--online", "--drawing", "x.svg", "--algorithm", "zones")
-    assert (code, "not with --drawing, --algorithm" in err) == (254, True)
+    assert (code, "cannot be combined with --drawing, --algorithm" in err) == (254, True)
     (tmp_path / "bad.jsonl").write_text(good.read_text() + "{no\n")
     code, _, err = check(capsys, tmp_path / "bad.jsonl", "--online")
     assert code == 254
@@ -426,7 +426,7 @@ def test_standard_input_and_what_is_compressed(capsys, tmp_path, monkeypatch):
         assert check(capsys, "-", "--model", "register")[0] == 1
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"")))
     code, _, err = check(capsys, "-")
-    assert (code, "standard input: is empty" in err) == (254, True)
+    assert (code, "standard input: the input is empty" in err) == (254, True)
 
 
 def test_the_order_that_explains_a_valid_history(capsys, tmp_path):
@@ -436,7 +436,7 @@ def test_the_order_that_explains_a_valid_history(capsys, tmp_path):
     write, read = out.splitlines()[-2:]
     assert (code, write.endswith("write 1"), read.endswith("read -> 1")) == (0, True, True)
     code, _, err = check(capsys, file, "--show-order", "--checker", "session")
-    assert (code, "remove --checker" in err) == (254, True)
+    assert (code, "not with --checker" in err) == (254, True)
 
 
 def test_usual_mistakes_are_told(capsys, tmp_path):
@@ -444,7 +444,8 @@ def test_usual_mistakes_are_told(capsys, tmp_path):
     lost = (line(1, "invoke", "write", 7), line(1, "fail", "write", 7, error="timeout"))
     read = (line(2, "invoke", "read"), line(2, "ok", "read", 7))
     code, out, _ = check(capsys, history(tmp_path, *lost, *read))
-    assert (code, "[2..3] saw 7, which only [0..1] wrote, and that is recorded as fail (timeout)" in out) == (
+    hint = "[2..3] saw 7, which only [0..1] wrote, but that write is recorded as fail (timeout)"
+    assert (code, hint in out) == (
         1,
         True,
     )
@@ -452,7 +453,7 @@ def test_usual_mistakes_are_told(capsys, tmp_path):
     code, out, _ = check(capsys, history(tmp_path, *lost, *again, *STALE, *read))
     assert (code, "recorded as fail" in out) == (1, False), "somebody else wrote it too"
     code, out, _ = check(capsys, history(tmp_path, *read))
-    assert (code, "with --initial 7 the history is valid" in out) == (1, True)
+    assert (code, "is valid if the initial value is 7; if it was, pass --initial 7" in out) == (1, True)
     code, out, _ = check(capsys, history(tmp_path, *STALE))
     assert (code, "recorded as fail" in out, "--initial" in out) == (1, False, False)
     for f, checker in (("transfer", "bank"), ("generate", "unique-ids"), ("broadcast", "set-full")):
@@ -465,7 +466,7 @@ def test_a_read_of_nothing_that_was_passed_over(capsys, tmp_path):
     file = tmp_path / "history.txt"
     file.write_text("0\t:invoke\t:write\t3\n0\t:ok\t:write\t3\n1\t:invoke\t:read\tnil\n1\t:ok\t:read\tnil\n")
     code, _, err = check(capsys, file)
-    assert (code, "invalid with --model etcd-register" in err, "valid, with --model register" in err) == (
+    assert (code, "invalid with --model etcd-register" in err, "but valid with --model register" in err) == (
         254,
         True,
         True,

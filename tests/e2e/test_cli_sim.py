@@ -236,7 +236,7 @@ def notes(sim):
         ("waits", "the async scenario returned a function, which would never be called"),
         ("no_test", "the test returned 3 instead of an awaitable; make it an async function"),
         ("no_model", "sim.model: unknown model 'nosuch'"),
-        ("flies", "the model register knows read, write only, not 'fly'"),
+        ("flies", "model register does not support the operation 'fly'"),
         ("no_json", "the scenario recorded write of <object object at"),
         ("no_number", "which is not valid JSON: nan is not a JSON number"),
         ("model_5", "sim.model is 5; give the name of a model"),

@@ -67,7 +67,7 @@ _OPERATIONS_SHOWN, _OPERATIONS_MIN = 9, 5
 _EARLIER_SHOWN = 2
 _VALUES_SHOWN = 4
 _REASONS_SHOWN, _STEPS_SHOWN, _LINE_CHARS = 6, 3, 160
-_NOT_FIRST = " cannot come before it: "
+_NOT_FIRST = " cannot take effect first, because "
 _VALUE_CHARS = 48
 
 
@@ -304,17 +304,20 @@ def explain_part(
     if outcome is None:
         return Explanation(
             (
-                "the operations of two values contradict each other; the smallest such part is too long to show",
+                (
+                    "the operations on two values contradict each other, but the smallest counterexample "
+                    "is too long to show"
+                ),
             )
         )
     scope = ""
     if values:
         named = ", ".join(show(value, _VALUE_CHARS) for value in values[:_VALUES_SHOWN])
         more = f" and {len(values) - _VALUES_SHOWN} more" if len(values) > _VALUES_SHOWN else ""
-        scope = f"ignoring values other than {named}{more} in each read"
+        scope = f"to keep this example short, each read is reduced to the values {named}{more}"
     explanation = explain(part, model, key, outcome, recorded=recorded, scope=scope)
     where = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
-    first = f"{where}the following operations, out of {count}, have no valid order (model {model.name})"
+    first = f"{where}the following operations (out of {count} checked) have no valid order under model {model.name}"
     rest = (line for line in explanation.lines[1:] if not line.startswith("no order is possible"))
     figure = explanation.figure and replace(explanation.figure, title=first)
     return Explanation((first, *rest), figure, explanation.failing_index)
@@ -332,7 +335,7 @@ def explain_told(
 ) -> Explanation:
     """Operations that contradict each other, and how, in lines, which stand below the figure as well."""
     where = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
-    first = f"{where}the following operations, out of {count}, contradict each other (model {model.name})"
+    first = f"{where}the following operations (out of {count} checked) contradict each other under model {model.name}"
     shown = sorted(part, key=lambda operation: operation.call)
     figure = Figure(first, "", tuple(map(_box, shown)), arrows, tuple(why), summary)
     return Explanation((first, *_table(shown), *why), figure)
@@ -342,11 +345,14 @@ def stale_words(seen: Operation, writer: Operation | None, shown: Operation | No
     """Why a value was not there any more, or not yet, when it was seen; see `checkers.linear.intervals`."""
     value = seen_value(seen)
     name, what = f"[{seen.invoke_index}]", show(value, _VALUE_CHARS)
-    lines = [f"{name} cannot have seen {what}, because"]
+    lines = [f"operation {name} cannot have seen {what}, because"]
     if shown is None:
         return [
             *lines,
-            f"  no write of {what} had been called when it returned, and {what} is not the initial value",
+            (
+                f"  no write of {what} had been called by the time {name} returned, and {what} is not the "
+                "initial value"
+            ),
         ]
     other = f"[{shown.invoke_index}]"
     if writer is None:
@@ -449,7 +455,10 @@ def _headline(window: _Window, count: int, failing: Operation, model: Model, key
     where = f"index {window.after.complete_index}"
     return [
         *lines,
-        f"at history {where} the model's state must be {starts}; from there, no order is possible for:",
+        (
+            f"at history {where} the model's state must be {starts}; starting from that state, no valid "
+            "order exists for these operations:"
+        ),
     ]
 
 
@@ -464,7 +473,7 @@ def _table(shown: Sequence[Operation], rows_max: int = _OPERATIONS_SHOWN) -> lis
         return lines
     half = rows_max // 2
     hidden = len(lines) - rows_max + 1
-    return [*lines[:half], f"  ... and {hidden} more", *lines[half + hidden :]]
+    return [*lines[:half], f"  ... and {hidden} more operations", *lines[half + hidden :]]
 
 
 def _reasons(
@@ -508,7 +517,7 @@ def call_text(operation: Operation) -> str:
     """The operation as one would write it: ``write 3``, ``read -> 3``, ``cas 1 -> 2``."""
     if _is_cas(operation):
         old, new = cast("tuple[Hashable, Hashable]", operation.argument)
-        refused = " refused" if operation.status == "mismatch" else ""
+        refused = " (comparison failed)" if operation.status == "mismatch" else ""
         return f"cas {show(old, _VALUE_CHARS)} to {show(new, _VALUE_CHARS)}{refused}"
     argument = "" if operation.argument is None else f" {show(operation.argument, _VALUE_CHARS)}"
     if operation.status != "ok" or operation.result == operation.argument:
@@ -553,13 +562,13 @@ def _dead_ends(
             if isinstance(after, Inconsistent):
                 paths.setdefault(after.reason, _path(problem, end.trail))
                 misfits.append(_misfits(searcher, end, returning, model, shown))
-    lines = [f"{what} is impossible in any order of these operations:"]
+    lines = [f"operation {what} is impossible in any order of these operations:"]
     lines += [
         _dead_end(f"[{failing.invoke_index}] {reason}", path)
         for reason, path in list(paths.items())[:_REASONS_SHOWN]
     ]
     if len(paths) > _REASONS_SHOWN:
-        lines.append(f"  and likewise in {len(paths) - _REASONS_SHOWN} more states")
+        lines.append(f"  and it is also impossible in {counted(len(paths) - _REASONS_SHOWN, 'other state')}")
     always = [
         item for one in misfits[:1] for item in one.items() if all(item in other.items() for other in misfits)
     ]

@@ -107,8 +107,14 @@ def _unwritten(
     for operation in nodes:
         for value in _seen_value(codes[operation.invoke_index]):
             if operation.ret is not None and value not in written:
-                text = f"{initial_name} is {show(model.initial(), 40)}, and no operation can have written "
-                return [text + f"{show(value, 40)} between then and the return of [{operation.invoke_index}]"]
+                text = f"{initial_name} is {show(model.initial(), 40)}, but "
+                return [
+                    text
+                    + (
+                        f"operation [{operation.invoke_index}] saw {show(value, 40)}, which no operation can "
+                        "have written in between"
+                    )
+                ]
     return []
 
 
@@ -130,7 +136,7 @@ def _facts(nodes: Sequence[Operation], codes: dict[int, RegisterCode], model: Mo
     _real_time(facts, firm, [operation for operation in nodes if operation.invoke_index in certain])
     facts.writers = [index for index in sorted(certain - {INITIAL}) if _new_value(codes[index])]
     for index in facts.writers:
-        facts.edge(INITIAL, index, "start", f"{_INITIAL_NAME} comes before [{index}]")
+        facts.edge(INITIAL, index, "start", f"{_INITIAL_NAME} comes before the write [{index}]")
     for reader, writer in facts.saw:
         facts.edge(writer, reader, "saw", f"{_name(writer)} comes before [{reader}], which saw its value")
     return facts
@@ -170,8 +176,8 @@ def _saturate(facts: _Facts) -> bool:
     for reader, writer, other in [] if found else pairs:
         if reader in reach.get(other, ()):
             text = (
-                f"[{other}] comes before {_name(writer)}: [{reader}] saw {_value_of(writer)}, "
-                f"and [{other}] comes before [{reader}] but did not overwrite that value"
+                f"[{other}] comes before {_name(writer)}: otherwise [{other}], which precedes "
+                f"[{reader}], would have overwritten {_value_of(writer)} before [{reader}] saw it"
             )
             found |= facts.edge(other, writer, "forced", text, facts.path(other, reader))
     return found
@@ -193,7 +199,7 @@ def _told(graph: nx.DiGraph, cycle: Sequence[tuple[int, int]], initial_name: str
         _INITIAL_NAME, initial_name
     )
     if len(lines) > _LINES_MAX:
-        lines = [*lines[: _LINES_MAX - 1], f"  and {len(lines) - _LINES_MAX + 1} more steps"]
+        lines = [*lines[: _LINES_MAX - 1], f"  and {len(lines) - _LINES_MAX + 1} more ordering constraints"]
     return Told(("because", *lines, tail), arrows)
 
 

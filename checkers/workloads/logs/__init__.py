@@ -48,6 +48,7 @@ from collections.abc import Mapping
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.words import counted, reworded
 from splitbrain.checkers.workloads.findings import Findings, some
 from splitbrain.checkers.workloads.logs.cycles import find_cycle
 from splitbrain.checkers.workloads.logs.messages import Book
@@ -86,9 +87,15 @@ def check_log(history: History, *, whole: bool = False) -> Verdict:
     cause = (
         ""
         if book.anything
-        else "no message was polled, nor sent to a known offset: there is nothing to check"
+        else reworded(
+            "no message was polled, nor sent to a known offset: there is nothing to check",
+            "no message was polled, and no send returned an offset: there is nothing to check",
+        )
     ) or unread
-    early = f"messages that were polled before their send began: {book.early}; do the clocks of the clients differ?"
+    early = (
+        f"{counted(book.early, 'message')} seemed to be polled before being sent; check whether the "
+        "clients' clocks differ"
+    )
     notes = [early] if book.early else []
     return findings.verdict(NAME, len(turns), len(book.logs), cause, notes)
 
@@ -101,11 +108,17 @@ def _look_at_messages(book: Book, findings: Findings) -> None:
             what = f"{turn} polled message {some([message])} from key {key}"
             at = turn.call.complete.index
             if sender is None:
-                findings.add("unexpected", at, f"{what}, which no client sent")
+                findings.add("unexpected", at, f"{what}, but no client sent that message")
             elif sender is turn:
-                findings.add("precommitted-read", at, f"{what}, which it sent itself and had not committed")
+                findings.add(
+                    "precommitted-read",
+                    at,
+                    f"{what}, which the same transaction had sent and not yet committed",
+                )
             elif sender.call.status == "fail":
-                findings.add("aborted-read", at, f"{what}, whose send {sender.call.span} failed")
+                findings.add(
+                    "aborted-read", at, f"{what}, but the operation that sent it, {sender.call.span}, failed"
+                )
 
 
 def _look_at_offsets(book: Book, findings: Findings) -> None:
@@ -130,7 +143,7 @@ def _look_at_offsets(book: Book, findings: Findings) -> None:
                     at = max(place.turn.call.complete.index, log[before][message].turn.call.complete.index)
                     where = f"{before} ({log[before][message]}) and {offset} ({place})"
                     findings.add(
-                        "duplicate", at, f"message {some([message])} of key {key} is at the offsets {where}"
+                        "duplicate", at, f"message {some([message])} of key {key} appears at offsets {where}"
                     )
 
 
@@ -155,8 +168,8 @@ def _look_for_lost(book: Book, between: Mapping[tuple[str, object], Between], fi
             continue
         where = f"offset {offset}" if offset is not None else f"an offset below {before}"
         sentence = (
-            f"message {some([message])} was sent to {where} of key {key} in {sender.call.span} and never polled, "
-            f"although {end[1]} polled up to offset {end[0]}"
+            f"message {some([message])} was sent to {where} of key {key} by operation "
+            f"{sender.call.span} but never polled, although {end[1]} polled up to offset {end[0]}"
         )
         at = max(sender.call.complete.index, end[1].call.complete.index)
         findings.add("lost-write", at, sentence)
@@ -221,4 +234,12 @@ def _look_at_ends(book: Book, findings: Findings) -> str:
                 what = f"acknowledged, but missing when {turn} polled the whole log"
                 findings.several("unseen", missing, key, turn.call.complete.index, what)
     unread = sorted(known.keys() - read)
-    return f"no client polled all of {some(unread)}, so losses there cannot be detected" if unread else ""
+    return (
+        reworded(
+            f"no client polled all of {some(unread)}, so losses there cannot be detected",
+            "no client polled the whole log of these keys, so lost messages cannot be detected there: "
+            f"{some(unread)}",
+        )
+        if unread
+        else ""
+    )

@@ -147,15 +147,15 @@ def _told(events: Sequence[_Event]) -> str:
         first, second = last.turn.call, event.turn.call
         if mark is not None:
             links.append(
-                f"{second.span} polled {mark.key} up to offset {mark.offset}, so {first.span} had ended"
+                f"{first.span} ended before {second.span} polled key {mark.key} up to offset {mark.offset}"
             )
         elif last.kind == event.kind == "send" and first is not second:
             links.append(_sends_told(last, event))
         elif first is not second:
-            links.append(f"{second.span} came after {first.span} in process {second.process}")
+            links.append(f"process {second.process} ran {first.span} before {second.span}")
         last, mark = event, None
     more = f"; and {len(links) - _SHOWN} more" if len(links) > _SHOWN else ""
-    return f"these operations form a cycle: {'; '.join(links[:_SHOWN])}{more}"
+    return f"the order of these operations forms a cycle: {'; '.join(links[:_SHOWN])}{more}"
 
 
 def _sends_told(first: _Event, second: _Event) -> str:
@@ -164,9 +164,9 @@ def _sends_told(first: _Event, second: _Event) -> str:
     one, other = first.turn.call.span, second.turn.call.span
     if second.offset is None:
         return (
-            f"{other} sent to {second.key}, which no client has polled, so it is behind what {one} had sent "
-            "there"
+            f"{one} sent to key {second.key} before {other} did, because the message of {other} was "
+            "never polled"
         )
     if first.offset is None:
-        return f"{other} sent to offset {second.offset} of {second.key} after {one}"
-    return f"{other} sent to offset {second.offset} of {second.key} after {one} had sent to offset {first.offset}"
+        return f"{one} sent to key {second.key} before {other} sent to offset {second.offset}"
+    return f"{one} sent to offset {first.offset} of key {second.key} before {other} sent to offset {second.offset}"

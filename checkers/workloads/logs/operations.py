@@ -87,7 +87,7 @@ class Turn:
         return any(isinstance(step, Polled) for step in self.steps)
 
     def __str__(self) -> str:
-        return f"{self.call.span} of process {self.call.process}"
+        return f"operation {self.call.span} of process {self.call.process}"
 
 
 def turns_of(history: History, findings: Findings) -> list[Turn]:

@@ -86,7 +86,7 @@ def _follow_poll(
             elif place is not None:
                 before, since, right, inside = (
                     place.after,
-                    f" in {place.turn.call.span}",
+                    f" in operation {place.turn.call.span}",
                     place.continues(number),
                     "",
                 )
@@ -96,11 +96,17 @@ def _follow_poll(
                 offsets = book.offsets[key]
                 name = "nonmonotonic-poll" if number <= before else "poll-skip"
                 left_out = (
-                    f", skipping offset {_some_offsets(offsets[before + 1 : number])}"
+                    (
+                        f", skipping {'offset' if number == before + 2 else 'offsets'} "
+                        f"{_some_offsets(offsets[before + 1 : number])}"
+                    )
                     if number > before
                     else ""
                 )
-                sentence = f"{turn} polled key {key} at offset {offset} after offset {offsets[before]}{since}{left_out}"
+                sentence = (
+                    f"{turn} polled key {key} at offset {offset} after the process had polled offset "
+                    f"{offsets[before]}{since}{left_out}"
+                )
                 findings.add(inside + name, turn.call.complete.index, sentence, wrong=not (free and between))
             here[key] = number
             between = False
@@ -166,9 +172,10 @@ def follow_sends(book: Book, findings: Findings) -> dict[tuple[str, Any], Betwee
             before = places.get(key)
             if before is not None and offset <= before[0]:
                 inside = before[1] is turn
-                since = "" if inside else f" in {before[1].call.span}"
+                since = "" if inside else f" in operation {before[1].call.span}"
                 sentence = (
-                    f"{turn} sent to key {key} and got offset {offset}, after getting {before[0]}{since}"
+                    f"{turn} sent to key {key} and got offset {offset}, although the process had "
+                    f"already got offset {before[0]}{since}"
                 )
                 name = "int-nonmonotonic-send" if inside else "nonmonotonic-send"
                 findings.add(name, turn.call.complete.index, sentence)

@@ -41,12 +41,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--expect",
         type=Path,
         metavar="FILE",
-        help="for a directory: compare with this table of expected verdicts (tab-separated: path, model, verdict)",
+        help="for a directory: compare each verdict with the expected one in FILE (tab-separated: path, "
+        "model, verdict)",
     )
     add(
         "--show-order",
         action="store_true",
-        help="print an order of the operations that explains a valid history",
+        help="for a valid history, print a linearization (a legal order of its operations)",
     )
     add(
         "--drawing",
@@ -65,12 +66,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--online",
         action="store_true",
-        help="check line by line in bounded memory, for registers with unique values; PATH - is standard input",
+        help="check the history line by line in bounded memory; supports only registers whose written "
+        "values are unique",
     )
     add(
         "--with-log",
         action="store_true",
-        help="add a stricter verdict that trusts the committed log of a run (log.jsonl)",
+        help="also check the history against the system's committed log (log.jsonl in the run's "
+        "directory), which reveals whether operations with unknown outcome took effect",
     )
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
@@ -81,15 +84,16 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
     add(
         "--model",
         metavar="NAME",
-        help=f"how a correct object behaves (default: chosen from the header, the stored test and the "
-        f"operations): {', '.join(sorted(MODELS))}, an isolation level such as snapshot-isolation, or your "
-        "own as FILE.py:CLASS; see docs/models.md",
+        help=f"the specification to check against: {', '.join(sorted(MODELS))}, an isolation level such as "
+        "snapshot-isolation, or your own as FILE.py:CLASS (default: inferred from the file's header, "
+        "its Jepsen test or its operations); see docs/models.md",
     )
     add(
         "--checker",
         action="append",
         metavar="NAME[:OPTION=VALUE,...]",
-        help="another checker instead of a model, repeatable, e.g. list-append:model=serializable (docs/workloads.md)",
+        help="use this checker instead of a model, e.g. list-append:model=serializable; repeatable; see "
+        "docs/workloads.md",
     )
     add(
         "--format",
@@ -101,8 +105,9 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         "--field",
         action="append",
         metavar="ROLE=FIELD[:WORD=MEANING,...]",
-        help="what a field of the file means, repeatable, e.g. key=register, outcome=rc:0=ok,*=info or ignore=FIELD; "
-        "see docs/history-format.md",
+        help="map a field of the file to its role in an operation; repeatable. For example, key=register "
+        'takes keys from the field "register"; outcome=rc:0=ok,*=info treats rc 0 as ok and any other '
+        "rc as info; ignore=FIELD skips a field. See docs/history-format.md",
     )
     add(
         "--order",
@@ -114,32 +119,35 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
     add(
         "--initial",
         metavar="VALUE",
-        help="initial value of each object, as JSON (default: from the header, else the model's)",
+        help="initial value of each object, as JSON (default: the value in the file's header, or else the "
+        "model's default)",
     )
     add(
         "--algorithm",
         choices=ALGORITHMS,
         default="auto",
-        help="algorithm to use (default: the best for this history); see docs/algorithms.md",
+        help="linearizability algorithm (default: chosen automatically for the history); see docs/algorithms.md",
     )
     budget = Budget()
     add(
         "--seconds",
         type=float,
         default=budget.seconds,
-        help=f"CPU time for one history before the verdict is unknown (default {budget.seconds:g})",
+        help="CPU time limit per history, in seconds; exceeding it makes the verdict unknown (default: "
+        f"{budget.seconds:g})",
     )
     add(
         "--configurations",
         type=int,
         default=budget.configurations,
-        help=f"search steps before the verdict is unknown (default {budget.configurations})",
+        help="limit on the number of search steps; exceeding it makes the verdict unknown (default: "
+        f"{budget.configurations})",
     )
     add(
         "--mib",
         type=int,
-        help=f"memory for the check, in MiB, before the verdict is unknown (default {budget.bytes_max >> 20}, "
-        "and 1 KiB for each event)",
+        help="memory limit in MiB; exceeding it makes the verdict unknown (default: "
+        f"{budget.bytes_max >> 20} MiB plus 1 KiB per event in the history)",
     )
 
 
@@ -202,7 +210,8 @@ def _refuse_outputs(args: argparse.Namespace, folder: Path) -> None:
 def _validate_outputs(args: argparse.Namespace) -> None:
     if args.drawing is not None and args.drawing.suffix not in one.DRAWINGS:
         raise ConfigError(
-            f"--drawing {args.drawing} has an unknown format; give a file that ends in {', '.join(one.DRAWINGS)}"
+            f"--drawing {args.drawing} has an unknown format; give a file name that ends in one of "
+            f"{', '.join(one.DRAWINGS)}"
         )
     if isinstance(args.report, Path) and args.report.suffix not in {".html", ".htm"}:
         raise ConfigError(

@@ -35,13 +35,14 @@ def check_several(args: argparse.Namespace, paths: Sequence[Path]) -> int:
     for option in ("online", "drawing", "expect", "report"):
         if getattr(args, option, None):
             raise ConfigError(
-                f"--{option} is for one path, and {len(paths)} are given; remove it, or give one"
+                f"--{option} takes a single path, but {len(paths)} were given; remove the option, or "
+                "give one path"
             )
     tasks: list[Task] = []
     for path in paths:
         found = list(_tasks(args, path)) if path.is_dir() or stores.is_archive(path) else [Task(path)]
         if not found:
-            raise ConfigError(f"{path} holds no history; remove it")
+            raise ConfigError(f"{path} contains no history; remove it from the command line")
         tasks += found
     return _check_all(args, tasks, None)
 
@@ -83,9 +84,9 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
     stream.write(
         f"{counted(len(done), 'history', 'histories')} in {sum(checked.wall_s for checked in done):.1f} s: {counts}\n"
     )
-    stream.writelines(f"skipped, since it is not a history: {one_line(line)}\n" for line in skipped)
+    stream.writelines(f"skipped (not a history): {one_line(line)}\n" for line in skipped)
     stream.writelines(f"could not be checked: {one_line(line)}\n" for line in faulty)
-    stream.writelines(f"surprise: {one_line(line)}\n" for line in surprises)
+    stream.writelines(f"unexpected verdict: {one_line(line)}\n" for line in surprises)
     if args.json:
         summary = {
             "files": [c.to_json() for c in done],
@@ -126,7 +127,9 @@ def _tasks(args: argparse.Namespace, path: Path) -> Iterator[Task]:
     try:
         rows = args.expect.read_text("utf-8-sig").splitlines()
     except (OSError, UnicodeDecodeError) as error:
-        raise ConfigError(f"--expect {args.expect} cannot be read ({error}); give a table of text") from None
+        raise ConfigError(
+            f"--expect {args.expect} cannot be read ({error}); give a tab-separated text file"
+        ) from None
     header = rows[0].split("\t") if rows else []
     if not {"path", "model", "verdict"} <= set(header):
         raise ConfigError(
@@ -143,7 +146,7 @@ def _tasks(args: argparse.Namespace, path: Path) -> Iterator[Task]:
         expected = _EXPECTED.get(cells.get("verdict", ""))
         if expected is None or not words or not cells.get("path"):
             raise ConfigError(
-                f"--expect {args.expect}: {row[:60]!r} is not a row; give path, model and one of "
+                f"--expect {args.expect}: {row[:60]!r} is not a valid row; give path, model and one of "
                 f"{', '.join(_EXPECTED)}"
             )
         yield Task(path / cells["path"], (), words[0], initial, expected)

@@ -30,6 +30,7 @@ from splitbrain.checkers.history import CheckerCallError
 from splitbrain.checkers.own_code import is_place
 from splitbrain.checkers.text import one_line
 from splitbrain.checkers.values import show
+from splitbrain.checkers.words import counted
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_CODES, EXIT_INTERNAL, ConfigError
 
 if TYPE_CHECKING:
@@ -151,16 +152,21 @@ def _hinted(verdicts: Sequence[Verdict], history: History, model: Model | None) 
 def _order(history: History, model: Model | None, budget: Budget) -> Iterator[str]:
     """The order that proves the history valid, key by key."""
     if model is None:
-        raise ConfigError("--show-order is for models, whose operations have an order; remove --checker")
+        raise ConfigError(
+            "--show-order works only with a model, not with --checker; remove one of the two options"
+        )
     from splitbrain.checkers.linear.explain import call_text  # noqa: PLC0415 - few ask
     from splitbrain.checkers.linear.linearization import linearizations  # noqa: PLC0415
 
     orders = linearizations(history, model, budget=budget)
     for key, order in itertools.islice(orders.items(), _KEYS_SHOWN):
         yield (
-            "one order that explains it:"
+            (
+                "one valid order of the operations ([A..B] are the history indexes of invocation and "
+                "completion; B is absent if the outcome is unknown):"
+            )
             if key is None
-            else f"one order that explains the key {show(key, 40)}:"
+            else f"one valid order of the operations on key {show(key, 40)}:"
         )
         for operation in order[:_ORDER_SHOWN]:
             indexes = (
@@ -168,11 +174,11 @@ def _order(history: History, model: Model | None, budget: Budget) -> Iterator[st
             )
             yield f"  {indexes:<10} process {operation.process}  {call_text(operation)}"
         if len(order) > _ORDER_SHOWN:
-            yield f"  and {len(order) - _ORDER_SHOWN} more"
+            yield f"  and {counted(len(order) - _ORDER_SHOWN, 'more operation')}"
     if len(orders) > _KEYS_SHOWN:
-        yield f"and of {len(orders) - _KEYS_SHOWN} more keys"
+        yield f"the order is not shown for {counted(len(orders) - _KEYS_SHOWN, 'more key')}"
     if not orders:
-        yield "no order was found within the budget"
+        yield "no valid order of the operations was found within the time and memory limits"
 
 
 def _judged(args: argparse.Namespace, task: Task, history: History, budget: Budget) -> Judgement:
@@ -204,7 +210,7 @@ def _with_log(args: argparse.Namespace, history: History, model: Model | None, b
     from splitbrain.checkers.linear.commit_log import check_with_log, read_log  # noqa: PLC0415 - most have no log
 
     if model is None or (args.model is None and history.model is None):
-        raise ConfigError("--with-log needs a model; name one with --model, without --checker")
+        raise ConfigError("--with-log needs an explicit model; pass --model, and do not pass --checker")
     return check_with_log(history, model, read_log(Path(history.source).with_name(_RUN_LOG)), budget=budget)
 
 

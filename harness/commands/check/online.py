@@ -32,8 +32,7 @@ def check_online(args: argparse.Namespace, path: Path) -> int:
     given = ", ".join(option for option, there in other.items() if there)
     if given:
         raise ConfigError(
-            f"--online works with --model, --initial, --field and --json only, not with {given}; remove one of "
-            "them"
+            f"--online cannot be combined with {given}; it accepts only --model, --initial, --field and --json"
         )
     try:
         with (

@@ -135,7 +135,7 @@ def test_only_what_certainly_never_happened_may_be_unknown(kind, valid):
 
 def test_names_to_ignore_are_words():
     with pytest.raises(
-        CheckerCallError, match="the option ignore of the checker set is 5: give names joined by"
+        CheckerCallError, match="option ignore of checker set is 5; give operation names joined by"
     ):
         run_checker(CheckerCall("set", {"ignore": 5}), RIGHT["set"])
 

@@ -134,11 +134,14 @@ def test_meanings_that_disagree_are_refused_with_both_options(text, holds, fails
 
 def test_a_named_model_that_drops_results_or_owners_is_refused_if_they_matter():
     twice = edn((0, "add", 1, 1), (1, "add", 1, 2), (0, "add", 1, 2))
-    with pytest.raises(HistoryError, match=r"does not use the results of add .* --model add-and-get"):
+    with pytest.raises(HistoryError, match=r"ignores the results of add .* --model add-and-get"):
         judged(twice, "counter")
     assert check(parse_history(twice.encode(), fields=["ignore=results"]), "counter").valid == "valid"
     _, verdict = judged(edn((0, "add", 1, 1), (1, "add", 1, 2)), "counter")
-    assert (verdict.valid, verdict.notes) == ("valid", ("not used: the results of add (2 at index 3)",))
+    assert (verdict.valid, verdict.notes) == (
+        "valid",
+        ("the check ignored the results of add operations (e.g. 2 at index 3)",),
+    )
     with pytest.raises(HistoryError, match="--model owned-mutex"):
         judged(edn((0, "acquire", '"a"', '"a"'), (1, "release", '"b"', '"b"')), "mutex")
 

@@ -50,7 +50,7 @@ def test_a_dead_end_is_told_below():
         ]
     figure = check_linearizable(History.of(lines), "fifo-queue").figure
     assert not figure.arrows
-    assert any("got 2 instead of 1" in line for line in figure.endings)
+    assert any("returned 2 while the model expected 1" in line for line in figure.endings)
     ET.fromstring(drawing.svg(figure))
 
 
@@ -116,7 +116,7 @@ def test_the_command_draws(tmp_path, capsys):
         assert main(["check", str(history), "--model", "register", "--drawing", str(tmp_path / name)]) == 1
         assert (tmp_path / name).stat().st_size > 200
     assert main(["check", str(history), "--model", "register", "--drawing", str(tmp_path / "why.png")]) == 254
-    assert "ends in .svg, .dot, .graphml" in capsys.readouterr().err
+    assert "ends in one of .svg, .dot, .graphml" in capsys.readouterr().err
 
 
 def crossed_boxes(root):

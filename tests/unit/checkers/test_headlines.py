@@ -1,10 +1,16 @@
 """The first line of an invalid verdict names the anomaly; the JSON form does not depend on it."""
 
+import json
+import pickle
+
+import msgspec
 import pytest
 
 import splitbrain
 from splitbrain.checkers import excerpts
 from splitbrain.checkers.verdict import Verdict, merge
+from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.signature import anomaly_of
 
 
 def serial(*operations):
@@ -75,3 +81,13 @@ def test_a_run_names_the_anomaly_of_its_signature(tmp_path):
     config = splitbrain.Config(bug="follower-stale-read", seed=1, time_limit_s=3, faults=())
     run = splitbrain.run(config, store_in=tmp_path)
     assert "invalid: not linearizable (stale read) with model etcd-register" in run.report
+
+
+def test_a_reworded_cause_keeps_its_signature():
+    verdict = splitbrain.check(serial(("frob", 1, 1)), checkers="echo")
+    stored = json.loads(msgspec.json.encode(verdict.to_json()))
+    assert anomaly_of(Check("echo", "unknown", tuple(verdict.lines()), stored)).startswith(
+        "[#..#] of process # is frob, which the checker echo does not know: it knows echo;"
+    )
+    assert "checker echo supports only echo, but operation [0..1] is 'frob'" in verdict.lines()[1]
+    assert pickle.loads(pickle.dumps(verdict)).lines() == verdict.lines()

@@ -104,7 +104,7 @@ def test_a_text_that_is_too_long_is_rejected_without_being_kept(monkeypatch):
     data = gzip.compress(PAIR * 10_000) * 25
     tracemalloc.start()
     try:
-        with pytest.raises(HistoryError, match="is longer than"):
+        with pytest.raises(HistoryError, match="is larger than"):
             unpack.unpack(io.BytesIO(data), "h")
         assert tracemalloc.get_traced_memory()[1] < 8 << 20
     finally:
@@ -121,7 +121,7 @@ def test_a_compressed_file_of_a_run_has_no_endless_line(tmp_path, monkeypatch):
     (tmp_path / "log.gz").write_bytes(gzip.compress(b"a" * 100_000 + b"\n" + b"a" * 200_000))
     with unpack.open_lines(tmp_path / "log") as lines:
         assert len(lines.readline()) == 100_001
-        with pytest.raises(HistoryError, match="has a line of more than"):
+        with pytest.raises(HistoryError, match="a line is longer than"):
             lines.readline()
 
 

@@ -143,19 +143,19 @@ def test_a_field_that_could_change_the_verdict_is_refused_with_a_mapping(lines, 
 
 
 def test_values_that_no_mapping_can_use_are_refused():
-    with pytest.raises(HistoryError, match="give it in the invocation too"):
+    with pytest.raises(HistoryError, match="in the write's invocation too"):
         check(events(("write", None, {"value": 5}), ("read", 5, {})))
     appended = spans(go("put", "a"), go("append", "b", Value="zzz"))
-    with pytest.raises(HistoryError, match="no model checks the results of append"):
+    with pytest.raises(HistoryError, match="no built-in model checks the results of append"):
         check(appended)
     assert check(appended, fields=["ignore=results"]).valid == "valid"
     headed = [{"splitbrain": "history", "author": "me"}, *events(("write", 1, {}))]
-    assert check(headed).notes == ("not used: the field author of the header",)
+    assert check(headed).notes == ("the check ignored the field author of the header",)
 
 
 def test_an_unused_field_is_noted_and_can_be_ignored():
     lines = spans(put("a", latency=3, size=10), get("a", latency=4, size=12))
-    assert check(lines).notes == ("not used: the field latency, the field size",)
+    assert check(lines).notes == ("the check ignored the field latency, the field size",)
     assert check(lines, fields=["ignore=latency,size"]).notes == ()
     doubtful = spans(put("a", good=False), get("a", good=True))
     assert check(doubtful, fields=["ignore=good"]).valid == "valid"
@@ -183,8 +183,8 @@ def test_fast_readers_see_a_field_that_appears_late(form):
         ("colour=x", "the roles are"),
         ("key", "is not ROLE=FIELD"),
         ("outcome=op:put=great", "great is not an outcome"),
-        ("key=missing", "no record has the field missing.* give one of client"),
-        ("outcome=size", "size 10, which is not a known outcome"),
+        ("key=missing", "'missing', but no record has that field.* are client"),
+        ("outcome=size", "size = 10, which is not a known outcome"),
     ],
 )
 def test_a_wrong_mapping_is_explained(mapping, message):
@@ -200,12 +200,15 @@ def test_a_named_process_counts_in_lines_from_memory():
         for at, kind in enumerate(("invoke", "ok"))
     ]
     verdict = check(lines)
-    assert (verdict.valid, verdict.notes[-1]) == ("invalid", "not used: 2 lines of the process admin")
+    assert (verdict.valid, verdict.notes[-1]) == (
+        "invalid",
+        "the check ignored 2 lines of the non-client process admin",
+    )
 
 
 def test_lines_of_a_log_that_are_not_read():
     log = "0\t:invoke\t:write\t1\n0\t:ok\t:write\t1\nstarting\n"
-    assert check(parse_history(log.encode())).notes == ("not used: 1 line without an operation",)
+    assert check(parse_history(log.encode())).notes == ("the check ignored 1 log line with no operation",)
     skipped = (log + '"c1"\t:invoke\t:read\tnil\n"c1"\t:ok\t:read\t7\n').encode()
     with pytest.raises(HistoryError, match="line 4, which looks like an operation"):
         check(parse_history(skipped))

@@ -91,7 +91,7 @@ def test_values_that_carry_their_key(write):
     ]
     verdict = check_linearizable(history, "cas-register")
     assert (verdict.valid, verdict.keys) == ("valid", 2)
-    assert "pairs of a key and a value" in verdict.lines()[-1]
+    assert "a [key, value] pair" in verdict.lines()[-1]
     stale = parse_history(write(*KEYED[:-1], ("0", ":ok", ":read", "[0 4]")))
     assert check_linearizable(stale, "cas-register").failing_keys == ("0",)
 

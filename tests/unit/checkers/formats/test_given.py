@@ -128,9 +128,9 @@ def test_values_are_taken_as_clients_of_databases_answer():
             "line 0 .*b'3' is a value of type bytes",
         ),
         ([{"process": 0, "f": "read"}], "has no :type"),
-        ([line | {"value": None, "val": 3} for line in dicts(3)], "no line has a value"),
-        (io.BytesIO(gzip.compress(json.dumps(dicts(3)).encode())[:-12]), "is cut off: give its path"),
-        (io.StringIO("hello"), "does not look like a history"),
+        ([line | {"value": None, "val": 3} for line in dicts(3)], "no line has a field named value"),
+        (io.BytesIO(gzip.compress(json.dumps(dicts(3)).encode())[:-12]), "is truncated; give its path"),
+        (io.StringIO("hello"), "unrecognized history format"),
     ],
 )
 def test_what_is_no_history_is_one_sentence(history, says):

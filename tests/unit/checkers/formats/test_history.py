@@ -111,7 +111,7 @@ def test_notes_of_the_nemesis_are_skipped():
         ),
         (
             [(0, "invoke", "read", None)] * 2,
-            r"index 1: process 0 invokes 'read' while .* index 0 is still open",
+            r"index 1: process 0 invokes 'read' while .* index 0 is still pending",
         ),
         (
             [(0, "invoke", "read", None), (0, "ok", "write", 1)],
@@ -130,7 +130,7 @@ def test_what_does_not_pair_is_one_sentence(rows, message):
 
 def test_another_key_at_the_completion_is_a_fault():
     """A completion may leave its key out, but not change it."""
-    with pytest.raises(HistoryError, match='of key "y" but had invoked it of key "x" at index 0'):
+    with pytest.raises(HistoryError, match='on key "y" but had invoked it on key "x" at index 0'):
         _ = History.of(
             [Op(0, 1, 0, "invoke", "read", key="x"), Op(1, 2, 0, "ok", "read", key="y")]
         ).operations
@@ -157,7 +157,7 @@ def test_equal_times_are_concurrent():
 
 def test_times_that_run_backwards_are_a_fault():
     """Order could not be trusted; the message says what to do."""
-    with pytest.raises(HistoryError, match="time_ns 5 is before 10 of the line before it"):
+    with pytest.raises(HistoryError, match="time_ns 5 is earlier than the previous line's 10"):
         _ = History.of([Op(0, 10, 0, "invoke", "read"), Op(1, 5, 0, "ok", "read")]).operations
 
 
@@ -186,7 +186,7 @@ def test_jsonl_without_times_takes_the_order_of_lines():
     history = parse_history(data)
     assert [op.index for op in history.lines] == [0, 1]
     assert not history.timed
-    with pytest.raises(HistoryError, match="1 of 2 lines have no time_ns"):
+    with pytest.raises(HistoryError, match="time_ns is missing on 1 of 2 lines"):
         parse_history(data.replace(b'"value":1', b'"value":1,"time_ns":5'))
 
 
@@ -196,7 +196,7 @@ def test_a_cut_last_line_is_a_note():
     history = parse_history(encode_header("register") + whole[:-9], source="h.jsonl")
     assert len(history.lines) == 1
     assert history.notes == (
-        "h.jsonl: line 3 is cut off (its writer was stopped); the 1 whole lines before it were checked",
+        "h.jsonl: line 3 is truncated, so only the 1 complete line before it could be checked",
     )
     assert parse_history(whole[:-1]).notes == (), "a last line without its newline is whole"
 
@@ -287,9 +287,9 @@ def test_jepsen_log():
         (b"", "is empty"),
         (b"\n \n", "is empty"),
         (b"\x7fELF\0\0", "binary"),
-        (b"once upon a time\n", "does not look like a history"),
-        (b"\xff\xfe{", "does not look like a history"),
-        (b'{"splitbrain":"plan","version":1}\n', "announces 'plan'"),
+        (b"once upon a time\n", "unrecognized history format"),
+        (b"\xff\xfe{", "unrecognized history format"),
+        (b'{"splitbrain":"plan","version":1}\n', "declares the format 'plan'"),
         (b'{"splitbrain":"history","version":2}\n', "version 2"),
     ],
 )
@@ -319,7 +319,7 @@ def test_default_models():
     assert default_model(History.of(lines((0, "invoke", "append", "x"))))[0] == "string-kv"
     name, reason = default_model(History.of(lines((0, "invoke", "delete", None), (1, "invoke", "put", 1))))
     assert (name, "delete, put" in reason) == ("kv", True)
-    with pytest.raises(HistoryError, match="no model fits the operations fly"):
+    with pytest.raises(HistoryError, match=r"no model fits the operations in this history \(fly\)"):
         default_model(History.of(lines((0, "invoke", "fly", None))))
 
 
@@ -347,7 +347,7 @@ def test_an_index_that_stands_twice_is_a_fault():
     twice = [msgspec.structs.replace(op, index=0 if op.index == 2 else op.index + 1) for op in rows]
     assert len(History.of(twice).operations) == 2, "any order, and gaps, are fine"
     twice[2] = msgspec.structs.replace(twice[2], index=1)
-    with pytest.raises(HistoryError, match=r"index 1 appears on two lines.*leave index out"):
+    with pytest.raises(HistoryError, match=r"index 1 appears on two lines.*omit index"):
         _ = History.of(twice).operations
 
 

@@ -73,7 +73,7 @@ def test_an_operation_that_the_model_does_not_know():
     text = (
         '[\n{"f": "read", "start": 5, "end": 6, "value": 1},\n{"f": "fly", "start": 1, "end": 2, "value": 1}]'
     )
-    with pytest.raises(HistoryError, match="line 3, index 1: the model register"):
+    with pytest.raises(HistoryError, match="line 3, index 1: model register"):
         check(parse_history(text.encode()), "register")
 
 

@@ -159,7 +159,7 @@ def test_damaged_archives(tmp_path):
     file.write_bytes(packed[:-12])
     assert read_history(file).truncated
     file.write_bytes(packed[:20] + bytes(10) + packed[30:])
-    with pytest.raises(HistoryError, match=r"h.gz: is damaged gzip .*copy it again"):
+    with pytest.raises(HistoryError, match=r"h.gz: the gzip data is damaged .*copy the file again"):
         read_history(file)
 
 
@@ -196,7 +196,7 @@ def test_lines_that_were_sorted(given, key, write):
     )
     history = parse_history(write([row for row, _ in numbered]).encode())
     assert [one[:6] for one in told(history)] == [one[:6] for one in EXPECTED]
-    assert any("not in the order of events" in note for note in history.notes)
+    assert any("the file has them out of order" in note for note in history.notes)
 
 
 def test_newest_first_with_equal_times():
@@ -292,7 +292,7 @@ def test_what_elle_leaves_out():
         ("txn", 0, 0, 2),
         ("txn", 1, 1, 3),
     ]
-    assert "only completions" in history.notes[0]
+    assert "no invoke events" in history.notes[0]
     one = parse_history(
         b"[{:type :ok, :process 3, :value [[:append :x 1]]} {:type :ok, :process 3, :value [[:r :x [1]]]}]"
     )
@@ -320,10 +320,10 @@ def test_processes_that_were_left_out():
         ("write", 2, None, 2, None),
     ]
     with pytest.raises(
-        HistoryError, match=r"more than one operation is open that index 2 .*give each line its process"
+        HistoryError, match=r"index 2: .* more than one pending invocation.*add a process to each line"
     ):
         parse_history(as_lines([lines[0], lines[0], lines[4]]).encode())
-    with pytest.raises(HistoryError, match="nothing is open that index 1"):
+    with pytest.raises(HistoryError, match=r"index 1: .* matches no pending invocation"):
         parse_history(as_lines([lines[0], lines[3]]).encode())
     with pytest.raises(HistoryError, match="has no process, but other lines do"):
         parse_history(as_lines([lines[0] | {"process": 1}, *lines[1:]]).encode())
@@ -500,7 +500,7 @@ def test_a_header_as_other_programs_write_it():
             assert check(parse_history(text.encode())).valid == "valid"
     table = "Process,Type,F,Value,Time Ns\n0,invoke,read,,5\n0,ok,read,,%s\n"
     assert parse_history((table % "7").encode()).timed
-    with pytest.raises(HistoryError, match="give a whole number"):
+    with pytest.raises(HistoryError, match="give an integer"):
         parse_history((table % '"1,005"').encode())
 
 
@@ -540,9 +540,9 @@ def test_limits(monkeypatch):
     assert size_of(b"{" + b"x" * 998 + b"}\n" + b"{}\n" * 500) == 2501
     assert size_of(b"[" + b"x" * 3000) == 3001
     for text, says in (
-        (b"{" + b"x" * 1001, "has a line of more than"),
-        (b"{}\n" * 300 + b"y" * 1001, "has a line of more than"),
-        (b"{}\n" * 2000, "is longer than"),
+        (b"{" + b"x" * 1001, "a line is longer than"),
+        (b"{}\n" * 300 + b"y" * 1001, "a line is longer than"),
+        (b"{}\n" * 2000, "is larger than"),
     ):
         with pytest.raises(HistoryError, match=says):
             unpack.unpack(io.BytesIO(text), "h")
@@ -563,7 +563,7 @@ def test_a_long_value_takes_no_more_than_its_room():
 
 def test_a_table_without_its_header():
     rows = csv_of(objects()).partition("\n")[2]
-    with pytest.raises(HistoryError, match="is a table without a header"):
+    with pytest.raises(HistoryError, match="the table has no header row"):
         parse_history(rows.encode())
 
 
@@ -578,9 +578,9 @@ def test_a_table_without_its_header():
 )
 def test_values_under_another_name(text):
     """Nulls that are written and read would agree with any model."""
-    with pytest.raises(HistoryError, match="what was written belongs in the field value; rename yours"):
+    with pytest.raises(HistoryError, match="store the written value in a field named value"):
         parse_history(text.encode())
-    with pytest.raises(HistoryError, match="no line has a value"):
+    with pytest.raises(HistoryError, match="no line has a field named value"):
         parse_history(text.replace("result", "content").encode())
     reads = [row for row in objects() if row["f"] == "read"]
     assert len(parse_history(as_lines(reads[:1]).encode()).operations) == 1
@@ -596,7 +596,7 @@ def test_a_word_where_a_number_should_be(write):
     if write is not csv_of:
         rows = [row | {"time_ns": 5} for row in objects()]
         rows[3]["time_ns"] = "n/a"
-        with pytest.raises(HistoryError, match="1 of 8 lines have no time_ns"):
+        with pytest.raises(HistoryError, match="time_ns is missing on 1 of 8 lines"):
             parse_history(write(rows).encode())
 
 

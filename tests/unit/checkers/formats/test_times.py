@@ -93,15 +93,13 @@ def test_a_time_that_is_missing(write):
     """Nobody knows where the line belongs; what the other times do not contradict is taken, with a note."""
     rows = [(None, *row) if time == 80 else (time, *row) for time, *row in ROWS]
     place = {as_csv: "row 5", as_lines: "line 4", as_edn: "line 4"}[write]
-    with pytest.raises(
-        HistoryError, match=f"{place} has no time, and the lines are not in the order .*--order lines"
-    ):
+    with pytest.raises(HistoryError, match=f"{place} has no time; .*--order lines"):
         parse_history(write(rows))
     assert parse_history(write(rows), order="lines").lines[3].process == 0
     in_order = sorted(rows, key=lambda row: row[0] or 80)
     history = parse_history(write(in_order))
     assert [op.process for op in history.lines] == [0, 0, 1, 1, 0, 0, 1, 1]
-    assert "1 of 8 lines have no time" in history.notes[0]
+    assert "the time is missing on 1 of 8 lines" in history.notes[0]
     assert check(history).valid == "invalid"
 
 

@@ -80,7 +80,7 @@ def test_answers_that_the_log_contradicts():
     assert both(refused, LOGGED) == ("valid", "invalid")
     said = check_with_log(done, REGISTER, [NOT_LOGGED]).lines()
     assert said[1].strip() == (
-        "operations that completed as ok but are not in the committed log: 1, invoked at index 0"
+        "operations that completed as ok but are not in the committed log: 1 (invoked at history index 0)"
     )
 
 
@@ -107,7 +107,7 @@ def test_what_is_invalid_without_the_log_stays_so():
 
 
 def test_a_log_of_another_run_is_refused():
-    with pytest.raises(HistoryError, match="invoked at index 3, and the history has no invocation there"):
+    with pytest.raises(HistoryError, match="invoked at index 3, but the history has no invocation"):
         check_with_log(LATE_READ, REGISTER, [LoggedRequest(3, "c0", 1)])
 
 
@@ -116,7 +116,7 @@ def test_files(tmp_path):
     path.write_bytes(encode_log([LOGGED, NOT_LOGGED]))
     assert read_log(path) == (LOGGED, NOT_LOGGED)
     path.write_text('{"op":0}\n')
-    with pytest.raises(HistoryError, match="line 1 is not a request"):
+    with pytest.raises(HistoryError, match="line 1 is not a valid record"):
         read_log(path)
     with pytest.raises(HistoryError, match="run --with-log"):
         read_log(tmp_path / "none")

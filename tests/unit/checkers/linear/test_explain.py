@@ -93,19 +93,19 @@ def test_what_leads_to_a_dead_end_is_told(monkeypatch):
     lines = [Op(n, n + 1, process, kind, f, None, value) for n, (process, kind, f, value) in enumerate(rows)]
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
     assert evidence[-3:] == (
-        "  [2] got 8 instead of null",
-        "  after [0] push 0: [2] got 8 instead of 0",
-        "  after [1] push 1: [2] got 8 instead of 1",
+        "  [2] returned 8 while the collection was empty",
+        "  after [0] push 0: [2] returned 8 while the model expected 0",
+        "  after [1] push 1: [2] returned 8 while the model expected 1",
     )
     monkeypatch.setattr(explain, "_STEPS_SHOWN", 1)
     rows[3:3] = [(0, "ok", "push", 0), (3, "invoke", "push", 0), (1, "ok", "push", 1), (3, "ok", "push", 0)]
     monkeypatch.setattr(explain, "_minimal", lambda window, *_: window.operations)
     lines = [Op(n, n + 1, process, kind, f, None, value) for n, (process, kind, f, value) in enumerate(rows)]
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
-    assert "  after ..., [1] push 1: [2] got 8 instead of 1" in evidence
+    assert "  after ..., [1] push 1: [2] returned 8 while the model expected 1" in evidence
     monkeypatch.setattr(explain, "_LINE_CHARS", 40)
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
-    assert "  [2] got 8 instead of 1" in evidence, "where there is no room for the path"
+    assert "  [2] returned 8 while the model expected 1" in evidence, "where there is no room for the path"
 
 
 def test_a_set_is_told_by_the_values_that_matter():
@@ -115,9 +115,11 @@ def test_a_set_is_told_by_the_values_that_matter():
         [Op(n, n + 1, 0, kind, f, None, value) for n, (kind, f, value) in enumerate(rows)], "set"
     )
     text = "\n".join(verdict.evidence)
-    assert "read -> [3,4]" in text.partition("ignoring values other than 4 in each read:")[0], "as recorded"
-    assert "ignoring values other than 4" in text
-    assert "[2] got [4] instead of []" in text
+    assert "read -> [3,4]" in text.partition("each read is reduced to the values 4 in each read:")[0], (
+        "as recorded"
+    )
+    assert "each read is reduced to the values 4" in text
+    assert "[2] returned [4] while the model expected []" in text
 
 
 def test_what_was_answered_later_is_not_forgotten():
@@ -132,7 +134,7 @@ def test_what_was_answered_later_is_not_forgotten():
     assert verdict.valid == "invalid"
     text = "\n".join(verdict.evidence)
     assert "push 7" in text
-    assert "[4] got null instead of 7" in text
+    assert "[4] returned null while the model expected 7" in text
 
 
 def test_rows_give_way_to_reasons(monkeypatch):
@@ -160,4 +162,4 @@ def test_values_that_made_no_difference_are_told_in_words():
     verdict = check_linearizable(History.of(lines), model_by_name("cas-register", 0), algorithm="search")
     assert verdict.valid == "invalid"
     evidence = "\n".join(verdict.evidence)
-    assert "state must be a value that no operation saw; from there" in evidence
+    assert "state must be a value that no operation saw; starting from that state" in evidence

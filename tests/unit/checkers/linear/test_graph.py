@@ -209,7 +209,7 @@ def test_at_the_bound_the_fast_verdict_stands_and_says_how_much_was_confirmed(mo
     assert verdict.valid == "valid"
     assert verdict.lines()[-1].strip() == (
         "an independent graph checker reached the same verdict on 1 of 2 keys; "
-        "on the other keys its search reached the bound"
+        "on the other keys its search reached its limit"
     )
     assert "could not confirm the verdict" in check_linearizable(hard, "register", confirm="all").lines()[-1]
 

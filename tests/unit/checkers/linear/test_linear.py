@@ -188,7 +188,7 @@ def test_a_crash_of_the_model_is_unknown():
 
 def test_an_operation_that_the_model_does_not_know_is_the_users_matter():
     """Not an invalid history."""
-    with pytest.raises(HistoryError, match="index 0: the model register knows read, write only, not 'fly'"):
+    with pytest.raises(HistoryError, match="index 0: model register does not support the operation 'fly'"):
         check_linearizable(history((0, "invoke", "fly", 1)), "register")
     with pytest.raises(HistoryError, match=r"cas needs the pair \[old, new\], not 3"):
         check_linearizable(history((0, "invoke", "cas", 3)), "cas-register")
@@ -200,7 +200,7 @@ def test_an_operation_that_the_model_does_not_know_is_the_users_matter():
     with pytest.raises(HistoryError, match=r'txn needs .* not "boom"'):
         check_linearizable(answered, "multi-register")
     for txn in ({"compare": [5]}, {"then": 7}, {"then": [["txn", {"else": 7}]]}):
-        with pytest.raises(HistoryError, match="of txn is a list of lists, not"):
+        with pytest.raises(HistoryError, match="of txn must be a list of lists, not"):
             check_linearizable(history((0, "invoke", "txn", txn)), "revision-kv")
     with pytest.raises(ValueError, match="did you mean 'register'"):
         check_linearizable(FINE, "registr")
@@ -336,4 +336,4 @@ def test_who_cannot_rescue_a_stuck_operation_is_told_with_the_reason():
     verdict = check_linearizable(ops, model_by_name("cas-register"))
     told = "\n".join(verdict.lines())
     assert verdict.figure.summary.startswith("process 2 read 7 while the value was 17, whatever")
-    assert "[4] cas 15 to 7 cannot come before it: it expected 15 while the value was 17" in told
+    assert "[4] cas 15 to 7 cannot take effect first, because it expected 15 while the value was 17" in told

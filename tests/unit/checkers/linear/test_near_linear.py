@@ -96,8 +96,8 @@ def test_gaps_of_watches_are_those_of_the_definition():
         assert verdict.at == tuple(at for at, _ in gaps)
         for _, revisions in gaps[:3]:
             more = f" and {len(revisions) - 8} more" if len(revisions) > 8 else ""
-            shown = f"the revisions {', '.join(map(str, revisions[:8]))}{more}, which other clients saw"
-            assert any(shown in line for line in verdict.evidence)
+            shown = f"revisions that other clients saw: {', '.join(map(str, revisions[:8]))}{more}"
+            assert any(line.endswith(shown) for line in verdict.evidence)
         found += len(gaps)
     assert found > 500
 

@@ -174,9 +174,12 @@ def test_a_stream_is_read_as_its_file(lines, header, valid):
     [
         ([], "is empty"),
         ([b"  \n"], "is empty"),
-        (stored(rows((9, 0, "invoke", "read"), (5, 0, "ok", "read"))), "index 1: time_ns 5 is before 9"),
+        (
+            stored(rows((9, 0, "invoke", "read"), (5, 0, "ok", "read"))),
+            "index 1: time_ns 5 is earlier than the previous line's 9",
+        ),
         ([*stored(NIL[:2]), b'{"process":0,"type":"invoke","f":"read"}\n'], "line 3 has no time_ns"),
-        ([*stored(NIL[:2]), b'{"index":2,"time_ns":3,"proc'], "line 3 is cut off .*without --online"),
+        ([*stored(NIL[:2]), b'{"index":2,"time_ns":3,"proc'], "line 3 is truncated.*without --online"),
         (stored(NIL, model="stack"), "not the model stack"),
         (
             stored(rows((1, 0, "ok", "read"))),

@@ -197,7 +197,7 @@ def test_the_sentence_names_both():
     verdict = check_linearizable(in_a_row(*WRONG["swapped revisions"]), "revision-register")
     assert verdict.evidence[-1] == (
         "write 1 [0..1] of process 0 returned revision 5, but write 2 [2..3] of process 1, "
-        "which was called after that, has revision 3"
+        "which was called later, has revision 3"
     )
 
 
@@ -326,7 +326,7 @@ def as_if(body):
 def test_what_is_no_transaction():
     """Said in a sentence."""
     for body in ({"then": [["put", "x"]]}, {"compare": [["x", "size", "=", 1]]}, [1], {"when": []}):
-        with pytest.raises(HistoryError, match=r"txn needs|a condition is|a command is"):
+        with pytest.raises(HistoryError, match=r"txn needs|a condition must be|a command must be"):
             store_run(("txn", None, body, None, 1))
     with pytest.raises(ValueError, match="not an object"):
         model_by_name("revision-kv", 3)

@@ -245,7 +245,7 @@ def test_initial_values_are_checked():
 def test_a_number_that_is_missing_is_said(name, f):
     """It is the history that does not fit, neither a crash of the checker nor a fault of the system."""
     rows = [("enqueue", 2)] if name == "priority-queue" else [("acquire", 1)]
-    with pytest.raises(HistoryError, match=f"{f} needs a number, not null: choose another model"):
+    with pytest.raises(HistoryError, match=f"{f} needs a number, not null; choose another model"):
         check_linearizable(in_a_row([*rows, (f, None)]), name)
 
 

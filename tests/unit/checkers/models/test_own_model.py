@@ -562,4 +562,4 @@ def test_a_sentence_that_may_be_a_state_is_noted():
         return state - operation.argument if state >= operation.argument else "too little there"
 
     verdict = check_linearizable(asked(("take", 30, None)), stepping(10, take))
-    assert any("if it is a reason, return Inconsistent(reason)" in note for note in verdict.notes)
+    assert any("to reject the operation, return Inconsistent(reason)" in note for note in verdict.notes)

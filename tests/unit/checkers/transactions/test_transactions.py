@@ -190,8 +190,9 @@ def test_elements_of_one_transaction_stand_as_it_appended_them():
     """In other words than those of cycles, which have more than one transaction."""
     verdict = check_list_append(history("0 [10 20] a x 1; a x 2\n1 [30 40] r x 2,1"), model="read-committed")
     assert (verdict.valid, list(verdict.anomalies)) == ("invalid", ["G1b", "incompatible-order"])
-    assert "incompatible-order: 2 appears before 1 in key x, and was appended after it" in "\n".join(
-        verdict.evidence
+    assert (
+        "incompatible-order: in a read of key x, 2 appears before 1, although it was appended later"
+        in "\n".join(verdict.evidence)
     )
 
 
@@ -202,19 +203,19 @@ def test_each_sentence_of_a_cycle_is_true():
         return [line.strip() for line in check_list_append(history(rows)).evidence]
 
     lines = told("0 [10 20] a x 1; a x 2\n1 [11 21] r x 1\n2 [30 40] r x 1,2")
-    assert "T1 before T2: T1 read key x as [1], without the 2 that T2 appended" in lines
-    assert "T2 before T1: T2 appended 1 to key x, which T1 read" in lines
+    assert "T1 precedes T2: T1 read key x as [1], without the 2 that T2 appended" in lines
+    assert "T2 precedes T1: T2 appended 1 to key x, which T1 read" in lines
     lines = told("0 [10 20] a x 1; a x 3\n1 [11 21] a x 2\n2 [30 40] r x 1,2,3")
     assert (
-        "T1 before T2: T1 appended 1 to key x, and T2 appended 2 after it: the read [4..5] shows this order"
-        in lines
+        "T1 precedes T2: T1 appended 1 to key x, and T2 appended 2 after it "
+        "(transaction [4..5] read them in this order)" in lines
     )
     assert (
-        "T2 before T1: T2 appended 2 to key x, and T1 appended 3 after it: the read [4..5] shows this order"
-        in lines
+        "T2 precedes T1: T2 appended 2 to key x, and T1 appended 3 after it "
+        "(transaction [4..5] read them in this order)" in lines
     )
     lines = told("0 [10 20] a x 1\n1 [30 40] r x\n2 [50 60] r x 1")
-    assert "T2 before T1: T2 ended at 0.000000020 s, and T1 began at 0.000000030 s" in lines
+    assert "T2 precedes T1: T2 ended at 0.000000020 s, and T1 began at 0.000000030 s" in lines
 
 
 def test_what_was_read_in_a_list_that_does_not_fit_is_not_unread():

@@ -172,7 +172,7 @@ def test_unique_ids():
         "unique-ids", (0, 10, 20, "generate", None, "ok", 1), (1, 30, 40, "generate", None, "ok", 1)
     )
     assert verdict.valid == "invalid"
-    assert "[0..1] of process 0 and to [2..3] of process 1" in verdict.evidence[0]
+    assert "[0..1] of process 0 and to operation [2..3] of process 1" in verdict.evidence[0]
     assert check("unique-ids", (0, 10, 20, "generate", None, "info")).valid == "unknown"
 
 
@@ -243,7 +243,7 @@ def test_an_enqueue_of_unknown_outcome_may_come_out_or_not():
     rows = [*PUT, (2, 10, 20, "enqueue", "c", "info")]
     assert check("total-queue", *rows, drain("a", "b")).valid == "valid"
     assert check("total-queue", *rows, drain("a", "b", "c")).notes == (
-        "1 recovered (not acknowledged, but present later)",
+        "1 element is recovered (not acknowledged, but present later)",
     )
     assert (
         check("total-queue", *PUT, (2, 10, 20, "enqueue", "c", "fail"), drain("a", "b", "c")).valid
@@ -263,8 +263,12 @@ def test_an_element_that_was_put_in_twice_comes_out_after_it_went_in():
 @pytest.mark.parametrize("kind", ["ok", "info"])
 def test_what_was_only_put_in_is_valid_and_a_note_says_so(kind):
     """Any correct queue or counter could have given it, whether or not the outcome is known."""
-    assert check("queue", (0, 10, 20, "enqueue", 1, kind)).lines()[1:] == ["  note: nothing was dequeued"]
-    assert check("counter", (0, 10, 20, "add", 1, kind)).lines()[1:] == ["  note: no read succeeded"]
+    assert check("queue", (0, 10, 20, "enqueue", 1, kind)).lines()[1:] == [
+        "  note: nothing was dequeued, so no dequeue result was checked"
+    ]
+    assert check("counter", (0, 10, 20, "add", 1, kind)).lines()[1:] == [
+        "  note: no read succeeded, so no value of the counter was checked"
+    ]
 
 
 @pytest.mark.parametrize("name", CHECKERS)

@@ -84,8 +84,8 @@ def test_counters(rows, valid):
 
 def test_the_sentence_says_what_the_counter_can_be():
     (line,) = judge("eventual-counter", add(3), add(5, "info"), final(4)).evidence
-    assert "of process 2 on n2 is 4" in line
-    assert "1 addition of unknown outcome the sum is from 3 to 8, with gaps" in line
+    assert "of process 2 on n2 returned 4" in line
+    assert "1 addition of unknown outcome, the possible sums range from 3 to 8 (not every number" in line
 
 
 def counter_by_trying(rows):

@@ -333,8 +333,8 @@ def test_what_a_transaction_polled_counts_although_it_failed():
     verdict = judged(*sent, *first, *failed(1), *failed(2))
     assert verdict.anomalies == {"poll-skip": 1}
     assert (
-        "[6..7] of process 1 polled key x at offset 2 after offset 0 in [2..3], skipping offset 1"
-        in verdict.evidence[0]
+        "[6..7] of process 1 polled key x at offset 2 after the process had polled offset 0 "
+        "in operation [2..3], skipping offset 1" in verdict.evidence[0]
     )
 
 
@@ -350,7 +350,9 @@ def test_logs_of_several_subscribers_may_be_handed_over():
     assert judged(*sent, *alone, *polls).anomalies == {"nonmonotonic-poll": 1, "poll-skip": 1}
     verdict = judged(*sent, *alone, *other, *polls)
     assert verdict.valid == "valid"
-    assert verdict.notes == ("1 poll-skip, 1 nonmonotonic-poll",)
+    assert verdict.notes == (
+        "1 case of poll-skip (permitted here), 1 case of nonmonotonic-poll (permitted here)",
+    )
     assert judged(*sent, *alone, *other, *polls, *poll(2, 3, 2)).anomalies == {"int-nonmonotonic-poll": 1}
 
 
@@ -390,8 +392,8 @@ def test_the_order_of_operations_that_have_none_is_told():
     verdict = judged(first[0], second[0], first[1], second[1])
     (evidence,) = verdict.evidence
     assert evidence == (
-        "G1c (1): these operations form a cycle: [1..3] polled x up to offset 0, so [0..2] had ended; "
-        "[0..2] sent to offset 2 of y after [1..3] had sent to offset 1"
+        "G1c (1): the order of these operations forms a cycle: [0..2] ended before [1..3] polled key x up to offset 0; "
+        "[1..3] sent to offset 1 of key y before [0..2] sent to offset 2"
     )
 
 

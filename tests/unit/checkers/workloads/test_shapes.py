@@ -81,7 +81,7 @@ def test_what_is_of_unknown_outcome_may_happen_after_what_its_process_does_later
 
 def test_the_order_of_time_is_told_by_lines_where_there_are_no_times():
     verdict = check("list-append", *done((0, "append", "x", 1, 1), (1, "read", "x", None, [])))
-    assert "    T2 before T1: T2 ended at index 1, before T1 began at index 2" in verdict.lines()
+    assert "    T2 precedes T1: T2 ended at index 1, before T1 began at index 2" in verdict.lines()
 
 
 def test_causal_a_write_of_null_cannot_be_told_from_the_initial_value():
@@ -249,7 +249,7 @@ def test_a_completion_is_of_what_was_invoked(name):
     ):
         check(name, asked, (0, "ok", "read", "x", steps))
     with pytest.raises(
-        HistoryError, match=r'index 1: .* of key "y" but had invoked it of key "x" at index 0'
+        HistoryError, match=r'index 1: .* on key "y" but had invoked it on key "x" at index 0'
     ):
         check(name, asked, (0, "ok", "txn", "y", steps))
 
@@ -289,7 +289,9 @@ def test_transactions_of_any_values_are_told():
         "{:process 0, :type :ok, :f :txn, :value [[:r :x {[1 2] #{3 false}}]]}",
     ]
     verdict = run_checker(CheckerCall("rw-register"), parse_history("\n".join(lines).encode()))
-    assert 'unexpected-element: no transaction wrote {"[1,2]":[3,false]} to key :x' in verdict.evidence
+    assert verdict.evidence[1].startswith(
+        'unexpected-element: a transaction read {"[1,2]":[3,false]} from key :x,'
+    )
     many = [*range(7), "a", True, {"b": None}]
     rows = done(*((0, "append", "x", one, one) for one in many), (1, "read", "x", None, many[:-1]))
     told = "\n".join(check("list-append", *rows).evidence)
@@ -314,15 +316,16 @@ def test_an_option_is_of_its_kind(name, options, kind):
     """A word such as False would count as true, and the answer would be to another question."""
     option, value = next(iter(options.items()))
     with pytest.raises(
-        CheckerCallError, match=f"the option {option} of the checker {name} is {value!r}: give {kind}"
+        CheckerCallError, match=f"option {option} of checker {name} is {value!r}; give {kind}"
     ):
         check(name, **options)
 
 
 def test_set_full_is_told_by_lines_where_there_are_no_times():
     rows = done((0, "add", None, 1, 1), (1, "read", None, None, []))
-    told = "element 1 was present at index 1, but is missing from the read [2..3] of process 1, which began later"
-    assert check("set-full", *rows).evidence == (f"lost (1): {told}; no later read has it",)
+    told = "element 1 was present at history index 1, but is missing from the read [2..3] of process 1"
+    told += ", which began later"
+    assert check("set-full", *rows).evidence == (f"lost (1): {told}; no later read contains it",)
     assert check("set-full", *rows, *done((1, "read", None, None, [1]))).evidence == (f"stale (1): {told}",)
 
 
