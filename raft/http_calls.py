@@ -240,7 +240,9 @@ def _on_sessions(call: Call, session: str) -> Command:
         return OpenSession(_ttl_body(call.body).ttl_ms)
     _only(call, "POST", "DELETE")
     if call.headers.get("client") != session:
-        raise Refusal(400, f"the headers Client: {session} and Seq say in which session, and what comes next")
+        raise Refusal(
+            400, f"this request needs the headers Client: {session} and Seq, the request's sequence number"
+        )
     return KeepAlive() if call.method == "POST" else CloseSession()
 
 

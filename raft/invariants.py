@@ -123,16 +123,16 @@ class Invariants:
         name = core.name
         if core.term < seen.term:
             raise self._violated(
-                "Monotonic Term", f"that of {name} fell from {seen.term} to {core.term}", name
+                "Monotonic Term", f"the term of {name} fell from {seen.term} to {core.term}", name
             )
         if core.term == seen.term and seen.voted_for not in (None, core.voted_for):
             raise self._violated(
                 "Monotonic Vote",
-                f"{name} changed its vote of term {core.term} from {seen.voted_for} to {core.voted_for}",
+                f"{name} changed its vote in term {core.term} from {seen.voted_for} to {core.voted_for}",
                 name,
             )
         if core.term != seen.term or core.role.name != seen.role:
-            self._note(name, f"is {core.role.name} of term", core.term)
+            self._note(name, f"is {core.role.name} in term", core.term)
         if core.voted_for != seen.voted_for and core.voted_for not in (None, name):
             self._note(name, f"votes for {core.voted_for} in term", core.term)
         seen.term, seen.voted_for, seen.role = core.term, core.voted_for, core.role.name
@@ -143,7 +143,7 @@ class Invariants:
         if offset != seen.offset:
             del seen.entries[: offset - seen.offset]  # compacted: what is left still counts
             seen.offset = offset
-            self._note(name, "forgets its log up to", offset)
+            self._note(name, "compacts its log up to entry", offset)
         same = min(len(entries), len(seen.entries))
         while same and entries[same - 1] is not seen.entries[same - 1]:
             same -= 1
@@ -154,7 +154,7 @@ class Invariants:
                 sentence = f"{name} changed entry {index} of its own log, as leader of term {core.term}"
                 raise self._violated("Leader Append-Only", sentence, name, index=index)
             self._check_removed(name, core.term, seen.entries[same:])
-            self._note(name, "removes entries from", index)
+            self._note(name, "truncates its log from entry", index)
         new = entries[same:]
         prev_term = entries[same - 1].term if same else core.log.offset_term
         content = self._content
@@ -176,7 +176,10 @@ class Invariants:
                 _, by = self._committed_by[entry.index]
                 raise self._violated(
                     "Durable Log",
-                    f"{name} removed entry {entry.index} of term {entry.term} from its log, which {by} had committed",
+                    (
+                        f"{name} removed entry {entry.index} of term {entry.term} from its log, although {by} "
+                        "had committed that entry"
+                    ),
                     by,
                     name,
                     index=entry.index,
@@ -187,8 +190,12 @@ class Invariants:
     ) -> InvariantViolated:
         return self._violated(
             "Log Matching",
-            f"entry {entry.index} of term {entry.term} at {name} is not what {known[2]} has there"
-            + (f", or follows on term {prev_term}, not {known[1]}" if known[1] != prev_term else ""),
+            f"entry {entry.index} of term {entry.term} differs between the logs of {name} and {known[2]}"
+            + (
+                f": the entry before it has term {prev_term} on {name}, but term {known[1]} on {known[2]}"
+                if known[1] != prev_term
+                else ""
+            ),
             known[2],
             name,
             index=entry.index,
@@ -200,8 +207,10 @@ class Invariants:
         if (changes and latest != changes[-1]) or latest > core.log.last_index:
             raise self._violated(
                 "Membership",
-                f"{core.name} uses the configuration of entry {latest}, and the latest in its log is "
-                f"{changes[-1] if changes else 'an earlier one'}",
+                (
+                    f"{core.name} uses the configuration of entry {latest}, but the latest configuration in "
+                    f"its log is at {f'entry {changes[-1]}' if changes else 'an earlier entry'}"
+                ),
                 core.name,
                 index=latest,
             )
@@ -212,18 +221,18 @@ class Invariants:
         if core.commit_index < seen.commit_index:
             raise self._violated(
                 "Monotonic Commit",
-                f"the index of {name} fell from {seen.commit_index} to {core.commit_index}",
+                f"the commit index of {name} fell from {seen.commit_index} to {core.commit_index}",
                 name,
                 index=core.commit_index + 1,
             )
         if core.commit_index > core.log.last_index:
             raise self._violated(
                 "Monotonic Commit",
-                f"{name} committed {core.commit_index}, beyond the end of its log at {core.log.last_index}",
+                f"{name} committed entry {core.commit_index}, but its log ends at entry {core.log.last_index}",
                 name,
                 index=core.commit_index,
             )
-        self._note(name, "committed up to", core.commit_index)
+        self._note(name, "commits up to entry", core.commit_index)
         # What a node has compacted already it had from others, or was checked when it committed it.
         for entry in core.log.slice(max(seen.commit_index, core.log.offset) + 1, core.commit_index):
             index = entry.index
@@ -241,8 +250,10 @@ class Invariants:
         if known is not entry and known != entry:
             raise self._violated(
                 "State Machine Safety",
-                f"{name} committed entry {index} of term {entry.term}, where {by} had committed one of term "
-                f"{known.term}",
+                (
+                    f"{name} committed entry {index} of term {entry.term}, but {by} had committed a different "
+                    f"entry, of term {known.term}, at that index"
+                ),
                 by,
                 name,
                 index=index,
@@ -263,7 +274,10 @@ class Invariants:
             if committed_in < term and core.log.term(index) != entry.term:
                 raise self._violated(
                     "Leader Completeness",
-                    f"{name} leads term {term} without entry {index}, which {by} committed in term {committed_in}",
+                    (
+                        f"{name} became leader of term {term}, but its log lacks entry {index}, which {by} "
+                        f"committed in term {committed_in}"
+                    ),
                     by,
                     name,
                     index=index,

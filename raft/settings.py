@@ -345,22 +345,25 @@ _TEXTS = {
     "listen_peers": "host:port to listen on for peers (default: the address of the member)",
     "listen_clients": "host:port to listen on for clients (default: the address of the member)",
     "peer_cert": "certificate (PEM) shown to other servers",
-    "peer_key": "the key of that certificate",
+    "peer_key": "the private key of the certificate shown to other servers",
     "peer_ca": "authority (PEM) that must have signed the certificates of other servers",
     "peer_identity": "name: a server's certificate must name its member; any: every certificate of the CA is accepted",
     "client_cert": "certificate (PEM) shown to clients",
-    "client_key": "the key of that certificate",
+    "client_key": "the private key of the certificate shown to clients",
     "client_ca": "authority (PEM) that must have signed the certificates of clients",
     "token": "bearer token that clients must send; other users can see flags, so prefer a file or the environment",
-    "token_file": "file with that token",
-    "log_format": "text or json",
-    "log_level": "debug, info, warning or error",
+    "token_file": "file that holds the bearer token",
+    "log_format": "log format: text or json",
+    "log_level": "log level: debug, info, warning or error",
 }
 
 
 _OPTION_TEXTS = {
     "election_timeout_ms_min": "shortest time without a leader after which a follower starts an election",
-    "election_timeout_ms_max": "longest such time; each timeout is random between the two",
+    "election_timeout_ms_max": (
+        "longest time without a leader before an election; each timeout is random between the minimum "
+        "and this"
+    ),
     "heartbeat_ms": "time between two heartbeats of the leader",
     "pre_vote": "ask for pre-votes before starting an election in a new term",
     "check_quorum": "a leader without contact to a majority steps down; voters with a live leader reject candidates",
@@ -369,10 +372,10 @@ _OPTION_TEXTS = {
     "priority": "of two candidates with equal logs, the one with the higher priority gets the votes",
     "promotes_learners": "a learner becomes a voter once it has caught up",
     "follower_reads": "followers answer reads too, after asking the leader for its commit index",
-    "snapshot_entries": "applied entries between two snapshots",
+    "snapshot_entries": "number of applied entries between two snapshots",
     "snapshot_log_bytes": "bytes of entries between two snapshots, if they are at least as large as the last snapshot",
     "snapshot_trailing": "entries kept in memory after a snapshot, for followers that lag a little",
-    "snapshot_trailing_bytes": "maximum size of these entries in bytes",
+    "snapshot_trailing_bytes": "maximum size in bytes of the entries kept after a snapshot",
     "snapshot_chunk_bytes": "bytes of a snapshot in one message",
     "entries_per_append_max": "maximum number of entries in one message",
     "bytes_per_append_max": "maximum bytes of entries in one message",
@@ -387,7 +390,7 @@ _OPTION_TEXTS = {
     "leases_max": "maximum number of leases",
     "watches_max": "maximum number of watchers",
     "watch_events_max": "maximum number of changes kept for watches",
-    "watch_events_bytes_max": "maximum size of these changes in bytes",
+    "watch_events_bytes_max": "maximum size in bytes of the changes kept for watches",
 }
 
 

@@ -70,7 +70,10 @@ _ALL = (
     ),
     Bug(
         name="read-round-reused",
-        summary="all reads of a term share one round: a response to an earlier message confirms a later read",
+        summary=(
+            "the leader accepts a response to an old heartbeat as confirmation of its leadership for a "
+            "later read"
+        ),
         breaks=("SR",),
         needs=("P", "Z"),
         reference="etcd-io/raft#397; etcd-io/etcd#20418",
@@ -78,7 +81,7 @@ _ALL = (
     ),
     Bug(
         name="read-quorum-short",
-        summary="one response less than a majority confirms a read",
+        summary="the leader serves a read once one node fewer than a majority has confirmed its leadership",
         breaks=("SR",),
         needs=("P",),
         reference="openraft d60f1e85",
@@ -102,7 +105,7 @@ _ALL = (
     ),
     Bug(
         name="duplicate-vote-counted",
-        summary="votes are a count, not a set: a repeated reply is a second vote",
+        summary="a candidate counts a duplicated vote reply as a second vote",
         breaks=("SB",),
         needs=("D",),
         reference="xnnyygn/xraft#27; jgroups-extras/jgroups-raft#24",
@@ -110,7 +113,7 @@ _ALL = (
     ),
     Bug(
         name="stale-vote-reply-counted",
-        summary="a vote of an earlier term counts in this one",
+        summary="a candidate counts a vote from an earlier term",
         breaks=("SB",),
         needs=("D",),
         reference="andreev-io/little-raft#44",
@@ -118,7 +121,7 @@ _ALL = (
     ),
     Bug(
         name="vote-twice",
-        summary="a follower grants its vote to everyone who asks, in the same term too",
+        summary="a follower grants its vote to every candidate, even twice in one term",
         breaks=("SB", "LW"),
         needs=("P",),
         reference="Figure 2, RequestVote rule 2",
@@ -134,7 +137,7 @@ _ALL = (
     ),
     Bug(
         name="uptodate-wrong-order",
-        summary="logs are compared by length first and last term second",
+        summary="voters compare logs by length first, instead of by last term first",
         breaks=("LW",),
         needs=("P", "C"),
         reference="openraft a48a3282; section 5.4.1",
@@ -167,7 +170,7 @@ _ALL = (
     ),
     Bug(
         name="quorum-one-short",
-        summary="one replica less than a majority commits an entry",
+        summary="an entry is committed when one node fewer than a majority has it",
         breaks=("LW",),
         needs=("P", "C"),
         reference="hashicorp/raft 163a55f; section 5.3",
@@ -175,7 +178,7 @@ _ALL = (
     ),
     Bug(
         name="quorum-even-off-by-one",
-        summary="half of an even number of nodes elects and commits",
+        summary="with an even number of nodes, exactly half counts as a majority",
         breaks=("SB", "LW"),
         needs=("P", "E"),
         reference="hashicorp/raft 163a55f",
@@ -183,7 +186,7 @@ _ALL = (
     ),
     Bug(
         name="truncate-without-conflict",
-        summary="a follower removes everything after prev_index before it appends, conflict or not",
+        summary="a follower removes everything after prev_index before it appends, even if nothing conflicts",
         breaks=("LW",),
         needs=("D", "C"),
         reference="hashicorp/raft 0f31a01; openraft 9540c904; section 5.3",
@@ -191,7 +194,7 @@ _ALL = (
     ),
     Bug(
         name="follower-commits-unchecked",
-        summary="a follower takes over the commit index before it knows that the logs agree",
+        summary="a follower adopts the leader's commit index before it knows that the logs agree",
         breaks=("DV",),
         needs=("P",),
         reference="Figure 2, AppendEntries rule 5",
@@ -199,7 +202,10 @@ _ALL = (
     ),
     Bug(
         name="stale-suffix-retained",
-        summary="a follower keeps the entries it has, whatever their term, and appends the rest",
+        summary=(
+            "a follower keeps entries that conflict with the leader's log, and appends the leader's "
+            "later entries after them"
+        ),
         breaks=("DV", "LW"),
         needs=("P",),
         reference="microsoft/CCF#2803; section 5.3",
@@ -232,7 +238,7 @@ _ALL = (
     ),
     Bug(
         name="definite-error-for-maybe",
-        summary="a deposed leader reports writes that may yet be committed as certainly failed",
+        summary="a deposed leader reports a definite failure for writes that may still be committed",
         breaks=("DU",),
         needs=("P",),
         reference="RedisLabs/redisraft#23; hashicorp/raft#561",
@@ -240,7 +246,7 @@ _ALL = (
     ),
     Bug(
         name="prevote-counted-as-vote",
-        summary="a candidate takes the answer to a pre-vote for a vote",
+        summary="a candidate counts a pre-vote as a real vote",
         breaks=("SB", "LW"),
         needs=("D", "P"),
         reference="canonical/raft#196",
@@ -248,7 +254,7 @@ _ALL = (
     ),
     Bug(
         name="lease-too-long",
-        summary="the lease of a leader outlives the promise of its voters",
+        summary="a leader's read lease lasts longer than its followers wait before they elect another leader",
         breaks=("SR",),
         needs=("P", "D", "Z"),
         reference="tikv/tikv#964; sofastack/sofa-jraft#34; thesis 6.4.1",
@@ -266,7 +272,7 @@ _ALL = (
     ),
     Bug(
         name="config-not-rolled-back",
-        summary="a configuration whose entry was truncated stays active",
+        summary="a membership configuration stays active after its log entry was truncated",
         breaks=("SB", "LV"),
         needs=("M", "P"),
         reference="camunda/camunda#57393; canonical/raft#250; section 6",
@@ -274,7 +280,10 @@ _ALL = (
     ),
     Bug(
         name="joint-one-majority",
-        summary="while the membership is joint, a majority of the new voters decides alone",
+        summary=(
+            "during joint consensus, a majority of the new voters is enough, without a majority of the "
+            "old voters"
+        ),
         breaks=("SB", "LW"),
         needs=("M", "P"),
         reference="section 6; etcd-io/raft e515a67",
@@ -315,7 +324,7 @@ _ALL = (
     ),
     Bug(
         name="guards-unchecked",
-        summary="a transaction is applied whether its guards hold or not",
+        summary="a transaction is applied even if its conditions do not hold",
         breaks=("TX",),
         needs=(),
         reference="Berenson et al. 1995, P4 (lost update)",
@@ -323,7 +332,10 @@ _ALL = (
     ),
     Bug(
         name="txn-in-two-parts",
-        summary="all writes of a transaction but the first are done only after the next entry of the log",
+        summary=(
+            "a transaction's first write is applied at once, but its other writes only after the next "
+            "log entry"
+        ),
         breaks=("TX",),
         needs=(),
         reference="Bailis et al. 2014 (fractured reads)",

@@ -124,7 +124,10 @@ class ExpiredSessionRuns(KeyValue):
 CLIENTS = (
     Bug(
         name="sessions-forgotten-early",
-        summary="a node remembers the last request of one client only: a retry after another client's is applied again",
+        summary=(
+            "a node remembers only the last client's request, so a retry that follows another client's "
+            "request is applied again"
+        ),
         breaks=("DU",),
         needs=("P", "C", "D"),
         reference="thesis 6.3",
@@ -132,7 +135,7 @@ CLIENTS = (
     ),
     Bug(
         name="abandoned-reported-done",
-        summary="a deposed leader reports writes as done that may never be committed",
+        summary="a deposed leader reports success for writes that may never be committed",
         breaks=("LW",),
         needs=("P",),
         reference="section 8; hashicorp/raft#561",
@@ -165,7 +168,7 @@ CLIENTS = (
     ),
     Bug(
         name="watch-told-of-last-change",
-        summary="a watcher receives the last of several changes only",
+        summary="a watcher receives only the last of several changes",
         breaks=("WG",),
         needs=(),
         reference="etcd-io/etcd#18089",
@@ -173,7 +176,7 @@ CLIENTS = (
     ),
     Bug(
         name="applied-in-any-order",
-        summary="entries that are committed together are applied in another order",
+        summary="entries that are committed together are applied out of order",
         breaks=("DV",),
         needs=(),
         reference="eBay/NuRaft 972f02d",
@@ -181,7 +184,7 @@ CLIENTS = (
     ),
     Bug(
         name="apply-uses-clock",
-        summary="applying an entry reads the node's clock",
+        summary="the result of applying an entry depends on the node's local clock",
         breaks=("DV", "LE"),
         needs=("D",),
         reference="hashicorp/nomad#13725",
@@ -197,7 +200,7 @@ CLIENTS = (
     ),
     Bug(
         name="expired-session-runs",
-        summary="requests of a session that has ended are applied, also a second time",
+        summary="requests from an expired session are applied, so a retry can be applied twice",
         breaks=("DU",),
         needs=("D",),
         reference="thesis 6.3",

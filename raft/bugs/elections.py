@@ -236,7 +236,10 @@ ELECTIONS = (
     ),
     Bug(
         name="uptodate-by-term",
-        summary="logs are compared by their last term only: a shorter one of the same term wins",
+        summary=(
+            "logs are compared by their last term only: a candidate with a shorter log of the same term "
+            "can win"
+        ),
         breaks=("LW",),
         needs=("P", "C"),
         reference="section 5.4.1",
@@ -268,7 +271,7 @@ ELECTIONS = (
     ),
     Bug(
         name="leader-not-counted-in-contact",
-        summary="a leader does not count itself in CheckQuorum",
+        summary="a leader does not count itself when it checks that it still reaches a majority (CheckQuorum)",
         breaks=("LV",),
         needs=("C",),
         reference="thesis 6.2",
@@ -284,7 +287,10 @@ ELECTIONS = (
     ),
     Bug(
         name="prevote-leader-kept",
-        summary="a node that asks for pre-votes still believes in the old leader, and refuses all others",
+        summary=(
+            "a node that asks for pre-votes still believes in the old leader, and rejects all other "
+            "candidates"
+        ),
         breaks=("LV",),
         needs=("C",),
         reference="etcd-io/etcd#8334; etcd-io/etcd#9586",
@@ -300,7 +306,7 @@ ELECTIONS = (
     ),
     Bug(
         name="own-vote-before-fsync",
-        summary="a candidate asks for votes before its own is on its disk",
+        summary="a candidate asks for votes before its vote for itself is on disk",
         breaks=("SB",),
         needs=("C",),
         reference="vesoft-inc/nebula#3415",

@@ -71,7 +71,7 @@ def _mutant(name: str, summary: str, core: type[Core]) -> Bug:
 EQUIVALENT = (
     _mutant(
         "late-ack-lowers-match",
-        "a late acknowledgement lowers what the leader knows of a follower",
+        "a late acknowledgement lowers the leader's match index for a follower",
         LateAckLowersMatch,
     ),
     _mutant(
@@ -83,7 +83,9 @@ EQUIVALENT = (
         "transfer-too-early", "leadership is offered to a node that still lacks entries", TransferTooEarly
     ),
     _mutant(
-        "writes-during-transfer", "a leader that hands over takes writes until then", WritesDuringTransfer
+        "writes-during-transfer",
+        "a leader keeps accepting writes during a leadership transfer",
+        WritesDuringTransfer,
     ),
     _mutant(
         "config-change-before-own-commit",

@@ -221,7 +221,10 @@ MEMBERSHIP = (
     ),
     Bug(
         name="config-change-not-taken-over",
-        summary="a new leader does not end the change of membership that the old one began: no other can begin",
+        summary=(
+            "a new leader does not finish the membership change that the old leader began, which blocks "
+            "all later changes"
+        ),
         breaks=("LV",),
         needs=("M", "C"),
         reference="section 6",
@@ -229,7 +232,7 @@ MEMBERSHIP = (
     ),
     Bug(
         name="learner-counted",
-        summary="learners and former members count for the majority that commits an entry",
+        summary="learners and former members count towards the majority that commits an entry",
         breaks=("LW",),
         needs=("M", "P"),
         reference="hashicorp/raft#81; hashicorp/raft#398",
@@ -237,7 +240,7 @@ MEMBERSHIP = (
     ),
     Bug(
         name="removed-leader-counted",
-        summary="a leader that is being removed counts itself for the majority of the others",
+        summary="a leader that is being removed counts itself towards the majority of the new configuration",
         breaks=("LW",),
         needs=("M", "P"),
         reference="hashicorp/raft#81; thesis 4.2.2",
@@ -253,7 +256,7 @@ MEMBERSHIP = (
     ),
     Bug(
         name="joint-left-early",
-        summary="a leader goes on to the new membership before the joint one is committed",
+        summary="a leader moves to the new configuration before the joint configuration is committed",
         breaks=("SB", "LW"),
         needs=("M", "P"),
         reference="section 6",
@@ -261,7 +264,10 @@ MEMBERSHIP = (
     ),
     Bug(
         name="transfer-outlasts-reads",
-        summary="a transfer that has failed is not given up while clients read, and no write is taken",
+        summary=(
+            "while clients keep reading, a failed leadership transfer is never aborted, so all writes "
+            "are rejected"
+        ),
         breaks=("LV",),
         needs=("M", "P"),
         reference="this store, version 0.1.0; thesis 3.10",
@@ -269,7 +275,7 @@ MEMBERSHIP = (
     ),
     Bug(
         name="config-of-later-entry-in-snapshot",
-        summary="a snapshot has a membership that may yet be removed from the log",
+        summary="a snapshot records an uncommitted membership, which may still be removed from the log",
         breaks=("SB",),
         needs=("M", "P"),
         reference="canonical/raft#250",
@@ -285,7 +291,7 @@ MEMBERSHIP = (
     ),
     Bug(
         name="transfer-without-election",
-        summary="a node that is asked to take over leads without being elected",
+        summary="a node that is asked to take over becomes leader without an election",
         breaks=("SB",),
         needs=("M", "P"),
         reference="thesis 3.10",
@@ -293,7 +299,7 @@ MEMBERSHIP = (
     ),
     Bug(
         name="transfer-never-given-up",
-        summary="a leader whose successor does not answer refuses writes for ever",
+        summary="a leader rejects writes forever if the target of a leadership transfer does not answer",
         breaks=("LV",),
         needs=("M", "C"),
         reference="thesis 3.10",
@@ -301,7 +307,7 @@ MEMBERSHIP = (
     ),
     Bug(
         name="old-config-outlives-snapshot",
-        summary="a node that installs a snapshot keeps the membership that it had",
+        summary="a node that installs a snapshot keeps its old membership instead of the snapshot's",
         breaks=("SB", "LV"),
         needs=("M", "P"),
         reference="databendlabs/openraft#1808; eBay/NuRaft#566",
@@ -325,7 +331,7 @@ MEMBERSHIP = (
     ),
     Bug(
         name="learner-cannot-vote",
-        summary="a node that was added gives no votes, also when it is a voter",
+        summary="a node that joined later never grants votes, even after it becomes a voter",
         breaks=("LV",),
         needs=("M", "C"),
         reference="tikv/raft-rs#57",

@@ -147,8 +147,8 @@ READS = (
     Bug(
         name="read-round-of-earlier-term",
         summary=(
-            "a node that leads again mistakes the rejection of one of its old messages for a confirmation of "
-            "reads"
+            "a re-elected leader counts the rejection of one of its old messages as confirmation of its "
+            "leadership for reads"
         ),
         breaks=("SR",),
         needs=("D", "P"),
@@ -191,7 +191,7 @@ READS = (
     ),
     Bug(
         name="follower-reads-at-own-commit",
-        summary="a follower confirms the leader, but reads at its own commit index",
+        summary="a follower asks the leader for a read index, but then reads at its own commit index",
         breaks=("SR",),
         needs=("D",),
         reference="thesis 6.4",

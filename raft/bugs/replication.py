@@ -247,7 +247,7 @@ REPLICATION = (
     ),
     Bug(
         name="mismatch-acked",
-        summary="a follower acknowledges entries that do not fit its log, and leaves them out",
+        summary="a follower acknowledges entries that do not match its log, without storing them",
         breaks=("LW",),
         needs=("P",),
         reference="Figure 2, AppendEntries rule 2",
@@ -255,7 +255,7 @@ REPLICATION = (
     ),
     Bug(
         name="log-matches-by-index",
-        summary="a follower appends behind any entry with the right index, whatever its term",
+        summary="a follower appends after any entry with the right index, whatever its term",
         breaks=("LW", "DV"),
         needs=("P",),
         reference="Figure 2, AppendEntries rule 2",
@@ -263,7 +263,7 @@ REPLICATION = (
     ),
     Bug(
         name="purged-prefix-taken-for-conflict",
-        summary="a late message about compacted entries makes a follower remove the entries behind them",
+        summary="a late message about compacted entries makes a follower remove the entries that follow them",
         breaks=("LW",),
         needs=("D",),
         reference="databendlabs/openraft#511",
@@ -271,7 +271,7 @@ REPLICATION = (
     ),
     Bug(
         name="progress-of-earlier-term",
-        summary="a node that leads again counts entries that its followers had when it led before",
+        summary="a re-elected leader reuses its followers' match indexes from its earlier term",
         breaks=("LW",),
         needs=("P",),
         reference="ktoso/akka-raft#58; Figure 2, matchIndex",
@@ -279,7 +279,10 @@ REPLICATION = (
     ),
     Bug(
         name="quorum-order-broken",
-        summary="the leader commits what the node in the middle of its list has, and the list is not sorted",
+        summary=(
+            "the leader takes the middle of the voters' match indexes as the commit index, without "
+            "sorting them first"
+        ),
         breaks=("LW",),
         needs=("P", "C"),
         reference="databendlabs/openraft#1802",
@@ -287,7 +290,7 @@ REPLICATION = (
     ),
     Bug(
         name="follower-commits-what-it-receives",
-        summary="a follower applies entries as soon as it has them",
+        summary="a follower applies entries as soon as it has them, before they are committed",
         breaks=("DV",),
         needs=("P",),
         reference="Figure 2, AppendEntries rule 5",
@@ -295,7 +298,10 @@ REPLICATION = (
     ),
     Bug(
         name="follower-commits-whole-log",
-        summary="a follower commits all of its log that the leader's commit index covers, not what has been compared",
+        summary=(
+            "a follower commits up to the leader's commit index, including entries that it has not "
+            "matched against the leader's log"
+        ),
         breaks=("DV",),
         needs=("P",),
         reference="Figure 2, AppendEntries rule 5",
@@ -320,7 +326,7 @@ REPLICATION = (
     ),
     Bug(
         name="leader-counts-unsynced",
-        summary="a leader counts itself for entries that are not on its disk yet",
+        summary="a leader counts itself as a replica of entries that are not on its disk yet",
         breaks=("LW",),
         needs=("C",),
         reference="goraft/raft#150",
@@ -329,7 +335,7 @@ REPLICATION = (
     ),
     Bug(
         name="rejection-ignored",
-        summary="a leader sends the same entries again to a follower that lacks earlier ones",
+        summary="a leader keeps resending the same entries to a follower that lacks earlier ones",
         breaks=("LV",),
         needs=("P",),
         reference="cubefs/cubefs#2428",
@@ -337,7 +343,7 @@ REPLICATION = (
     ),
     Bug(
         name="inflight-leak",
-        summary="answered messages stay in the window of a follower, until nothing more is sent to it",
+        summary="acknowledged messages still count as in flight, until the leader stops sending to that follower",
         breaks=("LV",),
         needs=(),
         reference="etcd-io/raft e419ba5",
@@ -346,7 +352,7 @@ REPLICATION = (
     ),
     Bug(
         name="uncommitted-bytes-leak",
-        summary="committed entries count on as uncommitted, until the leader refuses every write",
+        summary="committed entries still count as uncommitted, until the leader rejects every write",
         breaks=("LV",),
         needs=(),
         reference="etcd-io/raft a370b6f",
@@ -355,7 +361,7 @@ REPLICATION = (
     ),
     Bug(
         name="durable-index-kept",
-        summary="entries count as durable because earlier entries at the same indexes were",
+        summary="new entries count as synced because the entries that they replaced were synced",
         breaks=("LW",),
         needs=("P", "C"),
         reference="rabbitmq/ra 39490978; ClickHouse/ClickHouse#102629",
@@ -363,7 +369,7 @@ REPLICATION = (
     ),
     Bug(
         name="entry-cache-stale",
-        summary="a leader sends entries from a cache that was not cut with its log",
+        summary="a leader sends entries from a cache that was not truncated with its log",
         breaks=("DV", "LW"),
         needs=("P",),
         reference="cockroachdb/cockroach#63302",

@@ -207,7 +207,10 @@ class LogTakenForCommitted(Core):
 SNAPSHOTS = (
     Bug(
         name="snapshot-keeps-wrong-tail",
-        summary="a follower that installs a snapshot keeps the entries behind it, also those of another history",
+        summary=(
+            "a follower that installs a snapshot keeps the log entries after it, even if they conflict "
+            "with the snapshot"
+        ),
         breaks=("LV",),
         needs=("P",),
         reference="RedisLabs/raft#49; databendlabs/openraft#1892",
@@ -215,7 +218,7 @@ SNAPSHOTS = (
     ),
     Bug(
         name="chunk-offset-unchecked",
-        summary="the parts of a snapshot are put together in the order in which they arrive",
+        summary="the chunks of a snapshot are assembled in the order in which they arrive",
         breaks=("DV",),
         needs=("D",),
         reference="camunda/camunda#4346; logcabin b883ea1",
@@ -223,7 +226,7 @@ SNAPSHOTS = (
     ),
     Bug(
         name="chunks-of-two-snapshots",
-        summary="parts of two snapshots are put together to one",
+        summary="chunks of two different snapshots are assembled into one",
         breaks=("DV",),
         needs=("P",),
         reference="openraft 2eccb9e1; camunda/camunda#8381",
@@ -231,7 +234,7 @@ SNAPSHOTS = (
     ),
     Bug(
         name="stale-snapshot-installed",
-        summary="a late snapshot takes the place of a newer state",
+        summary="a delayed snapshot overwrites newer state",
         breaks=("LW",),
         needs=("D",),
         reference="hashicorp/raft#248",
@@ -239,7 +242,7 @@ SNAPSHOTS = (
     ),
     Bug(
         name="snapshot-never-sent",
-        summary="a follower that needs compacted entries gets nothing at all",
+        summary="a follower that needs compacted entries is never sent a snapshot",
         breaks=("LV",),
         needs=("P",),
         reference="databendlabs/openraft#1828; eBay/NuRaft#657",
@@ -247,7 +250,7 @@ SNAPSHOTS = (
     ),
     Bug(
         name="leases-not-in-snapshot",
-        summary="a snapshot has the keys but not the leases that they live by",
+        summary="a snapshot has the keys but not the leases that they are attached to",
         breaks=("LE", "DV"),
         needs=("C", "P"),
         reference="logcabin 445f383",
@@ -255,7 +258,7 @@ SNAPSHOTS = (
     ),
     Bug(
         name="names-not-in-snapshot",
-        summary="a restored node reuses session identifiers",
+        summary="a node restored from a snapshot reuses session identifiers",
         breaks=("DU", "DV"),
         needs=("C", "P"),
         reference="logcabin 445f383; thesis 6.3",
@@ -271,7 +274,7 @@ SNAPSHOTS = (
     ),
     Bug(
         name="old-order-kept",
-        summary="a restored node serves ranges from its old key index",
+        summary="a node restored from a snapshot serves ranges from its old key index",
         breaks=("DV",),
         needs=("P",),
         reference="section 7",
@@ -296,7 +299,7 @@ SNAPSHOTS = (
     ),
     Bug(
         name="vote-lost-with-log",
-        summary="a vote is removed from the disk with the log that a snapshot takes the place of",
+        summary="a node's persisted vote is deleted when a snapshot replaces its log",
         breaks=("SB",),
         needs=("C",),
         reference="Figure 2, votedFor; section 7",
@@ -320,7 +323,10 @@ SNAPSHOTS = (
     ),
     Bug(
         name="snapshot-drops-right-tail",
-        summary="a follower that installs a snapshot removes the entries behind it, though they are right",
+        summary=(
+            "a follower that installs a snapshot removes the log entries after it, although they match "
+            "the leader's"
+        ),
         breaks=("LW",),
         needs=("D",),
         reference="figure 13, step 6",

@@ -51,7 +51,9 @@ def main(argv: Sequence[str]) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = _Parser(prog="python -m splitbrain.raft.explore", description=__doc__)
     parser.add_argument(
-        "bug", nargs="?", help="a seeded bug of the core; its own small bounds are the default"
+        "bug",
+        nargs="?",
+        help="explore with this seeded bug; the bounds then default to small ones that expose it",
     )
     for name in _COUNTS:
         parser.add_argument(
@@ -87,7 +89,7 @@ def _tell(report: Report) -> None:
         f"{report.states:,} states, {report.steps:,} steps, depth {report.depth}, {report.seconds:.1f} s, "
         f"{report.states / max(report.seconds, 1e-9):,.0f} states a second; "
     )
-    say("all there are\n" if report.complete else "not all there are\n")
+    say("the search is complete\n" if report.complete else "the search is incomplete\n")
     for sight, count in sorted(report.sights.items()):
         say(f"  {count:,} with {sight}\n")
     if report.violation is not None:

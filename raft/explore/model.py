@@ -303,18 +303,24 @@ def _wrong(before: NodeState, after: NodeState) -> str | None:
     leads_on = before.role == after.role == "leader" and same_term
     changes = sum(entry.kind is EntryKind.CONFIG for entry in after.entries)
     rules = (
-        (after.term >= before.term, "Monotonic term: it fell"),
+        (after.term >= before.term, "Monotonic term: a node's term decreased"),
         (
             not same_term or before.voted_for in (None, after.voted_for),
-            "Monotonic vote: it changed in its term",
+            "Monotonic vote: a node changed its vote within a term",
         ),
-        (after.commit_index >= before.commit_index, "Monotonic commit: the index fell"),
-        (after.commit_index <= len(after.entries), "Monotonic commit: it lies beyond the end of the log"),
+        (after.commit_index >= before.commit_index, "Monotonic commit: a node's commit index decreased"),
+        (
+            after.commit_index <= len(after.entries),
+            "Monotonic commit: a node's commit index lies beyond the end of its log",
+        ),
         (
             not leads_on or after.entries[: len(before.entries)] == before.entries,
             "Leader Append-Only: a leader changed its own log",
         ),
-        (len(after.configs) == changes + 1, "Membership: the one in force is not the latest in the log"),
+        (
+            len(after.configs) == changes + 1,
+            "Membership: a node's active configuration is not the latest in its log",
+        ),
     )
     return next((rule for holds, rule in rules if not holds), None)
 

@@ -328,5 +328,8 @@ class Search:
 def _wrong_reads(outcome: Outcome) -> str | None:
     for required, index in outcome.reads:
         if index < required:
-            return f"Linearizable reads: one saw {index} of {required} entries that had been acknowledged before it"
+            return (
+                f"Linearizable reads: a read saw only {index} of the {required} entries that had been "
+                "acknowledged before it began"
+            )
     return None

@@ -69,23 +69,23 @@ def _difference(core: Core, again: Core) -> str:
     first = max(core.log.offset, again.log.offset)
     for invariant, what, now, then in (
         ("Monotonic Term", "be in term", core.term, again.term),
-        ("Monotonic Vote", f"have given its vote of term {core.term} to", core.voted_for, again.voted_for),
-        ("Acknowledgement", "have a log up to entry", core.log.last_index, again.log.last_index),
+        ("Monotonic Vote", f"have voted in term {core.term} for", core.voted_for, again.voted_for),
+        ("Acknowledgement", "have a log that ends at entry", core.log.last_index, again.log.last_index),
         (
             "Acknowledgement",
-            f"have entries from {first} on of the terms",
+            f"have log entries, starting at index {first}, with the terms",
             _terms(core, first),
             _terms(again, first),
         ),
-        ("Membership", "have as voters", _named(core.config), _named(again.config)),
+        ("Membership", "have the voters", _named(core.config), _named(again.config)),
     ):
         if now != then:
-            found, held = ("nobody" if value is None else value for value in (then, now))
+            found, held = ("no node" if value is None else value for value in (then, now))
             return f"{invariant}: after a restart {core.name} would {what} {found}, not {held}"
     if again.commit_index > core.commit_index:
         return (
-            f"Monotonic Commit: after a restart {core.name} would take entry {again.commit_index} for committed, and "
-            f"it knows that only up to {core.commit_index}"
+            f"Monotonic Commit: after a restart {core.name} would treat entry {again.commit_index} as "
+            f"committed, but its commit index is only {core.commit_index}"
         )
     return ""
 
@@ -102,8 +102,8 @@ def _of_another_time(core: Core) -> str:
     if not known.members or known == snapshot.config:
         return ""
     return (
-        f"Membership: after a restart, and the loss of what is not committed, {core.name} would have as voters "
-        f"{_named(snapshot.config)}; at entry {snapshot.index}, where its snapshot ends, they are {_named(known)}"
+        f"Membership: the snapshot of {core.name} ends at entry {snapshot.index} and records the voters "
+        f"{_named(snapshot.config)}, but the voters at that entry are {_named(known)}"
     )
 
 
@@ -116,10 +116,10 @@ def _named(config: Config) -> str:
     """The members of a configuration.
 
     >>> _named(Config(("a", "b"), ("a", "c"), ("d",)))
-    'a, b, before that a, c, with the learners d'
+    'a, b (joint with the old voters a, c) and the learners d'
     """
     return (
         ", ".join(config.voters)
-        + (f", before that {', '.join(config.outgoing)}" if config.outgoing else "")
-        + (f", with the learners {', '.join(config.learners)}" if config.learners else "")
+        + (f" (joint with the old voters {', '.join(config.outgoing)})" if config.outgoing else "")
+        + (f" and the learners {', '.join(config.learners)}" if config.learners else "")
     )

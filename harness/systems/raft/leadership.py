@@ -65,8 +65,8 @@ def _about_candidate(core: Core, role: Candidate, before: Role | None) -> str:
     if role.transfer or silent_us >= core.options.election_timeout_us_min:
         return ""
     return (
-        f"Elections: {core.name} requests votes {silent_us / 1000:.0f} ms after a message from a leader, and "
-        f"the shortest election timeout is {core.options.election_timeout_us_min / 1000:.0f} ms"
+        f"Elections: {core.name} requests votes {silent_us / 1000:.0f} ms after a message from a leader, "
+        f"although the shortest election timeout is {core.options.election_timeout_us_min / 1000:.0f} ms"
     )
 
 
@@ -75,8 +75,8 @@ def _about_takeover(core: Core, nodes: Iterable[Node]) -> str:
         role = node.core.role
         if isinstance(role, Leader) and node.core.term == core.term - 1 and not role.has_asked:
             return (
-                f"Elections: {core.name} takes over from {node.name}, leader of term {node.core.term}, which has not "
-                "asked it to"
+                f"Elections: {core.name} acts on a leadership transfer that {node.name}, leader of term "
+                f"{node.core.term}, never requested"
             )
     return ""
 
@@ -91,8 +91,9 @@ def _about_end(core: Core, before: Leader) -> str:
         return ""
     others = [name for name in heard if name != core.name]
     return (
-        f"Elections: {core.name} gives up leading term {core.term}, and within the last {timeout_us / 1000:.0f} ms "
-        f"{', '.join(others) or 'nobody else'} answered it"
+        f"Elections: {core.name} stepped down as leader of term {core.term}, although it had contact with "
+        f"a majority in the last {timeout_us / 1000:.0f} ms: responses came from "
+        f"{', '.join(others) or 'only itself'}"
     )
 
 

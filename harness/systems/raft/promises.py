@@ -132,8 +132,8 @@ class Promises:
         elif commit_index < last_at < core.config_index:
             kind = "joint configuration" if last_config.outgoing else "configuration"
             said = (
-                f"Membership: {name}, leader of term {term}, leaves the {kind} of entry {last_at}, "
-                "which is not committed"
+                f"Membership: {name}, leader of term {term}, moved to a new configuration before the "
+                f"{kind} of entry {last_at} was committed"
             )
         elif commit_index > last_commit:
             said = self._about_commit(core, (config, last_config))
@@ -143,7 +143,10 @@ class Promises:
         for voters in filter(None, (config.voters, config.outgoing)):
             found = self.voters_for(name, term, voters)
             if len(found) < majority(len(voters)):
-                return f"Durable Votes: {name} leads term {term}, but its votes are on disk at {_of(found, voters)}"
+                return (
+                    f"Durable Votes: {name} became leader of term {term}, but {_of(found, voters)} had "
+                    "written a vote for it to disk"
+                )
         return ""
 
     def _about_followers(self, core: Core, role: Leader) -> str:
@@ -151,14 +154,15 @@ class Promises:
         for name, progress in role.progress.items():
             if progress.read_seq > role.read_seq:
                 return (
-                    f"Fresh Reads: {core.name}, leader of term {core.term}, counts on {name} for round "
-                    f"{progress.read_seq} of its reads, and has begun only {role.read_seq}"
+                    f"Fresh Reads: {core.name}, leader of term {core.term}, believes that {name} "
+                    f"confirmed its leadership for read round {progress.read_seq}, but its latest round "
+                    f"is {role.read_seq}"
                 )
             index = progress.match_index
             if index > core.log.offset and not self._has(name, index, core.log.term(index)):
                 return (
-                    f"Acknowledgement: {core.name}, leader of term {core.term}, counts on {name} for entry {index}, "
-                    "which is not on its disk"
+                    f"Acknowledgement: {core.name}, leader of term {core.term}, counts entry {index} as "
+                    f"replicated on {name}, but the entry is not on the disk of {name}"
                 )
         return ""
 
@@ -166,8 +170,8 @@ class Promises:
         name, index, term = core.name, core.commit_index, core.term
         if (committed := core.log.term(index) or 0) != term:
             return (
-                f"Commitment: {name} committed entry {index} of term {committed} as leader of term {term}, and "
-                "only entries of its own term may be committed by counting replicas"
+                f"Commitment: {name} committed entry {index} of term {committed} as leader of term "
+                f"{term}, but a leader may commit only entries of its own term by counting replicas"
             )
         said = ""
         for config in configs:
@@ -175,8 +179,8 @@ class Promises:
                 found = self.holders(index, term, voters)
                 if len(found) < majority(len(voters)):
                     said = said or (
-                        f"Commitment: {name} committed entry {index} of term {term}, which is on disk at "
-                        f"{_of(found, voters)}"
+                        f"Commitment: {name} committed entry {index} of term {term}, but "
+                        f"{_of(found, voters)} had written it to disk"
                     )
                     break
             else:
@@ -192,15 +196,15 @@ def _about_change(core: Core) -> str:
     if not config.outgoing:
         return "" if core.name in config.voters else _stays(core)
     return (
-        f"Membership: {core.name}, leader of term {core.term}, has committed the joint configuration of entry {at}, "
-        "and does not go on to the new one"
+        f"Membership: {core.name}, leader of term {core.term}, has committed the joint configuration of "
+        f"entry {at}, but does not append the new configuration"
     )
 
 
 def _stays(core: Core) -> str:
     return (
-        f"Membership: {core.name} leads term {core.term} still, and has committed the configuration of entry "
-        f"{core.config_index}, in which it is no voter"
+        f"Membership: {core.name} is still leader of term {core.term}, although it has committed a "
+        f"configuration (entry {core.config_index}) in which it is not a voter"
     )
 
 
@@ -220,8 +224,8 @@ def about_transfer(core: Core) -> str:
     if sent_us <= role.transfer_until_us <= core.now_us + core.options.election_timeout_us_max:
         return ""
     return (
-        f"Transfer: {core.name}, leader of term {core.term}, rejects writes until {role.transfer_to} leads, and "
-        "waits longer than an election takes"
+        f"Transfer: {core.name}, leader of term {core.term}, rejects writes for longer than an election "
+        f"timeout while it waits for {role.transfer_to} to take over"
     )
 
 
@@ -231,8 +235,8 @@ def _about_log(core: Core) -> str:
     if snapshot is None or (kept := core.log.term(snapshot.index)) in (None, snapshot.term):
         return ""
     return (
-        f"Log Matching: {core.name} keeps a log with entry {snapshot.index} of term {kept}, and its snapshot ends with "
-        f"that of term {snapshot.term}"
+        f"Log Matching: on {core.name}, entry {snapshot.index} has term {kept} in the log, but term "
+        f"{snapshot.term} in the snapshot"
     )
 
 
@@ -240,6 +244,6 @@ def _of(found: Sequence[str], voters: Sequence[str]) -> str:
     """Who has done it, of all that could.
 
     >>> _of(["n1"], ["n1", "n2", "n3"]), _of([], ["n1", "n2"])
-    ('only n1 (the voters are n1, n2, n3)', 'no node (the voters are n1, n2)')
+    ('only n1 of the voters n1, n2, n3', 'none of the voters n1, n2')
     """
-    return f"{'only ' if found else ''}{', '.join(found) or 'no node'} (the voters are {', '.join(voters)})"
+    return f"{'only ' if found else ''}{', '.join(found) or 'none'} of the voters {', '.join(voters)}"

@@ -47,7 +47,7 @@ class WriteHistory:
                 return ""
         except ValueError as error:
             return f"wrote a log with a gap: {error}"
-        return f"recovered {_describe(saved)}, and had synced {_describe(synced)}"
+        return f"recovered ({_describe(saved)}) after a restart, but had synced ({_describe(synced)})"
 
 
 def _describe(saved: Saved) -> str:
@@ -98,4 +98,6 @@ class MonitoredWal(Wal):
             self._report(f"could not read its log after a restart: {error}")
             return
         if saved != (expected := self._history.latest()):
-            self._report(f"would recover {_describe(saved)}, and has written {_describe(expected)}")
+            self._report(
+                f"would recover ({_describe(saved)}) after a restart, but has written ({_describe(expected)})"
+            )

@@ -33,8 +33,10 @@ def modelled(machine_class: type[KeyValue], report: Callable[[str], None]) -> ty
                 model, model_index = model or StoreModel(self.node.options), index
                 entry = decode_entry(data)
                 self._compare("the reply to {}", entry.command, reply, model.apply(entry))
-                self._compare("the next expiry after {}", entry.command, self.next_end_us, model.next_end_us)
-                self._compare("the size after {}", entry.command, self.used_bytes, model.used_bytes)
+                self._compare(
+                    "the next expiry time after {}", entry.command, self.next_end_us, model.next_end_us
+                )
+                self._compare("the store's size after {}", entry.command, self.used_bytes, model.used_bytes)
             return reply
 
         def query(self, command: api.Query, clock_us: int = 0) -> Any:
@@ -52,8 +54,9 @@ def modelled(machine_class: type[KeyValue], report: Callable[[str], None]) -> ty
         def _compare(self, subject: str, command: object, actual: object, expected: object) -> None:
             if (actual_text := _text(actual)) != (expected_text := _text(expected)):
                 report(
-                    f"Model: on {self.node.name} at entry {model_index}, {subject.format(_short(_text(command)))} "
-                    f"is {_short(actual_text)}, and should be {_short(expected_text)}"
+                    f"Model: on {self.node.name} at entry {model_index}, "
+                    f"{subject.format(_short(_text(command)))} is {_short(actual_text)}, but the "
+                    f"reference model gives {_short(expected_text)}"
                 )
 
     return Modelled

@@ -67,8 +67,8 @@ def answering(node_class: type[Node], watch: Watch) -> type[Node]:
 
 def _about_second(name: str, request: Request, first: int, index: int) -> str:
     return (
-        f"Exactly Once: {name} runs request {request.seq} of client {request.client} with entry {index}, and it ran "
-        f"with entry {first} already"
+        f"Exactly Once: {name} applied request {request.seq} of client {request.client} twice, at log "
+        f"entries {first} and {index}"
     )
 
 

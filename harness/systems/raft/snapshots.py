@@ -37,7 +37,7 @@ def compared(machine_class: type[KeyValue], broken: Callable[[str], None]) -> ty
         def snapshot(self) -> bytes:
             data = snapshot(self)
             if is_due(next(taken)) and self._again(data).digest() != self.digest():
-                broken(f"Whole Snapshots: one of {self.node.name} does not hold its whole state")
+                broken(f"Whole Snapshots: {self.node.name} took a snapshot that lacks part of its state")
             return data
 
         def restore(self, data: bytes) -> None:
@@ -49,10 +49,14 @@ def compared(machine_class: type[KeyValue], broken: Callable[[str], None]) -> ty
                 return
             again = self._again(data)
             if again.digest() != self.digest():
-                broken(f"Whole Snapshots: {self.node.name} was restored from one, and holds more than that")
+                broken(
+                    f"Whole Snapshots: {self.node.name} installed a snapshot, but kept state that is not "
+                    "in the snapshot"
+                )
             elif _answer(again) != _answer(self):
                 broken(
-                    f"Whole Snapshots: {self.node.name} was restored from one, and answers as if it had not been"
+                    f"Whole Snapshots: {self.node.name} installed a snapshot, but its answers to queries "
+                    "do not match the snapshot"
                 )
 
         def _again(self, data: bytes) -> KeyValue:

@@ -24,15 +24,15 @@ def lease_beside(core: Core, nodes: Iterable[Node]) -> str:
         return ""
     if core.role.has_asked and core._lease_holds(core.role):  # noqa: SLF001 - the one decision
         return (
-            f"Sole Lease: {core.name}, leader of term {core.term}, has asked another node to campaign, and may still "
-            "answer reads by its lease"
+            f"Sole Lease: {core.name}, leader of term {core.term}, asked another node to take over, but "
+            "kept its read lease, so it can serve stale reads"
         )
     for node in nodes:
         other = node.core
         if isinstance(other.role, Leader) and other.term < core.term and _has_lease(node):
             return (
-                f"Sole Lease: {core.name} leads term {core.term}, and {node.name} of term {other.term} may still "
-                "answer reads by its lease"
+                f"Sole Lease: {core.name} is leader of term {core.term} while {node.name}, leader of term "
+                f"{other.term}, still holds a read lease and can serve stale reads"
             )
     return ""
 

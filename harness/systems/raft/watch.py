@@ -118,8 +118,8 @@ class InvariantWatch:
         other, expected = self._digests.setdefault(index, (name, digest))
         if digest != expected and not self.violations:
             self.broken(
-                f"Equal States: {other} and {name} have applied the same entries up to {index}, and hold different "
-                "states"
+                f"Equal States: {other} and {name} have applied the same entries up to index {index}, but "
+                "hold different data"
             )
 
     def finish(self) -> None:

@@ -42,12 +42,18 @@ def node(now=WRITTEN, later=(), is_damaged=False):
         ((SaveHardState(2, "b"),), "Monotonic Term: after a restart a would be in term 2, not 3"),
         (
             (SaveHardState(3, None),),
-            "Monotonic Vote: after a restart a would have given its vote of term 3 to nobody, not b",
+            "Monotonic Vote: after a restart a would have voted in term 3 for no node, not b",
         ),
-        ((TruncateFrom(2),), "Acknowledgement: after a restart a would have a log up to entry 1, not 2"),
+        (
+            (TruncateFrom(2),),
+            "Acknowledgement: after a restart a would have a log that ends at entry 1, not 2",
+        ),
         (
             (TruncateFrom(2), SaveEntries((Entry(2, 3, EntryKind.NOOP),))),
-            "Acknowledgement: after a restart a would have entries from 0 on of the terms [0, 2, 3], not [0, 2, 2]",
+            (
+                "Acknowledgement: after a restart a would have log entries, starting at index 0, with the terms "
+                "[0, 2, 3], not [0, 2, 2]"
+            ),
         ),
         (
             (SaveEntries((Entry(5, 3, EntryKind.NOOP),)),),
@@ -106,5 +112,7 @@ def test_a_restored_machine_answers_from_what_was_restored(machine_class, is_rig
     other.apply(encode_command(Request("c", 1, Put("y", 1))))
     machine.restore(other.snapshot())
     assert said == (
-        [] if is_right else ["Whole Snapshots: a was restored from one, and answers as if it had not been"]
+        []
+        if is_right
+        else ["Whole Snapshots: a installed a snapshot, but its answers to queries do not match the snapshot"]
     )

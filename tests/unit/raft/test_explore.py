@@ -173,13 +173,13 @@ def test_bounds_end_a_search_that_would_go_on():
 
 def test_what_the_command_tells(capsys):
     assert main(["--term-max", "1", "--writes", "0", "--crashes", "0"]) == 0
-    assert "; all there are\n" in capsys.readouterr().out
+    assert "; the search is complete\n" in capsys.readouterr().out
     assert main(["vote-twice"]) == 1
     out = capsys.readouterr().out
-    assert "Monotonic vote: it changed in its term, after 4 steps:\n" in out
+    assert "Monotonic vote: a node changed its vote within a term, after 4 steps:\n" in out
     assert "RequestVote" in out
     assert main(["--seconds-max", "0"]) == 2
-    assert "; not all there are\n" in capsys.readouterr().out
+    assert "; the search is incomplete\n" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(

@@ -45,20 +45,22 @@ def test_leader_completeness(invariants):
     invariants.check(core)
     with pytest.raises(
         InvariantViolated,
-        match="Leader Completeness: b leads term 2 without entry 2, which a committed in term 1",
+        match="Leader Completeness: b became leader of term 2, but its log lacks entry 2, which a committed in term 1",
     ):
         invariants.check(leading(core_of(1, term=2, name="b")))
 
 
 def test_log_matching_of_contents(invariants):
     invariants.check(core_of(1, 1))
-    with pytest.raises(InvariantViolated, match="Log Matching: entry 1 of term 1 at b"):
+    with pytest.raises(InvariantViolated, match=r"Log Matching: entry 1 of term 1 differs .* of b and a$"):
         invariants.check(core_of(1, 1, name="b", data=b"other"))
 
 
 def test_log_matching_of_predecessors(invariants):
     invariants.check(core_of(1, 2))
-    with pytest.raises(InvariantViolated, match="Log Matching: entry 2 of term 2 at b"):
+    with pytest.raises(
+        InvariantViolated, match=r"Log Matching: entry 2 of term 2 .* term 2 on b, but term 1 on a"
+    ):
         invariants.check(core_of(2, 2, name="b"))
 
 
@@ -99,7 +101,7 @@ def test_state_machine_safety(invariants):
     invariants.check(one)
     with pytest.raises(
         InvariantViolated,
-        match="State Machine Safety: b committed entry 1 of term 2, where a had committed one of term 1",
+        match="State Machine Safety: b committed entry 1 of term 2, but a had committed a different entry, of term 1",
     ):
         invariants.check(two)
 
@@ -109,10 +111,10 @@ def test_the_commit_index_never_falls_and_stays_within_the_log(invariants):
     core.commit_index = 2
     invariants.check(core)
     core.commit_index = 1
-    with pytest.raises(InvariantViolated, match="Monotonic Commit: the index of a fell from 2 to 1"):
+    with pytest.raises(InvariantViolated, match="Monotonic Commit: the commit index of a fell from 2 to 1"):
         invariants.check(core)
     core.commit_index = 3
-    with pytest.raises(InvariantViolated, match="beyond the end of its log"):
+    with pytest.raises(InvariantViolated, match="but its log ends at entry"):
         invariants.check(core)
 
 
@@ -120,7 +122,7 @@ def test_the_term_never_falls(invariants):
     core = core_of(term=3)
     invariants.check(core)
     core.term = 2
-    with pytest.raises(InvariantViolated, match="Monotonic Term: that of a fell from 3 to 2"):
+    with pytest.raises(InvariantViolated, match="Monotonic Term: the term of a fell from 3 to 2"):
         invariants.check(core)
 
 
@@ -130,7 +132,7 @@ def test_a_vote_stays_given(invariants):
     core.voted_for = "a"
     invariants.check(core)
     core.voted_for = "b"
-    with pytest.raises(InvariantViolated, match="Monotonic Vote: a changed its vote of term 3 from a to b"):
+    with pytest.raises(InvariantViolated, match="Monotonic Vote: a changed its vote in term 3 from a to b"):
         invariants.check(core)
 
 
@@ -169,7 +171,7 @@ def test_the_membership_in_force_is_the_latest_in_the_log(invariants):
     core._configs.append((2, core.config))
     core.log.append((Entry(3, 1, EntryKind.CONFIG, b'[["a"],[],[]]'),))
     with pytest.raises(
-        InvariantViolated, match=r"Membership: a uses the configuration of entry 2, and .* is 3"
+        InvariantViolated, match=r"Membership: a uses the configuration of entry 2, but .* is at entry 3"
     ):
         invariants.check(core)
 
@@ -179,7 +181,7 @@ def test_the_membership_of_an_entry_that_was_removed_is_in_force_no_longer(invar
     invariants.check(core)
     core._configs.append((2, core.config))
     core.log.truncate_from(2)
-    with pytest.raises(InvariantViolated, match=r"Membership: a uses .* entry 2, .* is an earlier one"):
+    with pytest.raises(InvariantViolated, match=r"Membership: a uses .* entry 2, .* is at an earlier entry"):
         invariants.check(core)
 
 
@@ -198,10 +200,10 @@ def test_a_violation_tells_what_happened_before():
     violated = caught.value
     assert (violated.property_name, violated.nodes, violated.index) == ("Election Safety", ("a", "b"), 0)
     assert violated.before == (
-        "0.000 s: a is leader of term 3",
-        "0.500 s: a committed up to 1",
-        "1.000 s: c is follower of term 3",
+        "0.000 s: a is leader in term 3",
+        "0.500 s: a commits up to entry 1",
+        "1.000 s: c is follower in term 3",
         "1.500 s: c votes for b in term 3",
         "2.000 s: b started",
-        "2.500 s: b is leader of term 3",
+        "2.500 s: b is leader in term 3",
     )

@@ -51,20 +51,22 @@ def test_so_is_a_leader_whose_votes_are_on_too_few_disks(bug):
 
 def test_a_snapshot_without_leases_is_seen_before_anybody_needs_it():
     said = broken_by("leases-not-in-snapshot", workload="lock-set", system_options=COMPACTED)
-    assert said.startswith("Whole Snapshots: one of n")
+    assert re.match(r"Whole Snapshots: n\d took a snapshot that lacks part of its state", said)
 
 
 @pytest.mark.parametrize("bug", ["config-of-later-entry-in-snapshot", "joint-lost-in-snapshot"])
 def test_so_is_one_with_the_membership_of_another_time(bug):
     said = broken_by(bug, faults=("membership",), system_options=COMPACTED, nodes=5, time_limit_s=20.0)
     assert re.search(
-        r"^Membership: after a restart, .* at entry \d+, where its snapshot ends, they are n", said
+        r"^Membership: the snapshot of n\d ends at entry \d+ .*, but the voters at that entry are n", said
     )
 
 
 def test_a_leader_that_waits_for_its_successor_too_long_is_seen_though_no_client_is_stuck_by_then():
     said = broken_by("transfer-never-given-up", faults=("transfer-in-trouble",), nodes=5)
-    assert re.search(r"^Transfer: n\d, leader of term \d+, rejects writes until n\d leads", said)
+    assert re.search(
+        r"^Transfer: n\d, leader of term \d+, rejects writes .* waits for n\d to take over", said
+    )
 
 
 class Core:
@@ -94,7 +96,8 @@ def test_a_leader_needs_the_votes_of_a_majority():
     assert written(2, 2, "n1", "n2", "n3").check(Core()) == ""
     said = written(2, 2, "n1", "n2").check(Core())
     assert said == (
-        "Durable Votes: n1 leads term 2, but its votes are on disk at only n1, n2 (the voters are n1, n2, n3, n4, n5)"
+        "Durable Votes: n1 became leader of term 2, but only n1, n2 of the voters n1, n2, n3, n4, n5 had written "
+        "a vote for it to disk"
     )
 
 
@@ -123,8 +126,8 @@ def test_a_leader_ends_the_change_of_membership_that_it_finds_committed():
     assert promises.check(core) == ""
     core.commit_index = 3
     assert promises.check(core) == (
-        "Membership: n1, leader of term 2, has committed the joint configuration of entry 3, and does not go on to the "
-        "new one"
+        "Membership: n1, leader of term 2, has committed the joint configuration of entry 3, but does not append the "
+        "new configuration"
     )
 
 
@@ -137,7 +140,7 @@ def test_a_leader_counts_on_a_follower_for_what_it_has_on_disk_or_had():
     assert promises.check(core) == ""
     follower.match_index = 3
     assert promises.check(core).startswith(
-        "Acknowledgement: n1, leader of term 2, counts on n3 for entry 3, "
+        "Acknowledgement: n1, leader of term 2, counts entry 3 as replicated on n3, "
     )
 
 
@@ -146,7 +149,7 @@ def test_a_log_goes_on_where_its_snapshot_ends():
     core.snapshot = Snapshot(2, 2, core.config, b"")
     assert promises.check(core) == ""
     core.snapshot = Snapshot(1, 2, core.config, b"")
-    assert "entry 1 of term 1, and its snapshot ends with that of term 2" in promises.check(core)
+    assert "entry 1 has term 1 in the log, but term 2 in the snapshot" in promises.check(core)
 
 
 @pytest.mark.parametrize(("core_class", "follows"), [(Node, True), (KeepsWrongTail, False)])
@@ -162,13 +165,13 @@ def test_a_follower_whose_log_does_not_refuses_all_that_comes_after_the_snapshot
 @pytest.mark.parametrize(
     ("bug", "settings", "says"),
     [
-        ("leader-not-counted-in-contact", {"nodes": 3, "faults": ("kill",)}, "Elections: n. gives up leading"),
+        ("leader-not-counted-in-contact", {"nodes": 3, "faults": ("kill",)}, "Elections: n. stepped down as leader"),
         ("outsider-campaigns", {"faults": ("membership",)}, "Elections: n. requests votes, but is not a voter"),
         ("recovering-follower-elects", {"faults": ("kill", "partition")}, r"Elections: n. requests .* ms after"),
-        ("removed-leader-stays", {"faults": ("membership",)}, "Membership: n. leads term . still"),
+        ("removed-leader-stays", {"faults": ("membership",)}, "Membership: n. is still leader of term"),
         ("stale-read", {"faults": ("partition-leader",)}, "Fresh Reads: n. served a read after applying only"),
         ("read-round-of-earlier-term", {"nodes": 3, "faults": ("stragglers", "transfer-often")}, "Fresh .* round"),
-        ("joint-left-early", {"faults": ("membership", "distance")}, "Membership: .* which is not committed"),
+        ("joint-left-early", {"faults": ("membership", "distance")}, "Membership: .* before .* was committed"),
         ("transfer-outlasts-reads", {"nodes": 3, "via": "own", "faults": ("transfer-in-trouble",)}, "Transfer: "),
         ("expired-session-runs", {"faults": ("partition-leader",), "session_ttl_ms": 200}, "Exactly Once: "),
         ("truncate-without-conflict", {"faults": ("reorder", "duplicate")}, "Durable Log: n. removed"),
@@ -194,6 +197,6 @@ def test_a_takeover_that_nobody_asked_for_is_seen():
     leader.term, leader.role = 4, Leader({"n1": Progress(1)})
     other.term, other.role, other.voted_for = 5, Candidate(transfer=True), "n2"
     nodes = [SimpleNamespace(name="n1", core=leader), SimpleNamespace(name="n2", core=other)]
-    assert "n2 takes over from n1" in Leadership().check(other, nodes)
+    assert "n2 acts on a leadership transfer that n1" in Leadership().check(other, nodes)
     leader.role.has_asked = True
     assert Leadership().check(other, nodes) == ""

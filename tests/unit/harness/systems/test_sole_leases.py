@@ -29,6 +29,9 @@ def test_a_lease_of_an_earlier_term_must_have_ended_by_the_clock_of_its_node(old
     new = leading("b", 2, lease_reads=True)
     said = lease_beside(new.core, [old, new])
     assert said == (
-        "Sole Lease: b leads term 2, and a of term 1 may still answer reads by its lease" if is_broken else ""
+        "Sole Lease: b is leader of term 2 while a, leader of term 1, still holds a read lease and "
+        "can serve stale reads"
+        if is_broken
+        else ""
     )
     assert old.core.now_us == 0, "a look changes nothing"
