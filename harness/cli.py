@@ -152,7 +152,7 @@ def _on_unexpected(error: Exception, *, as_json: bool) -> int:
     if isinstance(error, splitbrain.HistoryError):  # here, since importing it takes longer than `--help`
         return _say(str(error), EXIT_BAD_INPUT)
     EscapingStream(sys.stderr).write(traceback.format_exc())
-    return _say(f"internal error: {error!r}; this is a bug of splitbrain, please report it", EXIT_INTERNAL)
+    return _say(f"internal error: {error!r}; this is a bug in splitbrain, please report it", EXIT_INTERNAL)
 
 
 def _say(sentence: str, code: int) -> int:

@@ -62,7 +62,7 @@ class ScenarioConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
 
     def __post_init__(self) -> None:
         if self.search is not None and not 0 <= self.search <= LATE_MAX:
-            message = f"search is {self.search}; give a number of late events from 0 to {LATE_MAX}"
+            message = f"search is {self.search}; give a number of delayed events from 0 to {LATE_MAX}"
             raise ConfigError(message, setting="search")
         for field, name in (("time_limit_s", "time limit"), ("search_time_s", "search time")):
             value = getattr(self, field)
@@ -384,7 +384,8 @@ def validate(config: Config) -> Config:
         raise ConfigError(f"via is {config.via!r}; give one of {', '.join(VIA)}", setting="via")
     if config.hosts and config.cluster not in ("ssh", "compose") and not config.system.startswith(MAELSTROM):
         raise ConfigError(
-            f"node {config.hosts[0]!r} names a host, but cluster is {config.cluster!r}; add --cluster ssh"
+            f"--node {config.hosts[0]!r} names a remote host, but the cluster is {config.cluster!r}; add "
+            "--cluster ssh"
         )
     if config.compose_file and config.cluster != "compose":
         raise ConfigError(
@@ -395,7 +396,8 @@ def validate(config: Config) -> Config:
     limits = [name for name in ("node_cpus", "node_memory_mb") if getattr(config, name) is not None]
     if limits and config.cluster not in ("local", "docker"):
         raise ConfigError(
-            f"{limits[0]} is set, but cluster {config.cluster!r} has no limits for nodes; remove it"
+            f"{limits[0]} is set, but cluster {config.cluster!r} cannot limit the resources of nodes; "
+            "remove the setting"
         )
     if config.seed is not None and not 0 <= config.seed <= MAX_SEED:
         raise ConfigError(f"seed is {config.seed}; give a whole number from 0 to {MAX_SEED}", setting="seed")
@@ -435,7 +437,10 @@ def _validate_faults(config: Config) -> None:
         )
     if config.disk_backend != "auto" and config.cluster in ("sim", "compose"):
         raise ConfigError(
-            f"disk backend is set, but cluster {config.cluster!r} has no choice of one; remove it",
+            (
+                f"disk backend is set, but cluster {config.cluster!r} offers no choice of disk backend; "
+                "remove the setting"
+            ),
             setting="disk_backend",
         )
 
@@ -444,9 +449,11 @@ def _validate_checks(config: Config) -> None:
     """What is to be checked must be there."""
     for name in ("shuffled_wakeups", "random_commands"):
         if getattr(config, name) and not (config.repeats_itself and config.depth == "fast"):
-            raise ConfigError(f"{name} is set, which only the simulator at depth 'fast' can do; remove it")
+            raise ConfigError(
+                f"{name} is set, but only the simulator with --depth fast supports it; remove the setting"
+            )
     if config.online and not config.unique_values:
-        raise ConfigError("--online needs unique values; add --unique-values")
+        raise ConfigError("--online needs each value to be written only once; add --unique-values")
     if config.stop_when_broken and config.cluster != "sim":
         raise ConfigError(
             f"--stop-when-broken needs the simulator's invariant monitor, which cluster {config.cluster!r} "

@@ -261,7 +261,8 @@ def find(store: Path, wanted: str) -> Path:
     if path.is_dir():
         if not any((path / name).is_file() for name in (*_OF_A_RUN, files.HISTORY, files.HISTORY + PACKED)):
             raise ConfigError(
-                f"run {wanted!r}: the directory holds no run; name one in it, or give the folder of runs as --store"
+                f"run {wanted!r}: the directory holds no run; name a run inside it, or give the folder of "
+                "runs as --store"
             )
         return path
     if "/" in wanted:
@@ -272,9 +273,7 @@ def find(store: Path, wanted: str) -> Path:
     fits = [row.name for row in rows(directory) if wanted in row.name]
     if len(fits) == 1:
         return directory / fits[0]
-    found = (
-        f"{len(fits)} runs have that in their names, such as {fits[0]}" if fits else "there is no such run"
-    )
+    found = f"{len(fits)} runs match that name, such as {fits[0]}" if fits else "there is no such run"
     raise ConfigError(f"run {wanted!r}: {found} in {directory}; `splitbrain store list` shows the runs")
 
 

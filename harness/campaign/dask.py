@@ -192,5 +192,6 @@ def _greet(client: Any, address: str) -> None:
         ) from None
     if theirs != version():
         raise ConfigError(
-            f"dask {address}: its workers have splitbrain {theirs}, here is {version()}; install the same"
+            f"dask {address}: its workers have splitbrain {theirs}, but this machine has {version()}; "
+            "install the same version on both"
         )

@@ -159,7 +159,7 @@ class Tally:
         gaps = [
             f"fault {kind} had no effect in any of {seeds}: {why}"
             for kind in self.required_faults
-            if (why := self.effects.get(kind, "no run had it"))
+            if (why := self.effects.get(kind, "no run included this fault"))
         ]
         if self.requires_any_fault and "" not in self.effects.values():
             gaps.append(f"no fault had an effect in any of {seeds}")
@@ -168,7 +168,7 @@ class Tally:
         if self.requires_properties and (
             never := [name for name, held in self.properties.items() if not held]
         ):
-            gaps.append(f"in none of {seeds} did this hold: {', '.join(never)}")
+            gaps.append(f"these `sometimes` assertions never held in any of {seeds}: {', '.join(never)}")
         if self._is_too_thin:
             gaps.append(
                 f"in {self.thin} of {seeds} some kind of operation never succeeded, or the system was mostly "

@@ -74,7 +74,8 @@ def _check_driver(plan: Plan, system: Driver) -> None:
     kind = plan.config.cluster
     if kind == "sim" and not isinstance(system, MaelstromDriver | SimDriver):
         raise ConfigError(
-            f"the system {system.name} needs real nodes, and cluster 'sim' has none; add --cluster local, docker or ssh"
+            f"the system {system.name} needs real nodes, and cannot run in the simulator (cluster 'sim'); "
+            "add --cluster local, docker or ssh"
         )
     if plan.config.random_commands and not isinstance(system, RandomCommandDriver):
         raise ConfigError(
@@ -103,8 +104,8 @@ def _check_kind(plan: Plan, system: Driver) -> None:
             if need not in can and (need not in NETWORK or kind == "sim"):
                 where = f"cluster {kind!r}" + (" at depth 'whole'" if is_whole else "")
                 raise ConfigError(
-                    f"fault {kind_of(event)!r} needs {need!r}, which {where} cannot do; remove the fault or use "
-                    "another cluster"
+                    f"fault {kind_of(event)!r} needs {need!r}, which {where} does not support; remove the "
+                    "fault or use another cluster"
                 )
 
 

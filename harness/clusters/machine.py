@@ -20,12 +20,12 @@ MB_PER_KB = 1 / 1024
 
 # program, what it is for, the Debian package that has it
 TOOLS = (
-    ("tc", "network faults on local", "iproute2"),
+    ("tc", "network faults on cluster local", "iproute2"),
     ("iptables", "network faults without netem", "iptables"),
-    ("nsenter", "local, and fast network faults on docker", "util-linux"),
+    ("nsenter", "cluster local, and fast network faults on cluster docker", "util-linux"),
     ("cc", "clock and disk faults", "gcc libc6-dev"),
-    ("haproxy", "--via lb on local and ssh", "haproxy"),
-    ("mmdebstrap", "images without a registry", "mmdebstrap"),
+    ("haproxy", "--via lb on clusters local and ssh", "haproxy"),
+    ("mmdebstrap", "building images without a registry", "mmdebstrap"),
 )
 
 
@@ -104,5 +104,5 @@ def _control_groups() -> Fact:
 def _tool(name: str, purpose: str, package: str) -> Fact:
     found = shutil.which(name, path=PATH)
     if found is None:
-        return Fact(f"not found (for {purpose})", f"apt-get install {package} (Debian, Ubuntu)")
+        return Fact(f"not found (needed for {purpose})", f"apt-get install {package} (Debian, Ubuntu)")
     return Fact(found)

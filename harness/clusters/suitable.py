@@ -59,7 +59,7 @@ def check(plan: Plan, system: ExternalDriver) -> None:
         (config.session_ttl_ms > 0, "client sessions", "leave out --session-ttl"),
     ):
         if is_asked:
-            raise ConfigError(f"the system {system.name} is tested without {what}; {remedy}")
+            raise ConfigError(f"the system {system.name} does not support {what}; {remedy}")
     for program in system.programs if config.cluster != "compose" else ():
         if not os.access(program, os.X_OK) or program.is_dir():
             raise ConfigError(
@@ -131,7 +131,7 @@ def _why_no_upgrade(plan: Plan, system: ExternalDriver) -> str:
     if directory is None:
         return "it needs a second version; give the directory of its programs with --upgrade-to"
     if not system.service.reports_version:
-        return "its adapter has no server_version, by which an upgrade is proved; add that method"
+        return "its adapter has no server_version, which is needed to confirm an upgrade; add that method"
     commands = [name for name in system.commands(plan.nodes) if "/" not in name]
     if plan.config.cluster != "ssh" and not any(shutil.which(name, path=directory) for name in commands):
         return f"{directory} has no program {' or '.join(commands) or 'that it starts by name'}; fix --upgrade-to"

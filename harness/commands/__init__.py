@@ -16,7 +16,7 @@ GROUPS: Mapping[str, Mapping[str, str]] = {
     "run tests": {
         "run": "run a workload on a cluster under faults, and check the history",
         "sweep": "run many seeds in parallel; store and group the failures",
-        "nightly": "recheck saved failures, then run new seeds within a time budget",
+        "nightly": ("recheck saved failures, then run new seeds within a time budget"),
         "sim": "run an asyncio program in the deterministic simulator",
         "maelstrom": "test a node that speaks Maelstrom's protocol",
     },
@@ -30,23 +30,23 @@ GROUPS: Mapping[str, Mapping[str, str]] = {
     "manage results": {
         "store": "list, prune, export and verify stored runs",
         "serve": "browse runs, failures and nightly results",
-        "failures": "keep saved failures between CI jobs with git",
+        "failures": "keep the failures that `nightly` saves in git, between CI jobs",
     },
     "test your database": {
-        "init": "create an adapter template, its test and a nightly CI job",
-        "verify": "test an adapter against the real system",
+        "init": "create templates for an adapter, its test and a nightly CI job",
+        "verify": "test that an adapter drives its database correctly",
     },
     "list what is available": {
         "systems": "list the databases that have an adapter",
         "workloads": "list the workloads and their options",
         "faults": "list the kinds of fault",
-        "bugs": "list the seeded bugs of the Raft store",
+        "bugs": "list the bugs that can be seeded into the built-in Raft store",
     },
     "set up and measure": {
         "doctor": "show which clusters and faults this machine supports",
         "images": "build the images for --cluster docker",
-        "warmup": "say whether the checkers are compiled",
-        "hunt": "measure how soon a sweep finds each seeded bug",
+        "warmup": "report whether the compiled (fast) checkers are installed",
+        "hunt": "measure how quickly `sweep` finds each seeded bug",
     },
 }
 COMMANDS: Mapping[str, str] = {name: summary for group in GROUPS.values() for name, summary in group.items()}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import re
 import sys
 from typing import Any
 
@@ -16,8 +17,10 @@ from splitbrain.harness.console import Console
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The options."""
-    parser.add_argument("--system", default="raft", help="the system (default raft)")
-    parser.add_argument("--json", action="store_true", help="a JSON list of objects")
+    parser.add_argument(
+        "--system", default="raft", help="the system whose seeded bugs to list (default raft)"
+    )
+    parser.add_argument("--json", action="store_true", help="print a JSON list of objects")
 
 
 # What a bug breaks, by the letters of the catalogue in `raft.bugs`.
@@ -56,6 +59,16 @@ def _breaks(bug: Any) -> str:
     )
 
 
+def _cited(reference: str) -> str:
+    """Name the document of each section and figure.
+
+    >>> _cited("etcd-io/etcd#741; thesis 6.4; Figure 2")
+    "etcd-io/etcd#741; Ongaro's Raft thesis, section 6.4; Raft paper, Figure 2"
+    """
+    reference = re.sub(r"(^|; )(section|[Ff]igure) ", r"\1Raft paper, \2 ", reference)
+    return re.sub(r"\bthesis ", "Ongaro's Raft thesis, section ", reference)
+
+
 def main(args: argparse.Namespace) -> int:
     """Print the catalogue."""
     bugs = systems.by_name(args.system).bugs
@@ -76,6 +89,9 @@ def main(args: argparse.Namespace) -> int:
     for bug in bugs.values():
         console.print(f"[bold]{bug.name}[/]", highlight=False)
         console.print(Padding(bug.summary, (0, 0, 0, 4)), highlight=False, markup=False)
-        seen = f"breaks: {_breaks(bug)}; needs: {_needs(bug)}; seen in {bug.reference}"
-        console.print(Padding(Text(seen, style="dim"), (0, 0, 0, 4)), highlight=False)
+        causes = (
+            _breaks(bug).replace("liveness", "loss of liveness") if bug.breaks else "no violation (a control)"
+        )
+        for line in (f"causes: {causes}; exposed by: {_needs(bug)}", f"references: {_cited(bug.reference)}"):
+            console.print(Padding(Text(line, style="dim"), (0, 0, 0, 4)), highlight=False)
     return 0

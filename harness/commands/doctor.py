@@ -59,30 +59,40 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--verbose",
         "-v",
         action="store_true",
-        help="also show the backend of each kind of fault on each cluster",
+        help="also show how each kind of fault is injected on each kind of cluster",
     )
-    add("--heal", action="store_true", help="remove leftovers of killed runs")
+    add(
+        "--heal",
+        action="store_true",
+        help="remove the processes, containers and directories that killed runs left behind",
+    )
     add(
         "--cluster", action="append", metavar="KIND", dest="clusters",
-        help=f"exit with {EXIT_INTERNAL} unless this kind of cluster is available, repeatable: {', '.join(CLUSTERS)}",
+        help=f"exit with {EXIT_INTERNAL} unless this kind of cluster ({', '.join(CLUSTERS)}) is available; "
+        "repeatable",
     )  # fmt: skip
     add(
         "--fault", action="append", metavar="NAME", dest="faults",
-        help=f"exit with {EXIT_INTERNAL} unless this kind of fault is available there, repeatable",
+        help=f"exit with {EXIT_INTERNAL} unless this kind of fault is available on the clusters given with "
+        "--cluster; repeatable",
     )  # fmt: skip
     add(
         "--node",
         action="append",
         metavar="[USER@]HOST[:PORT]",
         dest="hosts",
-        help=f"examine this host by ssh, and exit with {EXIT_INTERNAL} unless it can be used, repeatable",
+        help=f"examine this host by ssh, and exit with {EXIT_INTERNAL} unless it can run a node; repeatable",
     )
     add(
         "--ssh-key",
         metavar="FILE",
         help="the private key for --node (default: the agent's keys and ~/.ssh)",
     )
-    add("--ssh-known-hosts", metavar="FILE", help="host keys in addition to ~/.ssh/known_hosts")
+    add(
+        "--ssh-known-hosts",
+        metavar="FILE",
+        help="a file of host keys to trust in addition to ~/.ssh/known_hosts",
+    )
 
 
 def main(args: argparse.Namespace) -> int:
@@ -130,16 +140,17 @@ def _summary(facts: Mapping[str, machine.Fact], reports: Mapping[str, ClusterRep
     yield ""
     for name, report in reports.items():
         if not report.can:
-            yield f"{name}: {report.reason}"
+            reason = report.reason.removeprefix(f"cluster {name!r}: ")
+            yield f"cluster {name}: not available: {reason}"
             continue
         unavailable: dict[str, list[str]] = {}
         for kind, fault in report.faults.items():
             if not fault.can:
                 unavailable.setdefault("; ".join(filter(None, (fault.reason, fault.remedy))), []).append(kind)
         available = sum(fault.can for fault in report.faults.values())
-        yield f"{name}: available, with {available} of {len(report.faults)} kinds of fault"
+        yield f"cluster {name}: available, and supports {available} of {len(report.faults)} kinds of fault"
         for reason, kinds in unavailable.items():
-            yield f"{name}: unavailable faults {', '.join(kinds)}: {reason}"
+            yield f"cluster {name}: cannot inject {', '.join(kinds)} ({reason})"
 
 
 def heal() -> list[str]:

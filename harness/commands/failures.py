@@ -18,13 +18,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "action", choices=("restore", "publish"),
         help=(
-            "restore: before `nightly`, fetch the failures from an open pull request; publish: after "
-            "`nightly`, push them"
+            "`restore` fetches the saved failures from an open pull request (run it before `nightly`); "
+            "`publish` pushes them (run it after `nightly`)"
         ),
     )  # fmt: skip
     add(
         "folder", type=Path, nargs="?", default=Path("failures"), metavar="FOLDER",
-        help="the saved failures (default failures)",
+        help="the directory of saved failures (default: failures)",
     )  # fmt: skip
     add(
         "--pull-request", action="store_true",

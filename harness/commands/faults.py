@@ -36,7 +36,8 @@ def main(args: argparse.Namespace) -> int:
     if own := {name: _describe(kind) for name, kind in catalogue.items() if name not in KINDS}:
         print_listing(short(args.system), own)
     sys.stdout.write(
-        "Use a kind with `splitbrain run --fault NAME`; `splitbrain doctor` shows which work here.\n"
+        "Inject a fault with `splitbrain run --fault NAME`; `splitbrain doctor` shows which faults work "
+        "on this machine.\n"
     )
     return 0
 
@@ -44,9 +45,9 @@ def main(args: argparse.Namespace) -> int:
 def _describe(kind: FaultKind) -> str:
     notes = {
         "default": kind.name in DEFAULT_MIX,
-        f"needs {kind.nodes_min} nodes": kind.nodes_min > 2,
+        f"needs at least {kind.nodes_min} nodes": kind.nodes_min > 2,
         f"needs --fault {kind.only_with}": kind.only_with is not None,
-        "a correct Raft may lose data": not kind.survivable,
+        "even a correct Raft implementation may lose data": not kind.survivable,
     }
     applicable = "; ".join(note for note, applies in notes.items() if applies)
     return f"{kind.summary} ({applicable})" if applicable else kind.summary

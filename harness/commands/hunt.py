@@ -18,6 +18,7 @@ from splitbrain.harness.campaign.hunt import Detection, HuntResult, Mutant
 from splitbrain.harness.config import Config, seconds
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError, unknown_name
+from splitbrain.harness.verdict.signature import CRASH
 
 BUDGET, SHRINK = "60s", "10s"
 LIVENESS = "LV"  # among what a bug breaks
@@ -27,14 +28,24 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The options."""
     add = parser.add_argument
     add(
-        "--bug", action="append", metavar="NAME", dest="bugs", help="only this bug, repeatable (default: all)"
+        "--bug",
+        action="append",
+        metavar="NAME",
+        dest="bugs",
+        help="search only for this seeded bug; repeatable (default: all)",
     )
-    add("--budget", metavar="TIME", default=BUDGET, help=f"CPU time for each bug (default {BUDGET})")
+    add(
+        "--budget", metavar="TIME", default=BUDGET, help=f"CPU time to search for each bug (default {BUDGET})"
+    )
     add(
         "--shrink", metavar="TIME", default=SHRINK,
-        help=f"CPU time to shrink the first failure of each bug, or none (default {SHRINK})",
+        help=f"CPU time to shrink the first failure of each bug, or `none` to skip shrinking (default {SHRINK})",
     )  # fmt: skip
-    add("--system", default=systems.RAFT, help=f"the system (default {systems.RAFT})")
+    add(
+        "--system",
+        default=systems.RAFT,
+        help=f"the system whose seeded bugs to search for (default {systems.RAFT})",
+    )
     add(
         "--jobs",
         type=int,
@@ -76,7 +87,7 @@ def main(args: argparse.Namespace) -> int:
                     say(f"    to rerun this seed: {outcome.first.command}")
         except KeyboardInterrupt:
             is_interrupted = True
-            say(f"interrupted; {len(found)} of {counted(len(mutants), 'hunt')} had ended")
+            say(f"interrupted; the search had finished for {len(found)} of {counted(len(mutants), 'bug')}")
     results = [found[one.name] for one in mutants if one.name in found]
     summary = hunt.summary(results)
     if results:
@@ -111,29 +122,48 @@ def _mutants(args: argparse.Namespace) -> list[Mutant]:
 def told(outcome: HuntResult) -> str:
     """A line for people.
 
-    >>> told(HuntResult("stale-read", False, Detection(2, 0.7, "linearizable", "register"), None, 3, 0.7, (2, 1)))
-    'stale-read: dead by linearizable (register) at seed 2, 0.7 s; smallest form: 2 operations, 1 fault'
+    >>> told(HuntResult("stale-read", False, Detection(2, 0.7, "linearizable", "register"), None, 3, 0.7))
+    'stale-read: found by the linearizable check (workload register) at seed 2, after 0.7 s'
     """
     if outcome.trouble:
-        return f"{outcome.name}: failed, {outcome.trouble}"
+        return f"{outcome.name}: the search ended with an error: {outcome.trouble}"
     if outcome.first is None:
-        return f"{outcome.name}: {outcome.state}, {outcome.runs} seeds in {outcome.seconds:g} s"
+        state = (
+            "no check failed, as expected for this harmless change," if outcome.is_equivalent else "not found"
+        )
+        return f"{outcome.name}: {state} in {counted(outcome.runs, 'seed')} ({outcome.seconds:g} s)"
     first = outcome.first
-    line = f"{outcome.name}: {outcome.state} by {first.by} ({first.workload}) at seed {first.seed}, {first.seconds:g} s"
+    state = "this harmless change was wrongly reported" if outcome.is_equivalent else "found"
+    by = "a node crash" if first.by == CRASH else f"the {first.by} check"
+    line = (
+        f"{outcome.name}: {state} by {by} (workload {first.workload}) at seed {first.seed}, "
+        f"after {first.seconds:g} s"
+    )
     if outcome.by_history is not None and outcome.by_history != first:
-        line += f"; by history alone at seed {outcome.by_history.seed}, {outcome.by_history.seconds:g} s"
+        line += (
+            f"; the client history alone showed it at seed {outcome.by_history.seed}, after "
+            f"{outcome.by_history.seconds:g} s"
+        )
     if outcome.size is not None:
         ops, faults = outcome.size
-        line += f"; smallest form: {counted(ops, 'operation')}, {counted(faults, 'fault')}"
+        line += (
+            f"; the first failing run shrank to {counted(ops, 'operation')} and {counted(faults, 'fault')}"
+        )
     return line
 
 
 def _last_line(summary: dict[str, object]) -> str:
     missed = summary["missed"]
     assert isinstance(missed, list), "names"
-    line = f"{summary['dead']} of {summary['bugs']} bugs found, {summary['by_history']} by histories alone"
+    line = (
+        f"{summary['dead']} of {summary['bugs']} bugs found, {summary['by_history']} of them visible in "
+        "client histories alone"
+    )
     if summary["dead"]:
-        line += f"; median {summary['median_seconds']:g} s, slowest {summary['slowest_seconds']:g} s"
+        line += (
+            f"; time to find a bug: median {summary['median_seconds']:g} s, maximum "
+            f"{summary['slowest_seconds']:g} s"
+        )
     return line + (f"; missed: {', '.join(missed)}" if missed else "")
 
 

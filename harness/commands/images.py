@@ -10,12 +10,19 @@ from splitbrain.harness.clusters.docker import images
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The one action, and its options."""
-    parser.add_argument("action", choices=("build",), metavar="ACTION", help="build: build the images")
+    parser.add_argument(
+        "action",
+        choices=("build",),
+        metavar="ACTION",
+        help="the only action is `build`, which builds the images",
+    )
     parser.add_argument(
         "--base",
         metavar="IMAGE",
-        help=f"image with Python {images.IMAGE_PYTHON} to build on (default: {images.BASE} if it exists, else"
-        f" {images.REGISTRY_BASE}, else a new one from docker/make-base)",
+        help=(
+            f"the base image, which must have Python {images.IMAGE_PYTHON} (default: {images.BASE} if it "
+            f"exists, else {images.REGISTRY_BASE}, else an image made by the script docker/make-base)"
+        ),
     )
 
 

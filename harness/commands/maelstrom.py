@@ -52,15 +52,26 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Maelstrom's flags, and ours behind them."""
     _take_words(parser)
     add = parser.add_argument
-    add("-w", "--workload", default="lin-kv", metavar="NAME", help=f"{', '.join(WORKLOADS)} (default lin-kv)")
+    add(
+        "-w",
+        "--workload",
+        default="lin-kv",
+        metavar="NAME",
+        help=f"the workload: {', '.join(WORKLOADS)} (default lin-kv)",
+    )
     add(
         "--bin",
         required=True,
         metavar="FILE",
         help="the node's program; arguments after -- are passed to it",
     )
-    add("--node-count", type=int, metavar="N", help="number of nodes, named n0, n1, ... (default: n1 to n5)")
-    add("--nodes", metavar="A,B,C", help="names of the nodes")
+    add(
+        "--node-count",
+        type=int,
+        metavar="N",
+        help="number of nodes, named n0, n1, ... (default: five nodes, named n1 to n5)",
+    )
+    add("--nodes", metavar="A,B,C", help="names of the nodes, separated by commas")
     add("--node", action="append", default=[], metavar="A", help="name of a node, repeatable")
     add(
         "--concurrency",
@@ -86,7 +97,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--nemesis",
         default="",
         metavar="A,B",
-        help="faults: partition, kill, pause, loss, ... (default none)",
+        help="the faults to inject: partition, kill, pause, loss, ... (default none)",
     )
     add(
         "--nemesis-interval",
@@ -101,7 +112,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="TIME",
         help="mean network delay between nodes (default 0ms)",
     )
-    add("--latency-dist", metavar="DIST", help=f"{', '.join(DISTRIBUTIONS)} (default constant)")
+    add(
+        "--latency-dist",
+        metavar="DIST",
+        help=f"distribution of the network delay: {', '.join(DISTRIBUTIONS)} (default constant)",
+    )
     add(
         "--loss",
         type=float,
@@ -114,11 +129,18 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="P",
         help="fraction of the messages between nodes that are duplicated (default 0)",
     )
-    add("--topology", metavar="NAME", help=f"for broadcast: {', '.join(TOPOLOGIES)} (default grid)")
+    add(
+        "--topology",
+        metavar="NAME",
+        help=(
+            f"the network topology that the broadcast workload gives the nodes: {', '.join(TOPOLOGIES)} "
+            "(default grid)"
+        ),
+    )
     add(
         "--availability",
         metavar="SHARE",
-        help="the share of operations that must succeed, from 0 to 1; total means all",
+        help="the share of operations that must succeed, from 0 to 1; `total` means all",
     )
     add(
         "--consistency-models",
@@ -133,12 +155,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="N",
         help="maximum number of operations in a transaction (default 4)",
     )
-    add("--max-writes-per-key", type=int, metavar="N", help="writes before a key is replaced (default 16)")
+    add(
+        "--max-writes-per-key",
+        type=int,
+        metavar="N",
+        help="number of writes to a key before a new key replaces it (default 16)",
+    )
     add(
         "--clock",
         metavar="KIND",
-        help="virtual: the nodes' clocks and random numbers come from the seed; real: from this machine "
-        "(default auto: virtual where the machine allows it)",
+        help=(
+            "where the nodes' clocks and random numbers come from: the seed (`virtual`) or this machine "
+            "(`real`); the default, `auto`, is virtual if this machine supports it"
+        ),
     )
     add("--log-stderr", action="store_true", help="show what nodes printed to standard error, after the run")
     add("--log-net-send", action="store_true", help="show messages as they are sent")
@@ -148,15 +177,20 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=int,
         default=1,
         metavar="N",
-        help="number of runs; stops at the first that is not valid (default 1)",
+        help="number of runs; stops at the first run that is not valid (default 1)",
     )
     add(
         "--seed",
         type=int,
         metavar="N",
-        help="the seed of the first run; later runs increment it (default: a new one)",
+        help="the seed of the first run; later runs increment it (default: random)",
     )
-    add("--store", default="store", metavar="DIR", help="where runs are stored (default store)")
+    add(
+        "--store",
+        default="store",
+        metavar="DIR",
+        help="the directory in which runs are stored (default: store)",
+    )
 
 
 def _take_words(parser: argparse.ArgumentParser) -> None:

@@ -143,7 +143,7 @@ def _run(task: Task, say: Say) -> Result:
         except SetupError as error:
             if is_last:
                 raise
-            say(f"  {config.workload} {config.bug or NONE} seed {seed}: {error}; once more")
+            say(f"  {config.workload} {config.bug or NONE} seed {seed}: {error}; trying again")
             continue
         if execution.result["interrupted"]:
             raise Interrupted("interrupted")

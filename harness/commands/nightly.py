@@ -29,17 +29,25 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add(
         "settings", type=Path, nargs="?", metavar="FILE",
-        help="the suites and the budget (default splitbrain.toml, or the only TOML file with suites)",
+        help="the config file with the test suites and time budget (default splitbrain.toml, or the only "
+        "TOML file here that defines suites)",
     )  # fmt: skip
     add("--budget", metavar="TIME", help="the time budget, such as 10m or 2h (default: from the config file)")
     add(
         "--seed",
         type=int,
         metavar="N",
-        help="repeat the runs of an earlier nightly run (default: a new seed, which is printed)",
+        help=(
+            "the seed from which all runs are derived; give an earlier one to repeat that nightly run "
+            "(default: a new seed, which is printed)"
+        ),
     )
-    add("--suite", action="append", default=[], metavar="NAME", help="run only this suite, repeatable")
-    add("--shard", metavar="I/N", help="run the I-th of N parts, for jobs of a CI matrix")
+    add("--suite", action="append", default=[], metavar="NAME", help="run only this suite; repeatable")
+    add(
+        "--shard",
+        metavar="I/N",
+        help="split the work into N parts and run part I; for the jobs of a CI matrix",
+    )
     add("--jobs", type=int, metavar="N", help="number of parallel simulations (default: one for each core)")
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
@@ -95,7 +103,10 @@ def _night(args: argparse.Namespace, wanted: Settings, jobs: int) -> int:
                 file.write(text)
         except OSError as error:
             say(f"{JOB_PAGE} {job_page}: cannot be written ({error.strerror})")
-    say(f"\n{text}\n" + one_line(f"reports in {wanted.artifacts}, saved failures in {wanted.failures}"))
+    say(
+        f"\n{text}\n"
+        + one_line(f"reports are in {wanted.artifacts}; saved failures are in {wanted.failures}")
+    )
     if args.json:
         sys.stdout.write(json.dumps(reports.to_json(done)) + "\n")
     return EXIT_INTERNAL if done.has_disagreement else EXIT_CODES[done.valid]

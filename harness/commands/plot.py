@@ -21,7 +21,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--output",
         type=Path,
         metavar="FILE",
-        help=f"where to draw it (default {store.PLOT} in the run's directory)",
+        help=f"the SVG file to write (default {store.PLOT} in the run's directory)",
     )
 
 

@@ -38,7 +38,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "run_dir",
         type=Path,
         metavar="FOLDER",
-        help="a run directory, the folder of a saved failure, or a plan file",
+        help="a run directory, a failure saved by `splitbrain nightly`, or a plan.json file",
     )
     add(
         "--tries", type=int, metavar="N",
@@ -47,7 +47,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     add(
         "--store", metavar="DIR",
-        help="where the new run is stored (default: next to the original run, or the store named in the plan)",
+        help="where the new run is stored (default: next to the original run, or the directory named in "
+        "the plan.json file)",
     )  # fmt: skip
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
@@ -117,10 +118,10 @@ def _print(console: Console, line: str) -> None:
 
 
 def _other_version(recorded_by: version.Version | None) -> str:
-    which = "an older one, which stored no version" if recorded_by is None else str(recorded_by)
+    which = "an older one, which did not record its version" if recorded_by is None else str(recorded_by)
     return (
         f"replay: another version of splitbrain recorded this run: {which}; this is {version.current()}. "
-        "The history can differ, and the exit code is that of today's verdict"
+        "The history may differ; the exit code reflects the verdict of this replay"
     )
 
 
@@ -129,11 +130,14 @@ def _compare(plan: Plan, recorded: bytes, replayed: bytes, console: Console) -> 
     is_same = recorded == replayed
     identical = is_same or same_values(recorded, replayed)
     if identical:
-        sentence = f"the history is {'byte for byte ' if is_same else ''}the same"
+        sentence = f"the history is {'byte for byte ' if is_same else ''}the same as in the original run"
     elif plan.config.repeats_itself:
         sentence = difference(recorded, replayed)
     else:
-        sentence = "the plan was repeated; timing varies on real nodes, so the history differs"
+        sentence = (
+            "the same operations and faults were repeated, but the history differs because timing varies "
+            "on real nodes"
+        )
     _print(console, f"replay: {sentence}")
     return identical
 

@@ -31,7 +31,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--output",
         type=Path,
         metavar="FILE",
-        help=f"where to write it (default: {store.PAGE} in a directory, NAME.report.html next to a file)",
+        help=(
+            f"the HTML file to write (default: {store.PAGE} in the run's directory, or NAME.report.html "
+            "next to a history file)"
+        ),
     )
     check.add_reading_options(parser)
     parser.set_defaults(with_log=False, show_order=False)
@@ -61,8 +64,8 @@ def _report_run(args: argparse.Namespace, run_dir: Path) -> int:
     for name, default in vars(options.parse_args([])).items():
         if getattr(args, name) != default:
             raise ConfigError(
-                f"--{name} is for a history, and the page of the run {run_dir} shows its stored verdict; leave the "
-                f"option out, or give {run_dir / store.HISTORY}"
+                f"--{name} applies only to a history file, but {run_dir} is a run, whose report shows the "
+                f"stored verdict; leave the option out, or give {run_dir / store.HISTORY}"
             )
     results = results_of(run_dir)
     try:

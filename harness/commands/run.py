@@ -42,14 +42,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     defaults = configs.Config()
     parser.usage = "%(prog)s [OPTION ...]"
     add = parser.add_argument
-    add("--config", type=Path, metavar="FILE", help="read settings from this TOML file; options override it")
+    add(
+        "--config",
+        type=Path,
+        metavar="FILE",
+        help="read settings from this TOML file; command-line options override the file",
+    )
     add(
         "--seed",
         type=int,
         metavar="N",
-        help="the seed of every random choice (default: a new one, which is printed)",
+        help="the seed of every random choice (default: a random seed, which is printed)",
     )
-    add("--store", metavar="DIR", help=f"where runs are stored (default {defaults.store})")
+    add("--store", metavar="DIR", help=f"the directory in which runs are stored (default: {defaults.store})")
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
     _add_system_options(parser.add_argument_group("system under test").add_argument, defaults)
     _add_cluster_options(parser.add_argument_group("cluster").add_argument, defaults)
@@ -62,11 +67,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def _add_system_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--system", metavar="NAME",
-        help=f"a name from `splitbrain systems`, or your adapter as FILE.py:CLASS (default {defaults.system})",
+        help="the system to test: a name from `splitbrain systems`, or your adapter as FILE.py:CLASS "
+        f"(default {defaults.system})",
     )  # fmt: skip
     add(
         "--system-option", action="append", metavar="NAME=VALUE", dest="system_options",
-        help="an option of the Raft store's nodes (docs/raft.md), or an attribute of an adapter; repeatable",
+        help="set an option of the built-in Raft store (see docs/raft.md), or an attribute of your "
+        "adapter; repeatable",
     )  # fmt: skip
     add(
         "--binaries", metavar="DIR", help="take the system's programs from this directory (default: the PATH)"
@@ -76,7 +83,7 @@ def _add_system_options(add: AddArgument, defaults: configs.Config) -> None:
         metavar="DIR",
         help="the directory with another version's programs, for --fault upgrade",
     )
-    add("--image", metavar="NAME", help="docker: take the system's programs from this image")
+    add("--image", metavar="NAME", help="with --cluster docker: take the system's programs from this image")
     add("--bug", metavar="NAME", help="enable a seeded bug; see `splitbrain bugs`")
     add(
         "--scenario", metavar="FILE.py:NAME",
@@ -85,43 +92,60 @@ def _add_system_options(add: AddArgument, defaults: configs.Config) -> None:
 
 
 def _add_cluster_options(add: AddArgument, defaults: configs.Config) -> None:
-    add("--cluster", metavar="KIND", help=f"{', '.join(clusters.CLUSTERS)} (default {defaults.cluster})")
+    add(
+        "--cluster",
+        metavar="KIND",
+        help=f"where the nodes run: {', '.join(clusters.CLUSTERS)} (default {defaults.cluster}, the simulator)",
+    )
     add("--nodes", type=int, metavar="N", help=f"number of nodes (default {defaults.nodes})")
     add(
         "--depth", metavar="DEPTH",
-        help=f"sim: `fast` simulates only messages; `whole` also simulates sockets, HTTP and files "
-        f"(default {defaults.depth})",
+        help="with --cluster sim: `fast` simulates only messages; `whole` also simulates sockets, HTTP "
+        f"and files (default {defaults.depth})",
     )  # fmt: skip
-    add("--node-cpus", type=float, metavar="N", help="local, docker: CPU limit of each node")
+    add("--node-cpus", type=float, metavar="N", help="with --cluster local or docker: CPU limit of each node")
     add(
         "--node-memory",
         type=int,
         metavar="MB",
         dest="node_memory_mb",
-        help="local, docker: memory limit of each node",
+        help="with --cluster local or docker: memory limit of each node",
     )
     add(
         "--node", action="append", metavar="[USER@]HOST[:PORT][=ADDRESS]", dest="hosts",
-        help="ssh: the host of a node; compose: a service or a running container; repeatable",
+        help="a node's host (with --cluster ssh), or its service or running container (with --cluster "
+        "compose); repeatable",
     )  # fmt: skip
     add(
         "--file",
         metavar="FILE",
         dest="compose_file",
-        help="compose: the file to start, and to stop after the run",
+        help=(
+            "with --cluster compose: the compose file whose services are started for the run and stopped "
+            "afterwards"
+        ),
     )
-    add("--ssh-key", metavar="FILE", help="ssh: the private key (default: the agent's keys and ~/.ssh)")
-    add("--ssh-known-hosts", metavar="FILE", help="ssh: host keys in addition to ~/.ssh/known_hosts")
+    add(
+        "--ssh-key",
+        metavar="FILE",
+        help="with --cluster ssh: the private key (default: the agent's keys and ~/.ssh)",
+    )
+    add(
+        "--ssh-known-hosts",
+        metavar="FILE",
+        help="with --cluster ssh: a file of host keys to trust in addition to ~/.ssh/known_hosts",
+    )
 
 
 def _add_workload_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--workload", metavar="NAME",
-        help=f"a name from `splitbrain workloads`, or your own as FILE.py:CLASS (default {defaults.workload})",
+        help="the workload: a name from `splitbrain workloads`, or your own as FILE.py:CLASS (default "
+        f"{defaults.workload})",
     )  # fmt: skip
     add(
         "--option", action="append", metavar="NAME=VALUE", dest="workload_options",
-        help="an option of the workload, repeatable",
+        help="set an option of the workload; repeatable",
     )  # fmt: skip
     add(
         "--time-limit", type=durations.in_seconds, metavar="TIME", dest="time_limit_s",
@@ -137,13 +161,13 @@ def _add_workload_options(add: AddArgument, defaults: configs.Config) -> None:
     add("--keys", type=int, metavar="N", help=f"number of keys in use at a time (default {defaults.keys})")
     add(
         "--key-skew", type=float, metavar="X",
-        help="use each key X times as often as the next (default 1: uniform)",
+        help="skew the load so that each key is used X times as often as the next key (default 1: uniform)",
     )  # fmt: skip
     add(
         "--ops-per-key",
         type=int,
         metavar="N",
-        help=f"operations before a key is retired (default {defaults.ops_per_key})",
+        help=f"number of operations on a key before a new key replaces it (default {defaults.ops_per_key})",
     )
     add("--unique-values", action="store_true", default=None, help="write each value only once")
     add(
@@ -157,11 +181,15 @@ def _add_client_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--via",
         metavar="ROUTE",
-        help=f"how clients find the leader: {', '.join(configs.VIA)} (default {defaults.via})",
+        help=(
+            f"how clients choose the node to send a request to: {', '.join(configs.VIA)}; see "
+            f"docs/clusters.md (default: {defaults.via})"
+        ),
     )
     add(
         "--op-timeout", type=durations.in_milliseconds, metavar="TIME", dest="op_timeout_ms",
-        help=f"an operation's outcome is unknown (`info`) after this time (default {defaults.op_timeout_ms}ms)",
+        help="an operation times out after this time, and its outcome is recorded as unknown (`info`) "
+        f"(default {defaults.op_timeout_ms}ms)",
     )  # fmt: skip
     add(
         "--attempt-timeout", type=durations.in_milliseconds, metavar="TIME", dest="attempt_timeout_ms",
@@ -176,9 +204,8 @@ def _add_client_options(add: AddArgument, defaults: configs.Config) -> None:
 def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--fault", action="append", metavar="NAME", dest="faults",
-        help="a name from `splitbrain faults`, none, or names combined by any(...), mix(...) or phases(...); "
-        "repeatable "
-        f"(default {', '.join(defaults.faults)})",
+        help="the faults to inject: a name from `splitbrain faults`, `none`, or names combined by "
+        f"any(...), mix(...) or phases(...); repeatable (default {', '.join(defaults.faults)})",
     )  # fmt: skip
     add(
         "--fault-interval", type=durations.in_seconds, metavar="TIME", dest="fault_interval_s",
@@ -190,8 +217,9 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     )  # fmt: skip
     add(
         "--failover", type=durations.in_seconds, metavar="TIME", dest="failover_s",
-        help="how long the system takes to replace its leader, or 0 if it never does; faults, timeouts and the "
-        "length of the run are scaled by it (default: from the adapter, or measured)",
+        help="how long the system takes to replace its leader, or 0 if it has no failover; faults, "
+        "timeouts and the length of the run are scaled to this time (default: from the adapter, or "
+        "measured)",
     )  # fmt: skip
     add(
         "--restart", type=durations.in_seconds, metavar="TIME", dest="restart_s",
@@ -204,39 +232,45 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     )  # fmt: skip
     add(
         "--require-effect", action=argparse.BooleanOptionalAction, default=None,
-        help="make the verdict unknown if a kind of fault had no proven effect on any operation (default: only for "
-        "kinds that you name; in a sweep, one seed with an effect is enough)",
+        help="make the verdict unknown if a kind of fault had no proven effect on any operation (default: "
+        "on for the kinds of fault that you name; in a sweep, an effect in one seed is enough)",
     )  # fmt: skip
     add(
         "--damaged-nodes", type=int, metavar="N",
-        help="how many nodes all faults that destroy synced data hit together (default: at most a minority)",
+        help="how many nodes in total may be hit by faults that destroy synced data, such as bit-flip "
+        "(default: at most a minority)",
     )  # fmt: skip
     add(
         "--disk-backend", metavar="NAME",
-        help="what injects disk faults on real nodes: fuse, or the LD_PRELOAD shim (default auto: fuse if it works)",
+        help="how disk faults are injected on real nodes: `fuse` (a FUSE file system) or `shim` (an "
+        "LD_PRELOAD library); the default, `auto`, uses FUSE if it works",
     )  # fmt: skip
     add(
         "--shuffled-wakeups", action="store_true", default=None,
-        help="sim: a node that resumes from a pause handles its pending events in random order",
+        help="with --cluster sim: a node that resumes from a pause handles its pending events in random order",
     )  # fmt: skip
     add(
         "--random-commands", action=argparse.BooleanOptionalAction, default=None,
-        help="sim: further clients send random commands of the Raft store's whole API, checked against a model",
+        help="with --cluster sim: add clients that send random commands from the Raft store's whole API, "
+        "and check the replies against a model",
     )  # fmt: skip
 
 
 def _add_check_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--checker", action="append", metavar="NAME", dest="checkers",
-        help="an additional checker, repeatable: a name as for `splitbrain check`, or your own as FILE.py:CLASS",
+        help="also run this checker: a name that `splitbrain check --checker` accepts, or your own as "
+        "FILE.py:CLASS; repeatable",
     )  # fmt: skip
     add(
         "--liveness", action="store_true", default=None,
-        help="after the load, heal only a majority, and check that it makes progress",
+        help="after the workload, heal the faults on a majority of the nodes only, and check that this "
+        "majority makes progress",
     )  # fmt: skip
     add(
         "--liveness-bound", type=durations.in_seconds, metavar="TIME", dest="liveness_bound_s",
-        help=f"time limit for that progress (default {defaults.liveness_bound_s:g}s)",
+        help="with --liveness: the time within which the majority must make progress (default "
+        f"{defaults.liveness_bound_s:g}s)",
     )  # fmt: skip
     add(
         "--online", action="store_true", default=None,
@@ -245,11 +279,13 @@ def _add_check_options(add: AddArgument, defaults: configs.Config) -> None:
     )  # fmt: skip
     add(
         "--stop-when-broken", action="store_true", default=None,
-        help="sim: stop when nodes violate a protocol invariant (default: continue, to see whether clients notice)",
+        help="with --cluster sim: stop when nodes violate a protocol invariant (default: continue, to see "
+        "whether clients notice)",
     )  # fmt: skip
     add(
         "--with-log", action="store_true", default=None,
-        help="store the system's committed log, and add a second, stricter verdict that trusts it",
+        help="store the system's committed log, and add a stricter linearizability check that uses the "
+        "log to tell which operations took effect",
     )  # fmt: skip
 
 
@@ -350,7 +386,7 @@ def print_summary(execution: Execution, console: Console, again: str = "") -> No
     )
     console.print()
     checks = sorted(execution.checks, key=lambda check: _PRINT_ORDER[check.valid])
-    told = (line for check in checks for line in report.told(check))
+    told = (line for check in checks for line in report.told_in_run(check, verdict))
     for line in (*told, *report.proofs(result), *report.coverage(result, execution.checks)):
         console.print(line, highlight=False, markup=False, soft_wrap=True)
     console.print()
@@ -371,4 +407,4 @@ def print_summary(execution: Execution, console: Console, again: str = "") -> No
     if verdict != "valid" and again:
         console.print(f"to rerun this seed: {again}", highlight=False, markup=False, soft_wrap=True)
     console.print(f"stored in {one_line(result['run_dir'])}", highlight=False, markup=False, soft_wrap=True)
-    console.print(f"[bold]seed {result['seed']}[/]", highlight=False)
+    console.print(f"this run used random [bold]seed {result['seed']}[/]", highlight=False)

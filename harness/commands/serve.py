@@ -26,9 +26,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--host",
         default=LOOPBACK[0],
         metavar="ADDRESS",
-        help=f"where to listen (default {LOOPBACK[0]}, this machine only)",
+        help=f"the address to listen on (default {LOOPBACK[0]}, which only this machine can reach)",
     )
-    add("--port", type=int, default=PORT, metavar="N", help=f"the port (default {PORT}; 0: any free port)")
+    add(
+        "--port",
+        type=int,
+        default=PORT,
+        metavar="N",
+        help=f"the port to listen on; 0 picks a free one (default {PORT})",
+    )
     add(
         "--allow-host", action="append", default=[], metavar="NAME",
         help="an additional host name to accept, repeatable; needed for access from other machines",
@@ -53,7 +59,8 @@ def main(args: argparse.Namespace) -> int:
     port = listener.getsockname()[1]
     shown = f"[{args.host}]" if ":" in args.host else args.host
     sys.stdout.write(
-        f"http://{shown}:{port}/ shows {', '.join(str(one) for one in args.folders) or 'what is here'}; Ctrl-C ends\n"
+        f"http://{shown}:{port}/ shows {', '.join(str(one) for one in args.folders) or 'what is here'}; "
+        "press Ctrl-C to stop\n"
     )
     sys.stdout.flush()
     server = uvicorn.Server(

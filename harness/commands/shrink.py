@@ -33,12 +33,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("run_dir", type=Path, metavar="RUN_DIR", help="directory of a failing run or of a saved failure")
     add(
         "--budget-s", type=durations.in_seconds, metavar="TIME",
-        help=f"seconds to search (default {SHRINK_S:g}; {SHRINK_MAELSTROM_S:g} for Maelstrom nodes, "
-        f"{SHRINK_REAL_S:g} on real nodes)",
+        help=f"how long to search for a smaller run (default {SHRINK_S:g}s; {SHRINK_MAELSTROM_S:g}s for "
+        f"Maelstrom nodes, {SHRINK_REAL_S:g}s on real nodes)",
     )  # fmt: skip
     add(
         "--tries", type=int, default=3, metavar="N",
-        help="attempts for each candidate on real nodes, where timing varies (default 3)",
+        help="how often to try each smaller run on real nodes, where timing varies (default 3)",
     )  # fmt: skip
     add("--store", metavar="DIR", help="where the shrunk run is stored (default: next to the original run)")
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
@@ -61,14 +61,15 @@ def main(args: argparse.Namespace) -> int:
     reduction = subject.shrink(plan, args.budget_s, StoredRun(run_dir, directory, args.tries, display.step))
     if reduction is None:
         raise ConfigError(
-            f"run {args.run_dir}: its plan does not fail, so there is nothing to shrink; give a run that is invalid or "
-            "in which a node crashed. If this one was, `splitbrain replay` shows where it diverges"
+            f"run {args.run_dir}: the run does not fail when it is repeated, so there is nothing to "
+            "shrink; give a run that is invalid or in which a node crashed. If this run did fail, "
+            "`splitbrain replay` shows where the repetition diverges"
         )
     if not reduction.search.cases:
         cause = "the search was interrupted" if reduction.is_interrupted else "timing varies on real nodes"
         display.print(
-            f"in {counted(reduction.search.attempts, 'run')} it did not fail again: {cause}. Raise --tries and "
-            f"--budget-s, or read the original evidence in {run_dir / files.REPORT}"
+            f"the failure did not recur in {counted(reduction.search.attempts, 'run')}: {cause}. Raise "
+            f"--tries and --budget-s, or read the original evidence in {run_dir / files.REPORT}"
         )
         return EXIT_CODES["unknown"]
     with contextlib.ExitStack() as stack:
@@ -121,21 +122,24 @@ class _Display:
         end = (
             "nothing more can be removed"
             if search.is_complete
-            else "the budget is spent; --budget-s allows more"
+            else "the time budget ran out (raise --budget-s to search longer)"
         )
         if search.is_interrupted:
-            end = "interrupted; the smallest run so far is kept, and can be shrunk further"
+            end = "the search was interrupted. The smallest run so far is kept, and can be shrunk further"
         if reduction.execution is not None:
-            end += f". The last plan failed in try {search.tries} of {max_tries}"
-        sizes = f"{counted(len(original.faults), 'fault')} became {len(reduction.plan.faults)}"
+            end += f". The shrunk run reproduced the failure on try {search.tries} of at most {max_tries}"
+        before, after = counted(len(original.faults), "fault"), counted(len(reduction.plan.faults), "fault")
         if not original.config.is_scenario:
-            operations = counted(len(original.ops) + len(original.final), "operation")
-            sizes = f"{operations} became {execution.result['ops']} and {sizes}"
+            before = f"{counted(len(original.ops) + len(original.final), 'operation')} and {before}"
+            after = f"{counted(execution.result['ops'], 'operation')} and {after}"
         self.print(f"\n{reduction.story}")
-        self.print(f"{sizes} in {counted(search.attempts, 'attempt')}, {search.seconds:.1f} s: {end}")
+        self.print(
+            f"shrunk from {before} to {after} in {counted(search.attempts, 'attempt')} "
+            f"({search.seconds:.1f} s); {end}"
+        )
         self.print(f"stored in {one_line(str(execution.run_dir))}")
         self.print(f"to replay the stored run: {files.command('replay', execution.run_dir)}")
-        self.print(f"seed {original.seed}")
+        self.print(f"the original run used random seed {original.seed}")
 
 
 def _summary(reduction: Reduction, execution: Execution) -> dict[str, object]:

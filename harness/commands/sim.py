@@ -35,26 +35,51 @@ SEEDS_SHOWN = 10
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The options."""
     commands = parser.add_subparsers(dest="sim_command", metavar="COMMAND", required=True)
-    add = commands.add_parser("run", help="run a scenario under faults until a seed fails").add_argument
+    add = commands.add_parser(
+        "run",
+        help=(
+            "run a scenario (an asyncio test that starts its own nodes) under faults, seed after seed, until "
+            "one fails"
+        ),
+    ).add_argument
     add("scenario", metavar="MODULE:FACTORY", help="the scenario, as MODULE:NAME or FILE.py:NAME")
     add(
         "--seeds",
         metavar="A:B",
-        help="seeds from A to B - 1, or a number (default: those of the test's decorator, else 0:20)",
+        help=(
+            "run the seeds from A to B - 1, or give a number of seeds (default: as in the test's "
+            "@splitbrain.simulate decorator, else 0:20)"
+        ),
     )
-    add("--seed", type=int, metavar="N", help="this seed only")
-    add("--jobs", type=int, default=1, metavar="N", help="worker processes (default 1; 0: one for each core)")
-    add("--keep-going", action="store_true", help="run all seeds, and explain one failure of each kind")
+    add("--seed", type=int, metavar="N", help="run only this seed")
+    add(
+        "--jobs",
+        type=int,
+        default=1,
+        metavar="N",
+        help="number of worker processes; 0 means one for each core (default 1)",
+    )
+    add(
+        "--keep-going",
+        action="store_true",
+        help="run all seeds even after a failure, and explain one failure of each kind",
+    )
     add(
         "--fault",
         action="append",
         metavar="NAME",
-        help="a kind of fault, repeatable (default: those of the test's decorator, else none)",
+        help=(
+            "inject this kind of fault; repeatable (default: as in the test's @splitbrain.simulate "
+            "decorator, else none)"
+        ),
     )
     add(
         "--require-effect",
         action=argparse.BooleanOptionalAction,
-        help="whether every seed must inject a fault (default: each kind of fault must be injected in some seed)",
+        help=(
+            "require that faults are injected in every seed (default: each kind of fault must be "
+            "injected in at least one seed)"
+        ),
     )
     add(
         "--time-limit",
@@ -78,7 +103,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--search-time",
         type=durations.in_seconds,
         metavar="TIME",
-        help="CPU time of the search, after which the verdict is unknown (default 60)",
+        help="CPU time limit for --search; if it runs out, the verdict is unknown (default 60)",
     )
     add(
         "--late",
@@ -92,11 +117,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         default=[],
         metavar="NAME",
         help=(
-            "show every value of this variable or attribute in the timeline, repeatable; with --seed also for "
-            "a valid run"
+            "show every value of this variable or attribute in the timeline of a failure; repeatable. "
+            "With --seed, a valid run gets a timeline too"
         ),
     )
-    add("--arg", metavar="TEXT", help="passed to the scenario as sim.arg")
+    add("--arg", metavar="TEXT", help="a value that the scenario can read as sim.arg")
     add(
         "--budget",
         type=durations.in_seconds,
@@ -108,7 +133,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--store",
         default="store",
         metavar="DIR",
-        help="where failing runs are stored (default store)",
+        help="the directory in which failing runs are stored (default: store)",
     )
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
@@ -244,7 +269,7 @@ class _Command:
         """Run the seeds. The first runs in this process, where a mistake in the scenario ends the command."""
         with _status(is_shown=self._args.seed is None or self._args.search is not None) as show:
             if self._subject is not None:
-                self._subject.on_order = lambda orders: show(f"{orders} orders")
+                self._subject.on_order = lambda orders: show(f"{orders} schedules explored")
             here = seeds if self._args.jobs == 1 or self._subject is None else seeds[:1]
             for result in self._campaign.run(here, work=self._run_here):
                 self._last_seed = result.seed
@@ -276,7 +301,10 @@ class _Command:
             self._print_report(report, _listed(groups[place]) if len(groups) > 1 else self._headline(report))
         if len(groups) > 1:
             failed = counted(sum(group.count for group in groups), "seed")
-            self._print(f"{tally.valid.upper()}  {self._totals()}; {failed} failed in {len(groups)} ways")
+            self._print(
+                f"{tally.valid.upper()}  {self._totals()}; {failed} failed, with {len(groups)} different "
+                "kinds of failure"
+            )
         return reports
 
     def _explain(self, group: Group, shrink_s: float) -> _Report:
@@ -316,8 +344,12 @@ class _Command:
         search = self._config.scenario.search if self._config.scenario is not None else None
         if search is None or self._tally.seeds > 1:
             return self._totals()
-        orders = {"valid": "in all {} orders", "invalid": "in order {}", "unknown": "{} orders"}[report.valid]
-        return f"{orders.format(report.orders)} with at most {counted(search, 'late event')}"
+        orders = {
+            "valid": "in all {} schedules",
+            "invalid": "in schedule number {} of those",
+            "unknown": "after {} of the schedules",
+        }[report.valid]
+        return f"{orders.format(report.orders)} with at most {counted(search, 'delayed event')}"
 
     def _totals(self) -> str:
         tally = self._tally
@@ -326,7 +358,7 @@ class _Command:
             counted(tally.ops, "operation"),
             counted(tally.faults, "fault"),
         )
-        return f"{', '.join(counts)}, {tally.sim_seconds:.1f} virtual seconds"
+        return f"{', '.join(counts)}, {tally.sim_seconds:.1f} s simulated"
 
     def _print_report(self, report: _Report, headline: str) -> None:
         self._print(*report.lines, f"{report.valid.upper()}  {headline}")
@@ -338,7 +370,7 @@ class _Command:
                 self._print(one_line(f"history in {run_dir / files.HISTORY}"))
             if (run_dir / files.FAULTS).exists():
                 self._print(one_line(f"faults (reusable with --fault-plan) in {run_dir / files.FAULTS}"))
-        self._print(f"seed {report.seed}")
+        self._print(f"{'this' if report.signature else 'the last'} run used random seed {report.seed}")
 
     def _command_for(self, report: _Report) -> str:
         """Return the command that repeats a run."""

@@ -28,7 +28,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action = actions.add_parser(name, help=summary, description=summary)
         action.add_argument(
             "--store", type=Path, default=Path("store"), metavar="DIR",
-            help="the folder of runs, or the artifacts of a nightly run (default store)",
+            help="the directory of stored runs, or the artifacts directory of a nightly run (default store)",
         )  # fmt: skip
         add(action)
         action.set_defaults(act=act)
@@ -48,12 +48,18 @@ def _print(*lines: str) -> None:
 
 
 def _add_list(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("words", nargs="*", metavar="WORD", help="only runs that match all these words")
-    parser.add_argument("--state", action="append", choices=STATES, help="only these, repeatable")
+    parser.add_argument("words", nargs="*", metavar="WORD", help="list only runs that match all these words")
     parser.add_argument(
-        "--limit", type=int, default=LISTED, metavar="N", help=f"show N at most (default {LISTED}; 0: all)"
+        "--state", action="append", choices=STATES, help="list only runs in this state; repeatable"
     )
-    parser.add_argument("--json", action="store_true", help="a JSON object for each run")
+    parser.add_argument(
+        "--limit",
+        type=int,
+        default=LISTED,
+        metavar="N",
+        help=f"show at most N runs; 0 shows all (default {LISTED})",
+    )
+    parser.add_argument("--json", action="store_true", help="print one JSON object for each run")
 
 
 def _list(args: argparse.Namespace) -> int:
@@ -75,8 +81,8 @@ def _list(args: argparse.Namespace) -> int:
         finding = describe_and_quote(row.signature) if row.state == "invalid" else row.signature
         _print(f"{row.state:<10} {row.name:<{wide}} {figures}  {finding or row.why}".rstrip())
     size = listing.shown_size(sum(row.size for row in found))
-    more = f", {len(shown)} shown (--limit 0 shows all)" if len(shown) < len(found) else ""
-    _print(f"{counted(len(found), 'run')}{more}, {size}")
+    more = f" ({len(shown)} shown; --limit 0 shows all)" if len(shown) < len(found) else ""
+    _print(f"{counted(len(found), 'run')}{more}, {size} in total")
     return EXIT_VALID
 
 
@@ -91,7 +97,7 @@ def to_json(row: Row) -> dict[str, object]:
 def _add_run(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "run", nargs="?", default="latest", metavar="RUN",
-        help="its directory, its name or a part of it (default latest)",
+        help="the run's directory, its name, or a part of its name (default latest)",
     )  # fmt: skip
 
 
@@ -100,7 +106,7 @@ def _show(args: argparse.Namespace) -> int:
     try:
         text = (run_dir / files.REPORT).read_text(encoding="utf-8", errors="replace")
     except FileNotFoundError:
-        how = "goes on" if files.is_under_way(run_dir) else "has not finished"
+        how = "is still in progress" if files.is_under_way(run_dir) else "has not finished"
         text = f"the run {how}; `{files.command('check', run_dir)}` checks what it has recorded\n"
     except OSError as error:
         raise ConfigError(f"{run_dir / files.REPORT}: {error.strerror}; make it readable") from None
@@ -132,12 +138,15 @@ def _add_prune(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add(
         "--passes", type=int, default=PASSES, metavar="N",
-        help=f"keep the last N valid runs, and the last N without a verdict (default {PASSES})",
+        help=f"keep the last N valid runs, and the last N runs without a verdict (default {PASSES})",
     )  # fmt: skip
     add(
         "--size",
         metavar="SIZE",
-        help="remove more of those runs, the oldest first, until the store fits this size, such as 10GB",
+        help=(
+            "also remove runs that --passes would keep, oldest first, until the store fits this size, "
+            "such as 10GB"
+        ),
     )
     add(
         "--compress-after", default="1d", metavar="TIME",
@@ -159,17 +168,20 @@ def _prune(args: argparse.Namespace) -> int:
         dry_run=args.dry_run,
     )  # fmt: skip
     would = "would " if args.dry_run else ""
-    _print(*[f"{would}remove {row.name}, {row.state}, {listing.shown_size(row.size)}" for row in done.gone])
+    _print(*[f"{would}remove {row.name} ({row.state}, {listing.shown_size(row.size)})" for row in done.gone])
     _print(*[f"{would}compress {row.name}" for row in done.packed])
     failures = sum(1 for row in done.kept if row.state == "invalid")
     _print(
-        f"{'dry run, nothing was changed; a real run would end with: ' if args.dry_run else ''}"
-        f"{len(done.gone)} removed, {len(done.packed)} compressed, {len(done.kept)} kept "
+        f"{'dry run, so nothing was changed; the result would be: ' if args.dry_run else ''}"
+        f"{counted(len(done.gone), 'run')} removed, {len(done.packed)} compressed, {len(done.kept)} kept "
         f"({counted(failures, 'failure')}); {listing.shown_size(done.size)} in use, "
         f"{listing.shown_size(max(0, done.free))} freed"
     )
     if size_max is not None and done.size > size_max:
-        _print(f"this is more than {args.size}: failures and unfinished runs are never removed")
+        _print(
+            f"the store is still larger than {args.size}, because failures and unfinished runs are never "
+            "removed"
+        )
     return EXIT_VALID
 
 
@@ -189,7 +201,11 @@ def _add_export(parser: argparse.ArgumentParser) -> None:
         "runs", nargs="*", metavar="RUN", help="directories or names of runs (default: all that failed)"
     )
     parser.add_argument(
-        "--output", type=Path, default=Path("runs.zip"), metavar="FILE", help="the archive (default runs.zip)"
+        "--output",
+        type=Path,
+        default=Path("runs.zip"),
+        metavar="FILE",
+        help="the archive to write (default runs.zip)",
     )
 
 
@@ -201,8 +217,8 @@ def _export(args: argparse.Namespace) -> int:
         raise ConfigError(f"store {args.store}: no run has failed; name the runs to export")
     size = export(runs, args.output)
     _print(
-        f"{args.output}: {counted(len(runs), 'run')}, {listing.shown_size(size)}; "
-        f"`{files.command('check', args.output)}` checks them"
+        f"wrote {counted(len(runs), 'run')} to {args.output} ({listing.shown_size(size)}); to check the "
+        f"histories: {files.command('check', args.output)}"
     )
     return EXIT_VALID
 

@@ -44,14 +44,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--seeds",
         metavar="A:B",
-        help=f"seeds from A to B - 1, or a number of seeds (default {SEEDS_DEFAULT})",
+        help=f"run the seeds from A to B - 1, or give a number of seeds (default {SEEDS_DEFAULT})",
     )
     add("--until", metavar="TIME", help="stop after this time, as in 90s, 10m, 2h")
     add(
         "--jobs",
         type=int,
         metavar="N",
-        help="worker processes (default: one for each core, or just one on a real cluster)",
+        help="number of worker processes (default: one for each core, or just one on a real cluster)",
     )
     add(
         "--as-stated", action="store_true",
@@ -70,12 +70,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--resume",
         type=Path,
         metavar="FILE",
-        help="continue the sweep of this results file, with its options",
+        help="continue the sweep that wrote this results file, with the same options",
     )
     add(
         "--dask",
         metavar="ADDRESS",
-        help="run on the Dask cluster with this scheduler instead of local processes",
+        help="run on the Dask cluster that has this scheduler address, instead of in local processes",
     )
 
 
@@ -173,8 +173,8 @@ def _refuse_other_options(args: argparse.Namespace, file: ResultsFile) -> None:
         for name in stated:
             if getattr(told, name) != getattr(known, name):
                 raise ConfigError(
-                    f"{name.replace('_', ' ')} is {getattr(told, name)}, and the sweep {file.path} has "
-                    f"{getattr(known, name)}; remove it, or begin another sweep"
+                    f"{name.replace('_', ' ')} is {getattr(told, name)}, but the sweep {file.path} "
+                    f"has {getattr(known, name)}; remove the option, or start a new sweep"
                 )
 
 

@@ -89,7 +89,9 @@ class SweepDisplay:
                     for name in ("replay", "shrink")
                 ]
         if len(groups) > GROUPS_SHOWN:
-            lines.append(f"and {len(groups) - GROUPS_SHOWN} more kinds in the results file")
+            lines.append(
+                f"and {len(groups) - GROUPS_SHOWN} more kinds of failure, which the results file lists"
+            )
         lines += map(one_line, self.tally.coverage())
         return [*lines, *(f"unknown: {one_line(gap)}" for gap in self.tally.gaps()), self._progress()]
 
@@ -141,9 +143,10 @@ class SweepDisplay:
         slowest = tally.recovered_ms_max
         recovery = f"; slowest recovery after healing: {slowest / 1000:.2f} s" if slowest is not None else ""
         return (
-            f"{tally.seeds}{of} seeds, {self._per_minute():.0f} seeds per minute, {tally.faults} faults injected, "
-            f"{tally.ops} operations, {len(tally.reached)} distinct cluster states covered; seeds that failed: "
-            f"{tally.by_verdict['invalid']} invalid, {tally.by_verdict['unknown']} unknown{recovery}"
+            f"{tally.seeds}{of} seeds run ({self._per_minute():.0f} per minute), {tally.faults} "
+            f"faults injected, {tally.ops} operations, {len(tally.reached)} distinct cluster states "
+            f"reached; seeds that did not pass: {tally.by_verdict['invalid']} invalid, "
+            f"{tally.by_verdict['unknown']} unknown{recovery}"
         )
 
     def _table(self) -> Rows:

@@ -41,7 +41,8 @@ def main(args: argparse.Namespace) -> int:
         },
     )
     sys.stdout.write(
-        "Use one with `splitbrain run --system NAME --cluster local`; `splitbrain init` adds your own.\n"
+        "Test a system with `splitbrain run --system NAME --cluster local`; `splitbrain init` "
+        "creates an adapter template for your own.\n"
     )
     return 0
 

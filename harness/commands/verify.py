@@ -44,13 +44,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--node", action="append", metavar="[USER@]HOST[:PORT][=ADDRESS]", dest="hosts",
-        help="for --cluster ssh: a host, once for each node; for compose: a service of --file, or a running container",
+        help="a node's host (with --cluster ssh), or its service or running container (with --cluster "
+        "compose); repeatable",
     )  # fmt: skip
-    add("--file", metavar="FILE", dest="compose_file", help="for --cluster compose, as in `splitbrain run`")
+    add(
+        "--file",
+        metavar="FILE",
+        dest="compose_file",
+        help="with --cluster compose: the compose file to start",
+    )
     add(
         "--binaries", metavar="DIR", help="take the system's programs from this directory (default: the PATH)"
     )
-    add("--image", metavar="NAME", help="for --cluster docker: take the system's programs from this image")
+    add("--image", metavar="NAME", help="with --cluster docker: take the system's programs from this image")
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
@@ -71,8 +77,8 @@ def main(args: argparse.Namespace) -> int:
     served = [name for name in system.contracts if name != "causal"]
     if not served:
         raise ConfigError(
-            f"the system {system.name} supports no workload; implement the methods of one, see "
-            "docs/own-system.md"
+            f"the system {system.name} supports no workload; implement the methods that a workload needs, "
+            "see docs/own-system.md"
         )
     stated = ("faults",) if args.nodes is None else ("faults", "nodes")
     plan = plans.draw(adapted(msgspec.structs.replace(config, workload=served[0]), stated))

@@ -33,12 +33,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The options."""
     d = Config()
     add = parser.add_argument
-    add("--json", action="store_true", help="a JSON list of objects")
+    add("--json", action="store_true", help="print a JSON list of objects")
     add(
         "--measure", action="store_true",
-        help="run each workload with seeded bugs, and print which finds which as a table in Markdown",
+        help="run each workload with seeded bugs, and print a Markdown table of which workload finds which bug",
     )  # fmt: skip
-    add("--workload", action="append", metavar="NAME", help="measure only this one, repeatable")
+    add("--workload", action="append", metavar="NAME", help="measure only this workload; repeatable")
     add(
         "--system", action="append", metavar="NAME", dest="systems",
         help="measure this system instead of seeded bugs, repeatable",
@@ -48,9 +48,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--bug",
         action="append",
         metavar="NAME",
-        help=f"measure with this one, repeatable (default {', '.join(BUGS)})",
+        help=f"measure with this seeded bug; repeatable (default {', '.join(BUGS)})",
     )
-    add("--seeds", type=int, default=3, metavar="N", help="seeds to try for each pair (default 3)")
+    add(
+        "--seeds",
+        type=int,
+        default=3,
+        metavar="N",
+        help="number of seeds to try for each pair of workload and bug (default 3)",
+    )
     add("--jobs", type=int, default=1, metavar="N", help="number of parallel runs (default 1)")
     add("--cluster", default=d.cluster, help=f"the cluster to measure on (default {d.cluster})")
     add(
@@ -62,33 +68,44 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     add(
         "--fault", action="append", metavar="NAME", dest="faults",
-        help=f"a kind of fault, repeatable (default {', '.join(d.faults)})",
+        help=f"inject this kind of fault; repeatable (default {', '.join(d.faults)})",
     )  # fmt: skip
     add(
         "--fault-interval",
         type=durations.in_seconds,
         metavar="TIME",
         dest="fault_interval_s",
-        help="as in `splitbrain run`",
+        help="mean time between two faults of one kind",
     )
-    add("--concurrency", type=int, metavar="N", help=f"concurrent clients (default {d.concurrency})")
+    add(
+        "--concurrency", type=int, metavar="N", help=f"number of concurrent clients (default {d.concurrency})"
+    )
     add(
         "--op-timeout",
         type=durations.in_milliseconds,
         metavar="TIME",
         dest="op_timeout_ms",
-        help="as in `splitbrain run`",
+        help="the timeout of an operation",
     )
     add(
         "--node",
         action="append",
         metavar="HOST",
         dest="hosts",
-        help="as in `splitbrain run`, for ssh and compose",
+        help="a node's host (with --cluster ssh), or its service or container (with --cluster compose); repeatable",
     )
-    add("--file", metavar="FILE", dest="compose_file", help="as in `splitbrain run`, for compose")
-    add("--ssh-key", metavar="FILE", help="as in `splitbrain run`")
-    add("--ssh-known-hosts", metavar="FILE", help="as in `splitbrain run`")
+    add(
+        "--file",
+        metavar="FILE",
+        dest="compose_file",
+        help="with --cluster compose: the compose file to start",
+    )
+    add("--ssh-key", metavar="FILE", help="with --cluster ssh: the private key")
+    add(
+        "--ssh-known-hosts",
+        metavar="FILE",
+        help="with --cluster ssh: a file of additional host keys to trust",
+    )
 
 
 def main(args: argparse.Namespace) -> int:
@@ -107,7 +124,7 @@ def main(args: argparse.Namespace) -> int:
         for name, option in workload.options.items():
             said = f"--option {name}={json.dumps(option.default)}  {option.help}"
             console.print(Padding(Text(said), (0, 0, 0, 8)))
-        console.print(Padding(Text(f"checked by {_checker(workload)}"), (0, 0, 1, 4)))
+        console.print(Padding(Text(f"checks: {_checker(workload)}"), (0, 0, 1, 4)))
     return 0
 
 
@@ -128,8 +145,8 @@ def _measure(args: argparse.Namespace) -> int:
     base = load(None, {name: getattr(args, name) for name in _SETTINGS})
     clusters.check(plans.draw(base, 0))
     _say(
-        f"{len(names)} workloads, each with no bug and with {len(bugs)}: up to {args.seeds} runs of "
-        f"{base.time_limit_s:g} s for each pair"
+        f"{len(names)} workloads, each without a bug and with {len(bugs)} seeded bugs: up to {args.seeds} "
+        f"runs of {base.time_limit_s:g} s for each pair"
     )
     sys.stdout.write(table(base, names, bugs, args.seeds, args.jobs, _say))
     return 0

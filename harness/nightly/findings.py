@@ -90,11 +90,11 @@ class Finding:
             "known": f"still fails{rate}",
             "back": "was fixed, and fails again",
             "not-reproduced": (
-                f"not reproduced (0 of {evidence.clean}); {self.needed} clean trials are "
-                "needed to call it fixed"
+                f"not reproduced (0 of {evidence.clean} trials failed); it counts as fixed after "
+                f"{self.needed} passing trials"
             ),
             "unclear": f"its runs had no verdict: {reason_in(self.why) or 'no check gave a reason'}",
-            "fixed": f"fixed (0 of {evidence.clean}, {CONFIDENCE:.0%} confidence)",
+            "fixed": f"fixed (0 of {evidence.clean} trials failed, {CONFIDENCE:.0%} confidence)",
             "passes": "stays fixed",
         }[self.state]
         return words if self.accepted is None else f"{words}; accepted: {self.accepted}"

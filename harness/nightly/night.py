@@ -295,7 +295,7 @@ class _NightRunner:
             recheck = self._track(finding)
             self._unshrunk += [recheck] * (task.config.cluster == "sim")
         night.findings.append(finding)
-        self._log(f"{finding.name}: new failure: {describe(finding.signature)}")
+        self._log(f"new failure: {describe(finding.signature)}; saved as {finding.name}")
         self._checkpoint(at_once=True)
         return finding
 
@@ -324,7 +324,9 @@ class _NightRunner:
             finding.story = reduction.story
             with self._writing():
                 finding.saved = corpus.update(saved, reduction.plan, reduction.story)
-            self._log(f"{finding.name}: shrunk from {_size(saved.plan)} to {_size(reduction.plan)}")
+            self._log(
+                f"saved failure {finding.name}: shrunk from {_size(saved.plan)} to {_size(reduction.plan)}"
+            )
             self._checkpoint(at_once=True)
             if reduction.is_interrupted:
                 raise KeyboardInterrupt
@@ -391,7 +393,7 @@ class _NightRunner:
         if night.seconds - self._logged_s >= max(PROGRESS_EVERY_S, self._settings.budget_s * PROGRESS_SHARE):
             self._logged_s = night.seconds
             runs = sum(campaign.tally.seeds for campaign in night.campaigns)
-            self._log(f"after {night.seconds / 60:.1f} minutes: {counted(runs, 'run')} of fresh seeds")
+            self._log(f"after {night.seconds / 60:.1f} minutes: {counted(runs, 'run')} of new seeds")
 
     def _write_evidence(self) -> None:
         for recheck in self._rechecks:

@@ -98,7 +98,9 @@ class Recheck:
             self.other = self.other or (task, result)
         if finding.state == "unclear":
             other = (
-                (f"they failed in another way: {result.signature}",) if result.is_failure else result.evidence
+                (f"the runs failed in a different way: {result.signature}",)
+                if result.is_failure
+                else result.evidence
             )
             finding.why = finding.why or other
         return False

@@ -132,10 +132,10 @@ class Replay:
     def conclusion(self) -> str:
         """The count of reproductions, in words."""
         if self.reproduced:
-            return f"reproduced {self.reproduced} of {counted(self.tries, 'time')}"
+            return f"the failure was reproduced in {self.reproduced} of {counted(self.tries, 'try', 'tries')}"
         others = self.tries - self.clean
-        remark = f"; {others} were unknown or failed otherwise" if others else ""
-        return f"not reproduced (0 of {self.tries}){remark}"
+        remark = f"; {others} of them had no verdict, or failed in a different way" if others else ""
+        return f"the failure was not reproduced in {counted(self.tries, 'try', 'tries')}{remark}"
 
 
 def _read_plan(source: Path) -> tuple[Plan, Saved | None]:

@@ -45,7 +45,8 @@ _HEADLINES: dict[Valid, str] = {"valid": "Valid", "invalid": "Failures", "unknow
 _STATES = {
     "new": "New failures", "back": "Fixed before, failing again", "known": "Known failures that still fail",
     "not-reproduced": "Not reproduced, but not yet shown to be fixed",
-    "unclear": "Saved failures without a verdict", "fixed": "Fixed since the last nightly run", "passes": "Stay fixed",
+    "unclear": "Saved failures without a verdict", "fixed": "Fixed since the last nightly run",
+    "passes": "Fixed earlier, and still passing",
 }  # fmt: skip
 #: Of a timeline; the second of each is in saved failures of earlier releases.
 _EVIDENCE_HEADINGS = ("Failed checks:", "Where it went wrong")
@@ -92,7 +93,7 @@ def unwritable(folder: Path, error: OSError) -> SetupError:
 
 def markdown(night: Night) -> str:
     """The page."""
-    lines = [f"# {_HEADLINES[night.valid]}: night of {night.day}", "", _headline(night), ""]
+    lines = [f"# {_HEADLINES[night.valid]}: nightly run of {night.day}", "", _headline(night), ""]
     if night.interrupted:
         lines += ["The nightly run was interrupted. Its findings so far are below.", ""]
     elif not night.ended:
@@ -144,13 +145,13 @@ def _headline(night: Night) -> str:
         counts.append(f"{accepted} of them accepted")
     runs = sum(campaign.tally.seeds for campaign in night.campaigns)
     found = f"Failures: {', '.join(counts)}." if counts else "No failure."
-    return f"{found} {counted(runs, 'run')} in {night.seconds / 60:.1f} minutes."
+    return f"{found} New seeds: {counted(runs, 'run')} in {night.seconds / 60:.1f} minutes."
 
 
 def _told(finding: Finding) -> list[str]:
     """A finding with its story, and what to do next."""
     found = (
-        f"Seen in {counted(finding.count, 'run')} of suite {_code(finding.suite)}; "
+        f"Seen in {counted(finding.count, 'run')} of suite {_code(finding.suite)}, rechecks included; "
         f"first found on {_plain(finding.since)}."
     )
     lines = [
@@ -183,7 +184,7 @@ def _next(finding: Finding) -> Iterator[tuple[str, str]]:
             "replays the failure.",
         )
     if finding.command:
-        yield finding.command, "repeats the seed that found it, without the saved files."
+        yield finding.command, "reruns the seed that found the failure, and needs no saved files."
     if finding.run_dir is not None:
         yield str(from_here(finding.run_dir) / PAGE), "shows the failure in a browser."
 

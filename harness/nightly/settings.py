@@ -203,7 +203,7 @@ def read(
         raise ConfigError(f"{file}: there is no suite {unknown!r}; it has {', '.join(suites)}")
     if unexplained := next((name for name, reason in told.accept.items() if not reason.strip()), None):
         raise ConfigError(
-            f"{file}: accept has no reason for {unexplained!r}; say why this failure is acceptable"
+            f"{file}: [accept] gives no reason for {unexplained!r}; say why this failure is acceptable"
         )
     parts = _parts_of(
         [name for name, (table, _) in suites.items() if not only or {name, table} & {*only}], shard

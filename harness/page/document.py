@@ -22,7 +22,7 @@ from splitbrain.harness.page import charts, lamport, words
 from splitbrain.harness.page.source import EVENT_US, Source
 from splitbrain.harness.page.timeline import payload
 from splitbrain.harness.record import files
-from splitbrain.nemesis.plan.descriptions import describe_injection
+from splitbrain.nemesis.plan.descriptions import describe_injection, describe_proof, describe_trigger
 
 
 def _static(name: str) -> str:
@@ -45,7 +45,7 @@ POLICY = "; ".join(
 )
 VERDICTS = {
     "valid": "No check found a violation.",
-    "invalid": "No correct system could have produced this.",
+    "invalid": "No correct system could have behaved like this.",
     "unknown": "The result is inconclusive, and is not a pass.",
     "running": "The run is still going or was interrupted, so it has a history but no verdict.",
 }
@@ -56,7 +56,7 @@ CHANGED = (
 #: The title of each check that is not a checker of the catalogue.
 CHECKS = {
     "linearizable": "Linearizability",
-    "linearizable-with-log": "Linearizability, given the log",
+    "linearizable-with-log": "Linearizability, given the system's committed log",
     "online": "Online check",
     "test": "Test",
     "nodes": "Unhandled exceptions in nodes",
@@ -262,8 +262,8 @@ def _faults(faults: Sequence[Mapping[str, Any]]) -> Iterator[str]:
         )
         what = "not injected" if fault["start_s"] is None else describe_injection(fault["description"])
         if "set_off" in fault:
-            what = f"armed, and triggered {counted(fault['set_off'], 'time')}: {fault['description']}"
-        proof = "; ".join([str(fault.get("proof", "")), *fault.get("evidence", ())[:1]])
+            what = describe_trigger(fault["description"] or fault["kind"], fault["set_off"])
+        proof = describe_proof(str(fault.get("proof", "")), fault.get("evidence", ()))
         cells = (start, stop, str(fault["kind"]), what, str(fault.get("overlapped_ops", "")), proof)
         yield "<tr>" + "".join(f"<td>{escape(cell)}</td>" for cell in cells) + "</tr>"
     yield "</table></div></details></section>"

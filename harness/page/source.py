@@ -275,7 +275,7 @@ def _decoded(file: Path, kind: Any) -> Any:
     except OSError as error:
         raise ConfigError(f"{file}: {error.strerror}; give the directory of a run") from None
     except msgspec.MsgspecError as error:
-        raise ConfigError(f"{file}: {error}; it is not of a run") from None
+        raise ConfigError(f"{file}: {error}; the file does not belong to a run") from None
 
 
 def _text(file: Path) -> str:

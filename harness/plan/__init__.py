@@ -228,12 +228,12 @@ def _check(plan: Plan, path: Path) -> None:
     for op in (*plan.ops, *plan.final, *(plan.liveness.ops if plan.liveness is not None else ())):
         if contract and op.f not in contract:
             raise ConfigError(
-                f"plan {path}: an operation {op.f!r}, but the workload {plan.config.workload} has "
+                f"plan {path}: it has an operation {op.f!r}, but the workload {plan.config.workload} has "
                 f"{', '.join(contract)}; fix the operation"
             )
         if not 0 <= op.worker < plan.config.concurrency:
             raise ConfigError(
-                f"plan {path}: an operation of worker {op.worker}, but the plan has workers 0 to "
+                f"plan {path}: it has an operation of worker {op.worker}, but the plan has workers 0 to "
                 f"{plan.config.concurrency - 1}; fix the operation or raise concurrency"
             )
     if not plan.nodes or len(set(plan.nodes)) != len(plan.nodes):
@@ -275,6 +275,6 @@ def _check_times(plan: Plan, where: str) -> None:
     at_us = max((op.at_us for op in plan.ops), default=0)
     if at_us > (limit_s + BEYOND_S_MAX) * 1e6:
         raise ConfigError(
-            f"{where}: an operation at {_seconds(at_us, 10**6)} s, but the time limit is {limit_s:g} s; fix "
-            "the operation, or raise the time limit"
+            f"{where}: an operation is planned at {_seconds(at_us, 10**6)} s, but the time limit is "
+            f"{limit_s:g} s; fix the operation, or raise the time limit"
         )

@@ -131,7 +131,10 @@ def checked(config: Config) -> Config:
     """
     components = resolve(config)
     if config.with_log and components.model is None:
-        raise ConfigError(f"--with-log needs a model, and the workload {config.workload} has none; remove it")
+        raise ConfigError(
+            f"--with-log needs a linearizability model, and the workload {config.workload} has none; "
+            "remove --with-log"
+        )
     clusters.require(config.cluster)
     _refuse_idle_faults(components)
     return compose.with_nodes(config)
@@ -161,12 +164,13 @@ def online_check(plan: Plan, model: Model | None) -> Online:
     """
     if not isinstance(model, Register):
         raise ConfigError(
-            f"--online checks only registers, and the workload {plan.config.workload} has none; remove it"
+            f"--online checks only registers, and the workload {plan.config.workload} has none; remove "
+            "--online"
         )
     other = next((op.f for op in (*plan.ops, *plan.final) if op.f not in ("read", "write")), None)
     if other is not None:
         raise ConfigError(
             f"--online checks only reads and writes, and the plan has {other}; add --option cas=false, or "
-            "remove it"
+            "remove --online"
         )
     return Online(model.start, silent_nil=not model.strict_nil, model=model.name)

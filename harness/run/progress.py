@@ -83,7 +83,7 @@ class LiveProgress:
             ProgressBar(total=limit_s, completed=min(now_s, limit_s), width=30),
             f"{min(now_s, limit_s):.1f} / {limit_s:g} s{self._unit}"
             if now_s <= limit_s
-            else "healed; final reads",
+            else "faults are healed; running the final reads",
             _counts(recorder),
         )
         faults: list[Text] = [

@@ -65,7 +65,9 @@ def first_divergence(
     if not changes:
         return None
     if on_time is not None:
-        return _compare(changes, passing(on_time, failed.seed, failed.events), "the run without late events")
+        return _compare(
+            changes, passing(on_time, failed.seed, failed.events), "the run without delayed events"
+        )
     if failed.events and (references := passing(rerun, failed.seed, ())):
         return _compare(changes, references, "the run without faults")
     others = (

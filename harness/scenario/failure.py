@@ -88,7 +88,11 @@ def explain(
         diverges_at = first_divergence(watcher.recorder.changes, watched, wanted, other, on_time)
     before, after = len(failed.events), len(smallest.events)
     verb = "is" if after == 1 else "are"
-    note = f"{after} of the {before} faults {verb} enough for this failure" if before > after else ""
+    note = (
+        f"shrinking showed that {after} of the {before} faults {verb} enough for this failure"
+        if before > after
+        else ""
+    )
     if watched.valid == "invalid" and not runner.config.faults and not failed.events and not failed.late:
         note = _timing_note(runner, failed.seed)
     timeline = render(events_of(watched, watcher, diverges_at), ROWS_MAX)
@@ -100,8 +104,8 @@ def _timing_note(runner: ScenarioRunner, seed: int) -> str:
     for other in range(seed + 1, seed + 1 + OTHER_SEEDS):
         if runner.run(other, (), ScenarioObserver()).valid == "valid":
             return (
-                f"seed {other} passes: the failure depends on what the seed chooses, which is random values and the "
-                "timing of messages, timers and threads"
+                f"seed {other} passes, so the failure depends on what the seed controls: random values, "
+                "and the timing of messages, timers and threads"
             )
     return ""
 

@@ -31,6 +31,9 @@ from splitbrain.harness.record import files
 from splitbrain.harness.serve import history
 from splitbrain.harness.serve.site import NIGHTS_SHOWN, Run, Site
 from splitbrain.harness.serve.trends import charts
+from splitbrain.harness.verdict.invariants import describe_violation
+from splitbrain.harness.verdict.signature import describe
+from splitbrain.nemesis.plan.descriptions import describe_injection, describe_proof
 
 POLICY = (
     "default-src 'none'; style-src 'self'; img-src 'self' data:; form-action 'self'; base-uri 'none'; "
@@ -125,6 +128,10 @@ class _Pages:
             trim_blocks=True, lstrip_blocks=True,
         )  # fmt: skip
         self.templates.filters["size"] = shown_size
+        self.templates.filters["failure"] = describe
+        self.templates.filters["violation"] = describe_violation
+        self.templates.filters["fault"] = describe_injection
+        self.templates.filters["proof"] = describe_proof
         self.templates.filters["in_short"] = lambda story: "\n".join(reports.in_short(story.splitlines()))
         # Of a long history it takes seconds; a row is another one as soon as the run is.
         self._page = functools.lru_cache(PAGES_KEPT)(lambda run_dir, _row: page_of(run_dir))
@@ -292,8 +299,8 @@ _TITLES = {
 
 
 _FIGURES = {
-    "ops": "operations", "ok": "ok", "fail": "fail", "info": "info", "sim_seconds": "length, s",
-    "wall_seconds": "took, s", "faults": "faults injected",
+    "ops": "operations", "ok": "ok", "fail": "fail", "info": "info", "sim_seconds": "cluster time (s)",
+    "wall_seconds": "wall time (s)", "faults": "faults injected",
 }  # fmt: skip
 
 
@@ -344,7 +351,7 @@ def _facts(run: Run) -> dict[str, str]:
         name: results.get(name, "") for name in ("ops", "ok", "fail", "info", "sim_seconds", "wall_seconds")
     }
     facts["faults injected"] = results.get("faults", "")
-    facts |= {f"latency {name}, ms": value for name, value in results.get("latency_ms", {}).items()}
+    facts |= {f"latency {name} (ms)": value for name, value in results.get("latency_ms", {}).items()}
     facts |= {f"check {name}": _word(check["valid"]) for name, check in results.get("checks", {}).items()}
     settings = {name: value for name, value in _settings(run).items() if value not in (None, [], {}, "")}
     return {name: _text(value) for name, value in (facts | settings).items()}

@@ -45,8 +45,8 @@ def charts(nights: Sequence[Night]) -> list[Chart]:
     days = [night.day for night in nights]
     return [
         _chart("Failures", days, failures),
-        _chart("Operations a second", days, {"operations": speed}),
-        _chart("Seconds to the first failure (no bar: none)", days, {"seconds": first}),
+        _chart("Operations per second", days, {"operations": speed}),
+        _chart("Seconds to the first failure (no bar means no failure)", days, {"seconds": first}),
         _chart("Minutes of runs, by suite", days, minutes),
     ]
 

@@ -33,7 +33,7 @@ def pytest_addoption(parser: Any) -> None:
     """The options."""
     group = parser.getgroup("splitbrain", "tests in splitbrain's simulator")
     group.addoption(
-        "--splitbrain-seed", type=int, metavar="N", help="run this seed only, and show its output"
+        "--splitbrain-seed", type=int, metavar="N", help="run only this seed, and show its output"
     )
     group.addoption("--splitbrain-seeds", type=int, metavar="N", help="how many seeds each test runs")
     group.addoption(

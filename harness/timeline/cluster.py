@@ -94,7 +94,9 @@ class ClusterTimeline:
         elif first is not None and not first.inside:
             ops = ops[: first.index + 1]
         if broken_ns is not None and broken_ns <= end_ns:
-            causes = [("INVARIANT", f"violated: {message}") for message in self._broken_invariants()]
+            causes = [
+                ("INVARIANT", f"{describe_violation(message)}") for message in self._broken_invariants()
+            ]
             causes += [("CRASH", message) for message in self._crashes()]
             closing += [Event(broken_ns, source, text) for source, text in causes[:1]]
         marked = {violation.index for violation in self.violations if not violation.inside}
@@ -114,7 +116,11 @@ class ClusterTimeline:
                 f"liveness check begins: {', '.join(plan.core)} are healthy from now on, and must respond within "
                 f"{plan.bound_ms / 1000:g} s"
             )
-            yield Event(healed_ns, "TEST", f"{text}; other nodes: {faults}" if faults else text)
+            yield Event(
+                healed_ns,
+                "TEST",
+                f"{text}; faults that stay active on the other nodes: {faults}" if faults else text,
+            )
 
     def _summary(self) -> list[str]:
         plan, config = self.plan, self.plan.config
@@ -132,7 +138,7 @@ class ClusterTimeline:
             f"{name} {value} (default {defaults[name]})" if name in defaults else f"{name} {value}"
             for name, value in nondefault_settings(config).items()
         ]
-        return [*lines, *_wrap(f"settings: {', '.join(settings)}")] if settings else lines
+        return [*lines, *_wrap(f"non-default settings: {', '.join(settings)}")] if settings else lines
 
 
 def _wrap(text: str, indent: str = "") -> list[str]:
@@ -175,7 +181,10 @@ def _with_unexpected_requests(events: Sequence[Event], ops: Sequence[Op]) -> Ite
             completion is not None and completion.type != "info" and completion.node == event.source
         )
         if count == 2 or (count == 1 and (is_late or not has_responded)):
-            text = f"receives{' again' * (count == 2)} from client {invocation.process}: "
+            text = (
+                f"receives {'a second copy of the request of' if count == 2 else 'the request of'} client "
+                f"{invocation.process}: "
+            )
             text += describe_call(invocation, invocation.value) + ", after the client gave up" * is_late
             yield event._replace(text=text)
 

@@ -20,8 +20,8 @@ from splitbrain.harness.verdict.violations import INVARIANT, LIVENESS, Violation
 #: Each invariant, and the consequence of breaking it.
 INVARIANTS: Mapping[str, str] = {
     "Election Safety": (
-        "A leader needs a majority of votes, and a node votes once per term, so a term has at most one leader. "
-        "Two leaders acknowledge conflicting writes, and those of one are lost."
+        "A leader needs a majority of votes, and a node votes once per term, so a term has at most one "
+        "leader. Two leaders acknowledge conflicting writes, and one leader's writes are lost."
     ),
     "Leader Append-Only": "A leader only appends to its log. An entry that it removes may be an acknowledged write.",
     "Log Matching": (
@@ -45,8 +45,8 @@ INVARIANTS: Mapping[str, str] = {
         "which can elect two leaders."
     ),
     "Commitment": (
-        "A leader may commit only what is on the disks of a majority, up to an entry of its own term. Otherwise a "
-        "crash or another leader can undo an acknowledged write."
+        "A leader may commit an entry only if it is from the current term and on the disks of a "
+        "majority. Otherwise a crash or another leader can undo an acknowledged write."
     ),
     "Acknowledgement": (
         "A follower may acknowledge only entries that are on its disk. Otherwise a restart can lose a committed write."
@@ -56,8 +56,8 @@ INVARIANTS: Mapping[str, str] = {
         "Here another leader accepts writes that such a read misses."
     ),
     "Model": (
-        "The state machine must do what the API specifies. Replicas that share a bug agree with each other, and "
-        "differ from a sequential model."
+        "The state machine must do what the API specifies. Replicas that share a bug agree with each "
+        "other, so each is also compared with a sequential model."
     ),
     "Recovery": (
         "After a crash, the write-ahead log must return everything that was synced. Otherwise the node breaks its "
@@ -65,7 +65,7 @@ INVARIANTS: Mapping[str, str] = {
     ),
     "Monotonic Term": "A node's term never decreases. Otherwise it can vote twice in one term.",
     "Monotonic Vote": "A node votes once per term. A second vote can give two candidates a majority.",
-    "Monotonic Commit": "A commit is final, since clients have been acknowledged. Here a node reverted one.",
+    "Monotonic Commit": "A commit is final, since clients have been told of it. Here a node reverted a commit.",
     "Transfer": (
         "A leader accepts no writes while it transfers leadership. It must abort the transfer after an election "
         "timeout, or the cluster stays unavailable."
@@ -91,9 +91,9 @@ GUARANTEES: Mapping[str, str] = {
     "set": "Each acknowledged add must be in the final read.",
     "set-full": "An element that was acknowledged or read must be in every later read.",
     "bank": "Transfers must preserve the total of all accounts.",
-    "counter": "A counter must include all acknowledged increments, and none that was not requested.",
+    "counter": "A counter must include all acknowledged increments, and no increment that was never requested.",
     "watch": "A watcher must receive every change in order, or be notified of a gap.",
-    "lease": "A key with a lease must exist while the lease is renewed, and no longer than it lasts.",
+    "lease": "A key with a lease must exist while the lease is renewed, and must disappear when the lease ends.",
     "g2": "If two transactions each check for the other's write, one of them must see it.",
     "eventual-set": "Each acknowledged add must reach every node once the network has healed.",
     "eventual-counter": "Each acknowledged increment must be in every node's final sum.",
@@ -120,7 +120,7 @@ ANOMALIES: Mapping[str, str] = {
     "future-read": "A transaction must not read its own later writes.",
     "internal": "A transaction must see its own writes.",
     "G1a": "An aborted write must never be read.",
-    "G-single-realtime": "A transaction must see all that committed before it began.",
+    "G-single-realtime": "A transaction must see every transaction that committed before it began.",
     "G1b": "Other transactions must see only the last value that a transaction writes to a key.",
 }
 LINEARIZABILITY = (
@@ -228,9 +228,10 @@ def _missed_append(ops: Sequence[Op]) -> str:
             for element, ended in earlier:
                 if ended < first and element not in (value or ()):
                     return (
-                        f"At {_time(ops[ended])} client {ops[ended].process}'s append of {element} to {key} completed. "
-                        f"Later, at {_time(ops[first])}, client {op.process} read {key} and got {value or '[]'}. "
-                        "A transaction must see all that committed before it began."
+                        f"At {_time(ops[ended])} client {ops[ended].process}'s append of {element} to "
+                        f"{key} completed. Later, at {_time(ops[first])}, client {op.process} read {key} "
+                        f"and got {value or '[]'}. A transaction must see every transaction that "
+                        "committed before it began."
                     )
         for f, key, value in op.value:
             if f == "append":

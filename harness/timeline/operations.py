@@ -68,13 +68,13 @@ def describe_completion(op: Op, argument: Any) -> str:
     """Describe the outcome of an operation.
 
     >>> describe_completion(Op(1, 0, 0, "ok", "read", key="k1", node="n2"), None)
-    'ok:   read k1 -> null (from n2)'
+    'ok:   read k1 -> null (answered by n2)'
     >>> describe_completion(Op(1, 0, 0, "ok", "acquire", key="k1"), None)
     'ok:   acquire k1'
     """
     steps = _steps(op.value, with_results=True) if op.f == "txn" and op.type == "ok" else None
     what = describe_call(op, argument) if steps is None else f"txn: {', '.join(steps)}"
-    node = f" (from {op.node})" if op.node else ""
+    node = f" ({'answered by' if op.type == 'ok' else 'sent to'} {op.node})" if op.node else ""
     if op.type == "ok":
         result = (
             ""

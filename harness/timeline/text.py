@@ -89,4 +89,6 @@ def _without_optional(rows: list[_Row], rows_max: int) -> list[_Row]:
         optional += indexes[:-RECENT_OPERATIONS] if kind is Kind.OPERATION else indexes
     omitted = set(optional[: max(0, len(rows) - rows_max + 1)])
     kept = [row for index, row in enumerate(rows) if index not in omitted]
-    return [_Row(f"{'':12}... {len(omitted)} other lines left out ..."), *kept] if omitted else kept
+    return (
+        [_Row(f"{'':12}... {len(omitted)} less relevant lines are left out ..."), *kept] if omitted else kept
+    )

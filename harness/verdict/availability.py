@@ -95,7 +95,7 @@ def too_little(
     worst = sorted((one for one in shares if shares[one] > 0), key=lambda one: -shares[one])[:FAULTS_NAMED]
     return [
         what,
-        *(f"during {shares[one]:.0%} of the outage: {names[one]} (fault {one})" for one in worst),
+        *(f"fault {one} was active during {shares[one]:.0%} of the outage: {names[one]}" for one in worst),
         "if the system was only slow to recover, use fewer kinds of faults, or a longer --fault-interval",
     ]
 

@@ -21,6 +21,11 @@ from splitbrain.harness.requirements import TEST_WAS_OVER
 NEVER_NS = 2**63
 INDEXES_MAX = 1_000
 NOT_PLANNED = "none was planned: the run is too short for it, or has too few nodes"
+#: Reasons are part of failure signatures, and must not change. These are shown in their place.
+SHOWN_REASONS = {
+    NOT_PLANNED: f"{NOT_PLANNED}, or shrinking removed it",
+    "the cluster was too slow for it": "the cluster was so slow that the fault's scheduled time had passed",
+}
 
 
 class Span(NamedTuple):

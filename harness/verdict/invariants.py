@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
+
+_SEEN = re.compile(r", seen ([^;]*)")
 
 #: What each invariant of the Raft store requires; the first five are figure 3 of the Raft paper.
 RULES: Mapping[str, str] = {
@@ -18,12 +21,12 @@ RULES: Mapping[str, str] = {
     "Equal States": "nodes that applied the same entries hold the same data",
     "Whole Snapshots": "a snapshot holds the node's whole state",
     "Durable Votes": "a vote is on disk before it counts",
-    "Commitment": "a leader commits only what is on the disks of a majority, up to an entry of its own term",
+    "Commitment": "a leader commits an entry only if it is from the current term and on the disks of a majority",
     "Acknowledgement": "a follower acknowledges only entries that are on its disk",
     "Sole Lease": "no other node leads while a leader's read lease lasts",
     "Model": "the state machine does what the API specifies",
     "Recovery": "a restart recovers everything that was synced",
-    "Transfer": "a leadership transfer blocks writes, and ends within an election timeout",
+    "Transfer": "a leadership transfer blocks writes for at most one election timeout",
     "Elections": "an election is held only if a majority cannot reach a leader",
     "Durable Log": "no node removes a committed entry",
     "Fresh Reads": "a read sees every write that was committed before it began",
@@ -34,8 +37,9 @@ RULES: Mapping[str, str] = {
 def describe_violation(message: str) -> str:
     """Say that a message is about an invariant; one that names no known invariant stays as it is.
 
-    >>> describe_violation("Log Matching: n1 and n2 differ at entry 7")
-    'Raft invariant "Log Matching" violated: n1 and n2 differ at entry 7'
+    >>> describe_violation("Log Matching: n1 and n2 differ at entry 7, seen at 1.5 s")
+    'Raft invariant "Log Matching" violated: n1 and n2 differ at entry 7 (detected at 1.5 s)'
     """
     name, _, event = message.partition(": ")
+    event = _SEEN.sub(r" (detected \1)", event)
     return f'Raft invariant "{name}" violated: {event}' if name in RULES else message

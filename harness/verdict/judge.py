@@ -22,6 +22,7 @@ Merged as invalid > unknown > valid. A checker that crashes is ``unknown``, and 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -133,7 +134,8 @@ def check_log(
         return ()
     log = log_of(record)
     if isinstance(log, str):
-        return (Check(CHECKER, "unknown", (f"there is no complete log: {log}",)),)
+        line = f"--with-log needs the system's complete committed log, but {log}"
+        return (Check(CHECKER, "unknown", (line,), signature_text=f"there is no complete log: {log}"),)
     try:
         verdict = check_with_log(History.of(ops), model, log, budget=Budget(), confirm=confirm)
     except Exception as error:  # noqa: BLE001 - whatever a checker dies of, the answer is unknown
@@ -149,7 +151,8 @@ def check_online(recorder: Recorder, config: Config) -> tuple[Check, ...]:
     lines = verdict.lines()
     if verdict.valid == "invalid" and recorder.ops:
         lines.append(
-            f"  the run ended early: {recorder.ops[-1].time_ns / 1e9:.3f} s of {config.time_limit_s:g} s"
+            f"  the run ended early, after {recorder.ops[-1].time_ns / 1e9:.3f} s of the planned "
+            f"{config.time_limit_s:g} s"
         )
     return (Check("online", verdict.valid, tuple(lines), details(verdict)),)
 
@@ -160,7 +163,7 @@ def check_invariants(record: RunRecord) -> tuple[Check, ...]:
         return ()
     lines = [*record.violations]
     if record.stopped:
-        lines.append(f"  the run was stopped there, after {record.end_ns / 1e9:.3f} s")
+        lines.append(f"  the run was stopped at this violation, after {record.end_ns / 1e9:.3f} s")
     return (Check("invariants", "invalid" if record.violations else "valid", tuple(lines)),)
 
 
@@ -170,7 +173,12 @@ def check_replicas(record: RunRecord) -> tuple[Check, ...]:
     if replicas is None:
         return ()
     valid: Valid = "invalid" if replicas.is_broken else "unknown" if replicas.is_unknown else "valid"
-    return (Check("replicas", valid, replicas.lines, {"positions_compared": replicas.compared}),)
+    lines = tuple(
+        re.sub(r"(holds?) (?:another state|other states) than", r"\1 data different from", line)
+        for line in replicas.lines
+    )
+    figures = {"positions_compared": replicas.compared}
+    return (Check("replicas", valid, lines, figures, signature_text="".join(replicas.lines[:1])),)
 
 
 def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
@@ -181,7 +189,10 @@ def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
     findings = [match for match in matches if not match.is_excused]
     if not findings:
         notes = {
-            match.node: f"{match.node} logged, after a fault of its disk: {match.message}"
+            match.node: (
+                f"{match.node} logged a panic, which is excused because a disk fault was injected on it: "
+                f"{match.message}"
+            )
             for match in matches[::-1]
         }
         return (Check("logs", "valid", tuple(sorted(notes.values()))),)
@@ -190,7 +201,7 @@ def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
         f"{first.node} logged a panic or a failed assertion, in line {first.line_number} of nodes/{first.node}.log:",
         *first.lines,
         *(
-            f"also {other.node}, line {other.line_number}: {other.message}"
+            f"{other.node} also logged one, in line {other.line_number}: {other.message}"
             for other in others[:PROBLEMS_SHOWN]
         ),
     )
@@ -224,7 +235,10 @@ def check_exercise(
     lines = (gap,) if gap else ()
     if config.failover_s == 0 and figures.leader_changes:
         lines = (
-            "the leader changed, but the faults were drawn for a system without failover; give --failover",
+            (
+                "the leader changed, but the faults were timed for a system without failover; give the "
+                "system's failover time with --failover"
+            ),
         )
     return Check(exercise.CHECK, valid, lines, msgspec.to_builtins(figures))
 
@@ -238,7 +252,7 @@ def check_effect(spans: Sequence[Span], config: Config, record: RunRecord) -> Ch
     lines = tuple(f"fault {kind} had no effect: {why}" for kind, why in missing.items())
     valid: Valid = "unknown" if missing and config.require_effect else "valid"
     shown = tuple(
-        line.replace(effect.NOT_PLANNED, f"{effect.NOT_PLANNED}, or shrinking removed it") for line in lines
+        f"fault {kind} had no effect: {effect.SHOWN_REASONS.get(why, why)}" for kind, why in missing.items()
     )
     return Check("faults", valid, shown, {"without_effect": missing}, signature_text="".join(lines[:1]))
 
@@ -265,7 +279,7 @@ def check_harness(record: RunRecord) -> Check:
     """Did the harness do all that it was asked to?"""
     problems = record.problems[:PROBLEMS_SHOWN]
     if len(record.problems) > PROBLEMS_SHOWN:
-        problems.append(f"and {len(record.problems) - PROBLEMS_SHOWN} more of the kind")
+        problems.append(f"and {len(record.problems) - PROBLEMS_SHOWN} more such problems")
     if record.interrupted:
         problems.insert(
             0, f"interrupted at {record.end_ns / 1e9:.1f} s; what was recorded up to there was checked"

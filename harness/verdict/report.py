@@ -9,7 +9,7 @@ from typing import Any
 
 from splitbrain.checkers import Op
 from splitbrain.checkers.text import one_message
-from splitbrain.checkers.words import BEFORE
+from splitbrain.checkers.words import BEFORE, counted
 from splitbrain.harness import paths
 from splitbrain.harness.errors import JSON_VALID, VALID_OF_JSON, Valid
 from splitbrain.harness.plan import Plan
@@ -21,22 +21,32 @@ from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import NEVER_NS, Overlaps, Span, spans_of, to_json
 from splitbrain.harness.verdict.invariants import describe_violation
 from splitbrain.harness.verdict.signature import describe_and_quote, signature
-from splitbrain.nemesis.plan.descriptions import describe_injection
+from splitbrain.nemesis.plan.descriptions import (
+    describe_events,
+    describe_injection,
+    describe_proof,
+    describe_trigger,
+)
 
 FAULTS_LISTED = 60
 _SHAPERS = {"netem": "tc netem", "nfqueue": "NFQUEUE (this kernel has no netem)"}
 
-#: What a check looks at, if its name does not say.
+#: What a check requires, if its name does not say.
 _PURPOSES = {
-    "stats": "whether every kind of operation succeeded at least once",
-    "harness": "whether the test itself ran as planned",
-    "availability": "whether the system responded for enough of the run",
-    "exercised": "whether faults that hit the leader caused a failover",
-    "faults": "whether the faults had an effect",
-    "invariants": "whether the nodes kept the invariants of their protocol",
-    "revisions": "whether revisions are unique and never decrease",
-    "replicas": "whether the replicas hold the same data",
-    "logs": "whether the nodes' logs are free of panics",
+    "stats": "every kind of operation succeeds at least once",
+    "harness": "the test itself runs as planned",
+    "availability": "the system responds for enough of the run",
+    "exercised": "faults that hit the leader cause a failover",
+    "faults": "every kind of fault has an effect",
+    "invariants": "the nodes keep the invariants of their protocol",
+    "revisions": "the store's revision numbers are unique and never decrease",
+    "replicas": "the replicas hold the same data",
+    "logs": "the nodes' logs are free of panics",
+    "liveness": "a healed majority makes progress in time",
+}
+_BESIDE_INVALID = {
+    "valid": "a separate check found no violation",
+    "unknown": "a separate check was inconclusive",
 }
 
 SUMMARY_FIELDS = (
@@ -138,12 +148,26 @@ def told(check: Check) -> list[str]:
     return [f"{check.valid}: {lines[0]}", *(f"  {line}" for line in lines[1:])]
 
 
+def told_in_run(check: Check, verdict: Valid) -> list[str]:
+    """Like `told`, but in an invalid run a check with another verdict is marked as a separate check.
+
+    >>> told_in_run(Check("counter", "valid", ("valid: counter check passed, 5 operations",)), "invalid")
+    ['a separate check found no violation: counter check passed, 5 operations']
+    >>> told_in_run(Check("counter", "valid", ("valid: counter check passed, 5 operations",)), "valid")
+    ['valid: counter check passed, 5 operations']
+    """
+    lines, prefix = told(check), f"{check.valid}: "
+    if verdict == "invalid" != check.valid and lines and lines[0].startswith(prefix):
+        lines[0] = f"{_BESIDE_INVALID[check.valid]}: {lines[0].removeprefix(prefix)}"
+    return lines
+
+
 def proofs(result: dict[str, Any]) -> list[str]:
     """For a real cluster: how many faults of each kind a probe proved, and what injects network faults.
 
     >>> events = [{"kind": "latency", "start_s": 1.0, "proof": proof} for proof in ("proved", "unproved")]
     >>> proofs({"fault_events": events, "facts": {"network_backend": {"blocked": "tc", "shapes": "netem"}}})
-    ['faults confirmed by a probe: latency 1 of 2', '  partitions by tc, latency by tc netem']
+    ['faults confirmed by a probe: latency 1 of 2', '  partitions are injected with tc, latency with tc netem']
     """
     backend = result["facts"].get("network_backend")
     injected = [
@@ -158,7 +182,9 @@ def proofs(result: dict[str, Any]) -> list[str]:
         + ", ".join(f"{kind} {proved[kind]} of {total[kind]}" for kind in sorted(total))
     ]
     if backend["blocked"] and backend["shapes"]:
-        lines.append(f"  partitions by {backend['blocked']}, latency by {_SHAPERS[backend['shapes']]}")
+        lines.append(
+            f"  partitions are injected with {backend['blocked']}, latency with {_SHAPERS[backend['shapes']]}"
+        )
     return lines
 
 
@@ -186,31 +212,34 @@ def node_time(facts: dict[str, Any]) -> list[str]:
     if facts.get("clock") == "real":
         lines = [
             (
-                f"real time, because {facts['clock_reason']}: the seed controls operations, faults and the network, "
-                "but not the nodes' timers, random numbers or threads"
+                f"the nodes ran on real time, because {facts['clock_reason']}: the seed controls "
+                "operations, faults and the network, but not the nodes' timers, random numbers or threads"
             )
         ]
         if facts["messages_per_op"] is None:
             lines.append(
-                f"warning: the nodes' timers ran {facts['timers_lost_s']:.1f} s ahead of simulated time, which stops "
-                "while a node computes; message counts and latencies do not hold. Use virtual time, or a lower --rate"
+                f"warning: the nodes' timers ran {facts['timers_lost_s']:.1f} s ahead of simulated time, "
+                "which stops while a node computes; message counts and latencies are unreliable. Use "
+                "virtual time, or a lower --rate"
             )
         return lines
     if facts.get("clock") != "virtual":
         return []
     lines = [
         (
-            "virtual time: the seed controls operations, faults, the network, and the nodes' clocks, timers and random "
-            "numbers; it does not control data races between their threads"
+            "the nodes ran on virtual time: the seed controls operations, faults, the network, and the "
+            "nodes' clocks, timers and random numbers; it does not control data races between their "
+            "threads"
         )
     ]
     if nodes := facts["connected_nodes"]:
         lines.append(
-            f"  {', '.join(nodes)} connected to a socket, and the seed does not control what is behind it"
+            f"  {', '.join(nodes)} connected to a socket, and the seed does not control the other end"
         )
     if facts["preemptions"]:
         lines.append(
-            f"  busy threads were preempted {facts['preemptions']} times, at points outside the seed"
+            f"  busy threads were preempted {facts['preemptions']} times, at points that the seed does "
+            "not control"
         )
     return lines
 
@@ -228,16 +257,18 @@ def text(result: dict[str, Any], checks: Sequence[Check]) -> str:
         lines.insert(1, f"failure: {describe_and_quote(result['signature'])}")
     for check in checks:
         if check.lines:
-            shown = (line for one in check.lines for line in _steps(one))
+            is_note = check.valid == "valid" and not check.lines[0].startswith("valid: ")
+            shown = (f"{'note: ' * is_note}{line}" for one in check.lines for line in _steps(one))
             lines += [f"check {check.name}: {check.valid}", *(f"  {line}" for line in shown), ""]
         else:
-            purpose = f" ({_PURPOSES[check.name]})" if check.name in _PURPOSES else ""
-            lines.append(f"check {check.name}: {check.valid}{purpose}")
+            purpose = f" (it requires that {_PURPOSES[check.name]})" if check.name in _PURPOSES else ""
+            omitted = "; its details are in results.json" if check.valid != "valid" else ""
+            lines.append(f"check {check.name}: {check.valid}{purpose}{omitted}")
     lines += ["", *_figures(result), *coverage(result, checks), "", *_fault_lines(result["fault_events"])]
     lines += [
         "",
         f"to replay the stored run: {files.command('replay', result['run_dir'])}",
-        f"seed:   {result['seed']}",
+        f"this run used random seed {result['seed']}",
     ]
     return "\n".join(map(one_message, lines))
 
@@ -245,12 +276,15 @@ def text(result: dict[str, Any], checks: Sequence[Check]) -> str:
 def _figures(result: dict[str, Any]) -> list[str]:
     lines = [
         (
-            f"operations: {result['ops']} ({result['ok']} ok, {result['fail']} fail, {result['info']} info; "
-            f"{result['skipped']} planned but not started in time)"
+            f"operations: {result['ops']}, of which {result['ok']} ok, {result['fail']} fail, "
+            f"{result['info']} info (outcome unknown); planned operations that were not started in "
+            f"time: {result['skipped']}"
         )
     ]
+    width = max([8, *map(len, result["by_f"])])
     lines += [
-        f"  {f:<8} {n['ok']:>7} ok {n['fail']:>7} fail {n['info']:>7} info" for f, n in result["by_f"].items()
+        f"  {f:<{width}} {n['ok']:>7} ok {n['fail']:>7} fail {n['info']:>7} info"
+        for f, n in result["by_f"].items()
     ]
     if result["latency_ms"]:
         shown = "  ".join(f"{name} {value:g}" for name, value in result["latency_ms"].items())
@@ -258,12 +292,16 @@ def _figures(result: dict[str, Any]) -> list[str]:
     if shown := result["availability"]:
         recovery_s = shown["recovery_s"]
         lines.append(
-            f"availability: {shown['share_ok']:.1%} of operations answered; longest outage "
+            f"availability: {shown['share_ok']:.1%} of operations got a response; the longest outage lasted "
             f"{shown['longest_outage_s']:.2f} s, starting at {shown['outage_from_s']:.2f} s"
-            + ("" if recovery_s is None else f"; at most {recovery_s:.2f} s from a heal to the next answer")
         )
+        if recovery_s is not None:
+            lines.append(
+                f"recovery: whenever all faults were healed, a response came within {recovery_s:.2f} s"
+            )
     lines.append(
-        f"time: {result['sim_seconds']:g} s of cluster time, {result['wall_seconds']:g} s to run and check"
+        f"time: the cluster ran for {result['sim_seconds']:g} s on its own clock; running and checking "
+        f"took {result['wall_seconds']:g} s of wall time"
     )
     lines.append(f"history sha256: {result['history_sha256']}")
     return lines
@@ -272,31 +310,28 @@ def _figures(result: dict[str, Any]) -> list[str]:
 def _fault_lines(events: Sequence[dict[str, Any]]) -> list[str]:
     if not events:
         return ["faults: none"]
-    lines = ["faults (start and end in seconds, operations that overlapped the fault, description):"]
+    lines = ["faults:"]
     set_off: Counter[str] = Counter()
     for event in events:
         if "set_off" in event:
             set_off[event["description"] or event["kind"]] += event["set_off"]
-    lines += [f"  armed, triggered {count} times  {description}" for description, count in set_off.items()]
+    lines += [f"  {describe_trigger(description, count)}" for description, count in set_off.items()]
     events = [event for event in events if "set_off" not in event]
     for event in events[:FAULTS_LISTED]:
         if event["start_s"] is None:
-            lines.append(
-                f"  not injected    {event['kind']}{', its time was over' if event['is_late'] else ''}"
-            )
+            why = ", because its scheduled time had passed" if event["is_late"] else ""
+            lines.append(f"  a planned {event['kind']} fault was not injected{why}")
             continue
-        stop = f"{event['stop_s']:7.2f}" if event["stop_s"] is not None else "      -"
-        description = describe_injection(event["description"])
-        lines.append(f"  {event['start_s']:7.2f} - {stop}  {event['overlapped_ops']:>5} ops  {description}")
-        caused = ", ".join(f'{count} "{kind}"' for kind, count in event["caused"].items())
-        lines.append(
-            f"{'':21}effect {event['proof']}{_in_brackets(event['evidence'][:1])}"
-            + (f"; node events meanwhile: {caused}" if caused else "")
-        )
+        stop = f"{event['stop_s']:.2f} s" if event["stop_s"] is not None else "the end"
+        lines += [
+            f"  {event['start_s']:.2f} s to {stop}: {describe_injection(event['description'])}",
+            (
+                f"    {describe_proof(event['proof'], event['evidence'])}; "
+                f"{counted(event['overlapped_ops'], 'operation')} overlapped the fault"
+            ),
+        ]
+        if event["caused"]:
+            lines.append(f"    during the fault and shortly after: {describe_events(event['caused'])}")
     if len(events) > FAULTS_LISTED:
-        lines.append(f"  and {len(events) - FAULTS_LISTED} more in results.json")
+        lines.append(f"  and {len(events) - FAULTS_LISTED} more faults, which results.json lists")
     return lines
-
-
-def _in_brackets(lines: Sequence[str]) -> str:
-    return f" ({lines[0]})" if lines else ""

@@ -24,7 +24,8 @@ from splitbrain.harness.workloads.base import Option, OpTuple, Settings
 from splitbrain.harness.workloads.planning import Keys, finals, forever, planned
 
 _REDELIVERY = Option(
-    default=False, help="delivery is at least once: elements may repeat, and so be out of order"
+    default=False,
+    help="allow at-least-once delivery, in which elements may repeat and therefore arrive out of order",
 )
 
 

@@ -37,9 +37,15 @@ class LogWorkload:
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
-        "txn_length": Option(3, "maximum number of sends and polls in a transaction; 0 for none", 0, 20),
+        "txn_length": Option(
+            3, "maximum number of sends and polls in a transaction; 0 disables transactions", 0, 20
+        ),
         "whole": Option(
-            default=True, help="a final poll must return the whole log; false misses the loss of a log's end"
+            default=True,
+            help=(
+                "require that a final poll returns the whole log; if false, messages lost from the end "
+                "of a log go unnoticed"
+            ),
         ),
     }
 
@@ -80,7 +86,7 @@ class LockWorkload:
     """See the module."""
 
     name = "lock"
-    summary = "clients acquire and release locks; finds two holders at a time"
+    summary = "clients acquire and release locks; finds locks that two clients hold at once"
     model = "mutex"
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {}
@@ -113,7 +119,9 @@ class LockSetWorkload:
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
         "fencing": Option(default=True, help="whether writes are rejected once the lease has ended"),
-        "ttl_ms": Option(150, "how long a lease lasts, in ms; less than the operation timeout", 1, 60_000),
+        "ttl_ms": Option(
+            150, "how long a lease lasts, in ms; must be less than the operation timeout", 1, 60_000
+        ),
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
@@ -143,9 +151,7 @@ class LeaseWorkload:
     """See the module."""
 
     name = "lease"
-    summary = (
-        "keys that live as long as a lease; finds leases that end too early, or that outlast their release"
-    )
+    summary = "clients attach keys to leases; finds leases that end too early, or that outlast their release"
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {"ttl_ms": Option(1000, "how long a lease lasts, in ms", 100, 3_600_000)}

@@ -24,7 +24,7 @@ class BankWorkload:
     """See the module."""
 
     name = "bank"
-    summary = "clients transfer money and read all balances; finds half-done transactions and lost updates"
+    summary = "clients transfer money and read all balances; finds partly applied transfers and lost updates"
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
@@ -64,7 +64,9 @@ class CounterWorkload:
     summary = "clients add to counters and read them; finds increments that are lost or counted twice"
     model = ""
     faults: tuple[str, ...] = ()
-    options: Mapping[str, Option] = {"negative": Option(default=False, help="whether to subtract, too")}
+    options: Mapping[str, Option] = {
+        "negative": Option(default=False, help="whether clients also decrement the counters")
+    }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
         """Bounds."""

@@ -51,7 +51,7 @@ class SessionWorkload:
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
-        "guarantees": Option("+".join(GUARANTEES), "the guarantees that must hold, joined by +")
+        "guarantees": Option("+".join(GUARANTEES), "the session guarantees to check, joined by +")
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
@@ -75,7 +75,7 @@ class CausalWorkload:
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
         "convergence": Option(
-            default=True, help="whether conflicting writes must be ordered alike everywhere"
+            default=True, help="whether conflicting writes must be seen in the same order by all clients"
         )
     }
 
@@ -180,7 +180,7 @@ class MultiRegisterWorkload:
     """See the module."""
 
     name = "multi-register"
-    summary = "reads and writes of several registers at once; finds transactions that are visible in part"
+    summary = "reads and writes of several registers at once; finds transactions that are only partly visible"
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {"registers": Option(3, "number of registers in each group", 2, 20)}

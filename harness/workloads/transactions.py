@@ -74,7 +74,10 @@ APPEND = _Transactions(
     "append",
     "append",
     "list-append",
-    "transactions that append to lists and read them; finds Adya's anomalies, and shows their cycles",
+    (
+        "transactions that append to lists and read them; finds isolation anomalies (G0, G1, G2), and shows "
+        "their dependency cycles"
+    ),
 )
 WR = _Transactions(
     "wr",

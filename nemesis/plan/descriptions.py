@@ -3,15 +3,17 @@
 >>> describe_injection("partition leader: n2 | n4 n5")
 'n2 is cut off from n4, n5'
 >>> describe_injection("kill leader: n3")
-'n3, which leads, is killed'
+'n3 (the leader) is killed'
 >>> describe_heal("kill leader: n3")
-'n3 may start again'
+'n3 is allowed to restart'
 >>> describe_injection("latency all: n1 n2 40+5 ms")
-'messages of n1 n2 are delayed: 40 ms with 5 ms of jitter'
+'messages to and from n1, n2 are delayed by 40 ms, with 5 ms of jitter'
 >>> describe_injection("loss one: n1 (in) 30%")
-'messages to n1 are lost: 30%'
+'30% of the messages to n1 are lost'
 >>> describe_injection("partition custom: n1 does not hear n2, n3 does not hear n1 n2")
-'nothing from n2 reaches n1, nothing from n1 n2 reaches n3'
+'messages from n2 to n1 are dropped; messages from n1, n2 to n3 are dropped'
+>>> describe_injection("disk one: n1 n4 sync +9.5 ms, full 36%")
+'disk fault on n1, n4: each fsync takes 9.5 ms longer, 36% of writes fail because the disk is full'
 >>> describe_injection("something new: n1")
 'something new: n1'
 """
@@ -19,36 +21,48 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+
+_Rules = Sequence[tuple[str, str]]  # patterns and their replacements, applied in order
 
 _NODES = re.compile(
-    r"^(?P<nodes>\S+(?: \S+)*?)"
-    r"(?P<more>(?: \(\w+\))?(?: [\d+-].*| full.*| sync.*| stalled.*| at .*| torn.*| before sync.*)?)$"
+    r"^(?P<nodes>\S+(?: \S+)*?)(?: \((?P<way>in|out)\))?(?P<between> from the others)?"
+    r"(?P<more> (?:[\d+-]|full|sync|stalled|at |torn|before sync|misdirects|bit-flip|truncate).*)?$"
 )
-_JITTER = re.compile(r"([\d.]+)\+([\d.]+) ms")
 _HEARING = re.compile(r"([^\s,][^,]*?) do(?:es)? not hear ([^,]+)")
-_ONE_WAY: Mapping[str, str] = {"->": "nothing from {b} reaches {a}", "<-": "nothing from {a} reaches {b}"}
+_WAYS: Mapping[str | None, tuple[str, str]] = {  # of all links of the nodes, and of those to other nodes only
+    None: ("to and from {}", "between {} and the other nodes"),
+    "in": ("to {}", "from the other nodes to {}"),
+    "out": ("from {}", "from {} to the other nodes"),
+}
+_RESTART = "{nodes} {are} allowed to restart"
+_CLOCK_RESET = "the clock fault on {nodes} ends"
 
 #: For each kind of fault, the phrases for its injection and its heal.
 _PHRASES: Mapping[str, tuple[str, str]] = {
-    "kill": ("{nodes}{leads} {are} killed", "{nodes} may start again"),
-    "power-loss": (
-        "{nodes}{leads} {are} without power, and unsynced data is lost{more}",
-        "{nodes} may start again",
+    "kill": ("{nodes}{leader} {are} killed", _RESTART),
+    "power-loss": ("power fails on {nodes}{leader}, and unsynced data is lost{more}", _RESTART),
+    "pause": ("{nodes}{leader} {are} paused", "{nodes} {are} resumed"),
+    "slow": ("{nodes}{leader} {are} slowed down by a factor of {more}", "{nodes} {are} back to normal speed"),
+    "crash": ("{nodes}{leader} {are} set to crash {more}", _RESTART),
+    "latency": ("{messages} are delayed by {more}", "{messages} are no longer delayed"),
+    "loss": ("{share} of the {messages} are lost{more}", "{messages} are no longer lost"),
+    "duplicate": ("{share} of the {messages} arrive twice", "{messages} are no longer duplicated"),
+    "reorder": ("{share} of the {messages} are reordered", "{messages} are no longer reordered"),
+    "corrupt": ("{share} of the {messages} are corrupted", "{messages} are no longer corrupted"),
+    "reset": ("{share} of the {messages} reset their connection", "{messages} no longer reset connections"),
+    "rate": ("{messages} are limited to {more}", "{messages} are no longer rate-limited"),
+    "clock": ("the clock on {nodes}{leader} jumps by {more}", _CLOCK_RESET),
+    "clock-strobe": ("the clock on {nodes}{leader} jumps back and forth by {more}", _CLOCK_RESET),
+    "clock-drift": ("the clock on {nodes}{leader} drifts by {more}", _CLOCK_RESET),
+    "disk": ("disk fault on {nodes}{leader}: {more}", "the disk fault on {nodes} ends"),
+    "lying-disk": (
+        "disk fault on {nodes}{leader}: {more}",
+        "the disk fault on {nodes} ends with a power loss",
     ),
-    "pause": ("{nodes}{leads} {are} paused", "{nodes} {are} resumed"),
-    "slow": ("{nodes}{leads} {are} slow:{more}", "{nodes} {are} back to normal speed"),
-    "crash": ("{nodes}{leads} {are} set to crash{more}", "{nodes} may start again"),
-    "latency": ("messages of {nodes} are delayed:{more}", "messages of {nodes} are no longer delayed"),
-    "loss": ("messages of {nodes} are lost:{more}", "messages of {nodes} arrive again"),
-    "duplicate": ("messages of {nodes} arrive twice:{more}", "messages of {nodes} are no longer duplicated"),
-    "reorder": (
-        "messages of {nodes} are reordered:{more}",
-        "messages of {nodes} are no longer reordered",
-    ),
-    "disk": ("the disk of {nodes}{leads} has a fault:{more}", "the disk of {nodes} works again"),
-    "upgrade": ("{nodes} {are} shut down for an upgrade", "{nodes} may start with the new version"),
-    "downgrade": ("{nodes} {are} shut down for a downgrade", "{nodes} may start with the old version"),
+    "disk-damage": ("disk damage on {nodes}{leader}: {more}", _RESTART),
+    "upgrade": ("{nodes} {are} shut down for an upgrade", f"{_RESTART} with the new version"),
+    "downgrade": ("{nodes} {are} shut down for a downgrade", f"{_RESTART} with the old version"),
     "membership remove": ("{nodes} {are} removed from the cluster", "{nodes} {are} added back"),
     "membership replace": (
         "{nodes} {are} removed from the cluster, and wiped",
@@ -56,6 +70,73 @@ _PHRASES: Mapping[str, tuple[str, str]] = {
     ),
     "membership transfer": ("{nodes} {are} asked to take over as leader", "the transfer request ends"),
 }
+#: For what follows the nodes in a description.
+_AMOUNTS: _Rules = (
+    (r"^([\d.]+)\+([\d.]+) ms$", r"\1 ms, with \2 ms of jitter"),
+    (r"^([\d.]+)\+([\d.]+) ms (\S+)$", r"\1 ms, with \2 ms of jitter (\3 distribution)"),
+    (r"^\d+%", ""),
+    (r" times$", ""),
+    (r" with timers$", ", and so do its timers"),
+    (r"^at before-sync$", "just before an fsync"),
+    (r"^at after-sync$", "just after an fsync"),
+    (r"^at snapshot$", "while writing or receiving a snapshot"),
+    (r"^at membership$", "during a membership change"),
+    (r"sync \+(\S+) ms", r"each fsync takes \1 ms longer"),
+    (r"sync fails (\d+%)", r"\1 of fsyncs fail"),
+    (r"full (\d+%)", r"\1 of writes fail because the disk is full"),
+    (r"stalled", "writes and fsyncs hang"),
+    (r"misdirects (\d+%)", r"\1 of writes land on older data"),
+    (r"syncs lie (\d+%)", r"\1 of fsyncs report success without syncing"),
+    (r"torn (\d+%)", r"; the first lost write is torn with probability \1"),
+    (r" ?before sync (\d+) of (.*)", r"; power fails just before fsync number \1 of \2"),
+    (r"^bit-flip 1 bits$", "1 bit is flipped"),
+    (r"^bit-flip (\d+) bits$", r"\1 bits are flipped"),
+    (r"^truncate (\d+) bytes$", r"up to \1 bytes are cut from the end of the log"),
+)
+
+#: For each kind of cluster event: the phrase for a trigger, and for counts of one and of several.
+_EVENTS: Mapping[str, tuple[str, str, str]] = {
+    "started": ("a node starts", "node start", "node starts"),
+    "stopped": ("a node stops", "node stop", "node stops"),
+    "crashed": ("a node crashes", "node crash", "node crashes"),
+    "candidate": ("a node starts an election", "election started", "elections started"),
+    "leader": ("a node becomes leader", "leader elected", "leaders elected"),
+    "deposed": ("a leader is deposed", "leader deposed", "leaders deposed"),
+    "truncated": ("a node truncates its log", "log truncation", "log truncations"),
+    "snapshot-taken": ("a node takes a snapshot", "snapshot taken", "snapshots taken"),
+    "snapshot-receiving": ("a node receives a snapshot", "snapshot transfer", "snapshot transfers"),
+    "snapshot-installed": ("a node installs a snapshot", "snapshot installed", "snapshots installed"),
+    "joint": ("a node enters a joint configuration", "joint configuration adopted", "joint configurations adopted"),
+    "configured": ("a node adopts a configuration", "configuration adopted", "configurations adopted"),
+}  # fmt: skip
+
+_PROOFS: Mapping[str, str] = {
+    "proved": "the fault was confirmed",
+    "unproved": "the fault could not be confirmed",
+    "refuted": "the fault did not take effect",
+}
+#: For the evidence of `live.proof`.
+_EVIDENCE: _Rules = (
+    (r"^(\S+)->(\S+): a probe was", r"a probe from \1 to \2 was"),
+    (r"^(\S+)->(\S+): (\d+ of \d+ probes)", r"\3 from \1 to \2"),
+    (r"^(\S+)->(\S+): a round trip takes", r"a round trip between \1 and \2 took"),
+    (r"^(\S+)->(\S+): the network changed while it", r"the network changed while the link from \1 to \2"),
+    (r"^(\S+)->(\S+) should be blocked", r"the link from \1 to \2 should be blocked"),
+    (r"^(\d+) packets met it$", r"it affected \1 packets"),
+    (r"is ahead by -", "is behind by "),
+    (r", and should be by ", ", but its offset should be "),
+    (r" ms, (\S+) ms were asked for$", r" ms, and should have gained \1 ms"),
+    (r"^(\S+) leads$", r"the leader is \1"),
+    (r"^the leader is nobody$", "there is no leader"),
+    (r"\bsync_delay_ms (\d+)", r"delayed fsyncs: \1"),
+    (r"\bsync_error (\d+)", r"failed fsyncs: \1"),
+    (r"\bwrite_error (\d+)", r"failed writes: \1"),
+    (r"\bstalled (\d+)", r"stalled disk calls: \1"),
+    (r"\blying_sync (\d+)", r"skipped fsyncs: \1"),
+    (r"\bmisdirect (\d+)", r"misdirected writes: \1"),
+    (r"\bslow (\d+)", r"delays of the process: \1"),
+    (r"^(\S+): (?=[a-z ]+: \d)", r"on \1, "),
+)
 
 
 def describe_injection(description: str) -> str:
@@ -69,6 +150,51 @@ def describe_heal(description: str, others: Iterable[str] = ()) -> str:
     if staying:
         return f'"{describe_injection(description)}" is over, but {", and ".join(map(describe_injection, staying))}'
     return _describe(description, 1)
+
+
+def describe_trigger(description: str, count: int) -> str:
+    """Describe a fault that cluster events trigger.
+
+    >>> describe_trigger("kill-new-leader on leader", 2)
+    'fault kill-new-leader, which is injected when a node becomes leader, was triggered 2 times'
+    """
+    kind, _, event = description.partition(" on ")
+    when = f", which is injected when {_EVENTS[event][0]}," if event in _EVENTS else ""
+    return f"fault {kind if when else description}{when} was triggered {count} time{'s' * (count != 1)}"
+
+
+def describe_events(counts: Mapping[str, int]) -> str:
+    """Describe counts of cluster events.
+
+    >>> describe_events({"candidate": 2, "leader": 1, "other": 3})
+    '2 elections started, 1 leader elected, 3 "other"'
+    """
+    return ", ".join(
+        f"{count} {_EVENTS[kind][1 + (count != 1)]}" if kind in _EVENTS else f'{count} "{kind}"'
+        for kind, count in counts.items()
+    )
+
+
+def describe_proof(proof: str, evidence: Sequence[str]) -> str:
+    """Say whether a fault was seen to take effect, with the first piece of evidence.
+
+    >>> describe_proof("proved", ["n1->n5: 2 of 20 probes were not answered"])
+    'the fault was confirmed (2 of 20 probes from n1 to n5 were not answered)'
+    >>> describe_proof("proved", ["n1: sync_delay_ms 11, slow 233"])
+    'the fault was confirmed (on n1, delayed fsyncs: 11, delays of the process: 233)'
+    """
+    verdict = _PROOFS.get(proof, proof)
+    return f"{verdict} ({_rewrite(evidence[0], _EVIDENCE)})" if evidence else verdict
+
+
+def _rewrite(text: str, rules: _Rules) -> str:
+    for pattern, replacement in rules:
+        text = re.sub(pattern, replacement, text)
+    return text
+
+
+def _listed(nodes: str) -> str:
+    return ", ".join(nodes.split())
 
 
 def _overlap(one: str, other: str) -> bool:
@@ -91,34 +217,34 @@ def _describe(description: str, phase: int) -> str:
     match = _NODES.match(targets)
     if not colon or phrases is None or match is None:
         return description
-    more = _JITTER.sub(r"\1 ms with \2 ms of jitter", match["more"])
-    for way, preposition in (("(in)", "to"), ("(out)", "from")):
-        if way in more:
-            return (
-                phrases[phase]
-                .replace(" of ", f" {preposition} ", 1)
-                .format(nodes=match["nodes"], more=more.replace(f" {way}", ""), leads="")
-            )
+    nodes, amount = _listed(match["nodes"]), (match["more"] or "").strip()
+    is_several = " " in nodes
     return phrases[phase].format(
-        nodes=match["nodes"],
-        more=more,
-        leads=", which leads," if aim == "leader" else "",
-        are="are" if " " in match["nodes"] else "is",
+        nodes=nodes,
+        leader=" (the leader)" if aim == "leader" and not is_several else "",
+        are="are" if is_several else "is",
+        messages=f"messages {_WAYS[match['way']][bool(match['between'])].format(nodes)}",
+        share=amount.partition(" ")[0],
+        more=_rewrite(amount, _AMOUNTS),
     )
 
 
 def _partition(topology: str, targets: str) -> str:
-    for arrow, words in _ONE_WAY.items():
-        if f" {arrow} " in targets:
-            a, _, b = targets.partition(f" {arrow} ")
-            return words.format(a=a, b=b)
-    parts = targets.split(" | ")
+    group, arrow, rest = (*re.split(" (->|<-) ", targets, maxsplit=1), "", "")[:3]
+    if arrow:
+        return f"one-way partition: {_dropped(rest, group) if arrow == '->' else _dropped(group, rest)}"
+    parts = [_listed(part) for part in targets.split(" | ")]
     if topology == "bridge" and len(parts) == 3:
-        return f"{parts[0]} and {parts[2]} cannot reach each other, {parts[1]} reaches both"
-    if len(parts) == 1:
-        if "hear" in targets:
-            return _HEARING.sub(r"nothing from \2 reaches \1", targets)
-        return f"in the ring {targets} each node reaches only its neighbours"
-    return f" {'are' if ' ' in parts[0] else 'is'} cut off from ".join(
-        part.replace(" ", ", ") for part in parts
-    )
+        are = "are" if " " in parts[0] else "is"
+        return f"{parts[0]} {are} cut off from {parts[2]}, but {parts[1]} reaches both sides"
+    if len(parts) > 2:
+        return f"the network splits into the groups {', '.join(f'{{{part}}}' for part in parts if part)}"
+    if len(parts) == 2:
+        return f"{parts[0]} {'are' if ' ' in parts[0] else 'is'} cut off from {parts[1]}"
+    if "hear" in targets:
+        return "; ".join(_dropped(senders, deaf) for deaf, senders in _HEARING.findall(targets))
+    return f"ring partition of {parts[0]}: each node receives messages from a different majority"
+
+
+def _dropped(senders: str, receivers: str) -> str:
+    return f"messages from {_listed(senders)} to {_listed(receivers)} are dropped"

@@ -259,7 +259,10 @@ def _registry(kinds: Iterable[FaultKind]) -> Mapping[str, FaultKind]:
 _MIXED: tuple[FaultKind, ...] = (
     FaultKind(
         "partition",
-        "the network splits into halves, a ring or a bridge, or cuts off one node, a minority or successive leaders",
+        (
+            "a random partition: two halves, a ring, a bridge, or the isolation of one node, a minority or "
+            "successive leaders"
+        ),
         draw_partitions(TOPOLOGIES),
         draw_flap=cut_leader,
         storm=Storm(cut_leader, HUNT),
@@ -268,20 +271,26 @@ _MIXED: tuple[FaultKind, ...] = (
     FaultKind("latency", "messages take 5 to 300 ms longer, with jitter", draw_latencies, nodes_min=2),
     FaultKind(
         "kill",
-        "the leader, one node, a minority, a majority or all are killed (SIGKILL) and restarted, at times repeatedly",
+        (
+            "the leader, one node, a minority, a majority or all nodes are killed (SIGKILL) and restarted, "
+            "sometimes repeatedly"
+        ),
         draw_kills(KILL_AIMS),
         draw_flap=draw_kills(("leader",)),
         storm=Storm(draw_kills(STORM_AIMS), CRASHES),
         category="process",
     ),
     FaultKind(
-        "pause", "processes are paused (SIGSTOP) and continued", draw_pauses(PAUSE_AIMS), category="process"
+        "pause",
+        "processes are paused (SIGSTOP) and later resumed",
+        draw_pauses(PAUSE_AIMS),
+        category="process",
     ),
     FaultKind("loss", "5 to 40 % of messages are lost", draw_losses, nodes_min=2),
     FaultKind("duplicate", "10 to 50 % of messages arrive twice", draw_duplicates, nodes_min=2),
     FaultKind("reorder", "10 to 50 % of messages are reordered", draw_reorderings, nodes_min=2),
     FaultKind("corrupt", "1 to 20 % of messages arrive damaged", draw_corruptions, nodes_min=2),
-    FaultKind("rate", "links pass at most 32 to 4000 kbit/s", draw_rates, nodes_min=2),
+    FaultKind("rate", "link bandwidth is limited to between 32 and 4000 kbit/s", draw_rates, nodes_min=2),
     FaultKind(
         "clock",
         "wall clocks jump by 10 ms to 5 min, forwards or backwards, and back again",
@@ -290,7 +299,7 @@ _MIXED: tuple[FaultKind, ...] = (
     ),
     FaultKind(
         "disk",
-        "syncs take 5 to 500 ms longer or fail, or disks are full",
+        "fsyncs take 5 to 500 ms longer or fail, or writes fail because the disk is full",
         draw_disks,
         category="disk",
     ),
@@ -313,13 +322,13 @@ _PARTITIONS: tuple[FaultKind, ...] = (
     _partition_kind("partition-primaries", "each node that claims to be leader is cut off", "primaries", 2),
     _partition_kind(
         "partition-leader-minority",
-        "the network splits, with the leader in the largest minority",
+        "the network splits, and the leader's side is one node short of a majority",
         "leader-in-minority",
         3,
     ),
     _partition_kind(
         "partition-leader-majority",
-        "the network splits, with the leader in the smallest majority",
+        "the network splits, and the leader's side is a bare majority",
         "leader-in-majority",
         3,
     ),
@@ -334,8 +343,8 @@ _PARTITIONS: tuple[FaultKind, ...] = (
     FaultKind(
         "moving-majority",
         (
-            "a new majority is connected each time; it overlaps the last one minimally, and the overlapping nodes "
-            "restart"
+            "a series of partitions whose majorities share as few nodes as possible; the shared nodes "
+            "restart at each change"
         ),
         draw_moving_majorities,
         storm=Storm(draw_moving_majorities, MAJORITIES),
@@ -354,7 +363,7 @@ _LINKS: tuple[FaultKind, ...] = (
     FaultKind("loss-bursts", "5 to 40 % of messages are lost, many in a row", draw_bursts, nodes_min=2),
     FaultKind(
         "delay-then-cut",
-        "the leader's messages are delayed by 10 to 250 ms; meanwhile a one-way partition cuts it off",
+        "the leader's messages are delayed by 10 to 250 ms; meanwhile a one-way partition cuts the leader off",
         draw_two_steps,
         storm=Storm(draw_two_steps, STEPS),
         nodes_min=2,
@@ -374,7 +383,7 @@ _LINKS: tuple[FaultKind, ...] = (
         nodes_min=2,
         is_lasting=True,
     ),
-    FaultKind("reset", "0.5 to 50 % of messages break their connection", draw_resets, nodes_min=2),
+    FaultKind("reset", "0.5 to 50 % of messages cause a connection reset", draw_resets, nodes_min=2),
 )
 
 _PROCESSES: tuple[FaultKind, ...] = (
@@ -446,11 +455,11 @@ _DISKS: tuple[FaultKind, ...] = (
         category="disk", survivable=False,
     ),
     FaultKind(
-        "misdirected-write", "on a minority of nodes, writes land on older data", draw_misdirections,
-        category="disk", survivable=False,
+        "misdirected-write", "on a minority of nodes, writes go to the wrong place and overwrite older data",
+        draw_misdirections, category="disk", survivable=False,
     ),
     FaultKind(
-        "bit-flip", "1 to 16 bits are flipped on the disks of a minority", draw_bit_flips,
+        "bit-flip", "1 to 16 bits are flipped on the disks of a minority of nodes", draw_bit_flips,
         category="disk", survivable=False,
     ),
     FaultKind(
@@ -465,7 +474,8 @@ _MEMBERSHIP: tuple[FaultKind, ...] = (
         draw_changes(CHANGES), nodes_min=3, category="membership",
     ),
     FaultKind(
-        "membership-hasty", "nodes leave and rejoin, and a second change overlaps the first",
+        "membership-hasty",
+        "nodes leave and rejoin, and a second membership change starts before the first has finished",
         draw_hasty_changes, nodes_min=3, category="membership",
     ),
     FaultKind(
@@ -529,7 +539,8 @@ _SUCCESSIONS: tuple[FaultKind, ...] = (
         succession.unsynced, "disk",
     ),
     _succession(
-        "succession-unnoticed", "each new leader is paused or cut off one way while the next is elected",
+        "succession-unnoticed",
+        "each new leader is paused, or isolated by a one-way partition, while the next is elected",
         succession.unnoticed, "network",
     ),
 )  # fmt: skip
@@ -544,8 +555,8 @@ FAULTS: Mapping[str, FaultKind] = _registry(
 UPGRADES: Mapping[str, FaultKind] = _registry(
     (
         FaultKind(
-            "upgrade", "one node after another restarts with the programs of --upgrade-to", draw_upgrades(("new",)),
-            category="process", rolls=1,
+            "upgrade", "one node after another restarts with the version given by --upgrade-to",
+            draw_upgrades(("new",)), category="process", rolls=1,
         ),
         FaultKind(
             "upgrade-downgrade", "a rolling upgrade, followed by a rolling downgrade", draw_upgrades(("new", "old")),

@@ -73,7 +73,7 @@ def test_the_seed_is_printed_first_and_last(capsys, tmp_path):
     assert code == 0
     lines = out.strip().splitlines()
     assert lines[0].startswith("seed 11")
-    assert lines[-1] == "seed 11"
+    assert lines[-1] == "this run used random seed 11"
 
 
 @pytest.mark.parametrize("faults", [["none"], ["partition"], ["kill", "pause"], ["latency"]])
@@ -197,7 +197,7 @@ def test_faults_written_wrongly_are_refused_before_anything_is_made(
     ("edit", "sentence"),
     [
         (lambda plan: plan["ops"][0].update(f="explode"), "'explode', but the workload register has read, write"),
-        (lambda plan: plan["ops"][-1].update(at_us=10**12), "an operation at 1e+06 s, but the time limit is 8 s"),
+        (lambda plan: plan["ops"][-1].update(at_us=10**12), "is planned at 1e+06 s, but the time limit is 8 s"),
         (lambda plan: plan["faults"].append(plan["faults"][0]), "two events with the id"),
         (lambda plan: plan["config"].update(nodes=-3), "nodes is -3"),
         (lambda plan: plan["config"].update(faults=["meteor"]), "unknown fault 'meteor'"),
@@ -256,7 +256,7 @@ def test_a_value_that_an_operation_cannot_have_is_the_plans_mistake(capsys, tmp_
         (
             ["run", "--cluster", "docker", "--fault", "timer-drift"],
             254,
-            "fault 'timer-drift' needs 'clock-timers', which cluster 'docker' cannot do",
+            "fault 'timer-drift' needs 'clock-timers', which cluster 'docker' does not support",
         ),
         (["run", "--cluster", "ssh", *["--node", "a@host"] * 3], 254, "node 'a@host' is listed twice"),
         (["run", "--cluster", "ssh", *TWO_PORTS, "--node", "a@d=10.0.0.1"], 254, "is listed twice"),

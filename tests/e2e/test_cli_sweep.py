@@ -64,7 +64,7 @@ def test_a_sweep_goes_on_where_it_stopped(tmp_path):
     assert last_json(same)["resumed"] == 4, same.stderr
     other = splitbrain("sweep", "--resume", path, *SMALL, "--nodes", "3", cwd=tmp_path)
     assert other.returncode == 254
-    assert "nodes is 3, and the sweep" in other.stderr
+    assert "nodes is 3, but the sweep" in other.stderr
 
 
 @pytest.mark.long
@@ -206,7 +206,7 @@ def test_whatever_ends_a_sweep_its_workers_are_gone_and_its_results_are_kept(tmp
     ("args", "says"),
     [
         (("sweep", "--until", "10m"), "--resume"),
-        (("hunt", "--bug", "config-not-rolled-back", "--budget", "10m"), "0 of 1 hunt had ended"),
+        (("hunt", "--bug", "config-not-rolled-back", "--budget", "10m"), "finished for 0 of 1 bug"),
     ],
 )
 def test_who_presses_ctrl_c_again_and_again_leaves_nothing_behind(tmp_path, args, says):

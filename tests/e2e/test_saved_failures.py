@@ -131,9 +131,9 @@ def test_a_saved_failure_replays_in_another_checkout_with_the_code_there(night, 
         return done.returncode, done.stdout.splitlines()[-1]
 
     code, last_line = replay()
-    assert (code, last_line.startswith("replay: reproduced 1 of ")) == (1, True)
+    assert (code, last_line.startswith("replay: the failure was reproduced in 1 of ")) == (1, True)
     (clone / "cases.py").write_text("async def rare(sim):\n    pass\n")
-    assert replay("--tries", "5") == (0, "replay: not reproduced (0 of 5)")
+    assert replay("--tries", "5") == (0, "replay: the failure was not reproduced in 5 tries")
     seed = json.loads(Path(found["directory"], "plan.json").read_text())["seed"]
     (clone / "cases.py").write_text(f"async def rare(sim):\n    assert sim.world.streams.seed == {seed}\n")
     assert replay("--tries", "5")[0] == 1, "the saved plan passes, and other tries fail in another way"
@@ -192,7 +192,7 @@ def test_the_crash_of_a_maelstrom_node_is_a_failure_with_a_signature(tmp_path, m
     (group,) = json.loads(capsys.readouterr().out.splitlines()[-1])["groups"]
     assert group["signature"] == "harness: crash: KeyError: 'text' (node)"
     assert main(["replay", group["run_dir"]]) == 2
-    assert capsys.readouterr().out.endswith("replay: reproduced 1 of 1 time\n")
+    assert capsys.readouterr().out.endswith("replay: the failure was reproduced in 1 of 1 try\n")
 
 
 @pytest.mark.system

@@ -202,7 +202,7 @@ def test_a_run_is_named_by_its_path_wherever_one_is(made, tmp_path, monkeypatch,
 @pytest.mark.parametrize(
     ("run", "told"),
     [
-        ("a b", "run 'a b': the directory holds no run; name one in it"),
+        ("a b", "run 'a b': the directory holds no run; name a run inside it"),
         ("a b/gone", "run 'a b/gone': no such directory; `splitbrain store list` names"),
         ("gone", "store store: no such directory; name the folder of your runs"),
     ],
@@ -219,7 +219,7 @@ def test_a_path_without_a_run_is_told_as_it_was_given(tmp_path, monkeypatch, cap
     [
         (["prune", "--size", "big"], "--size is 'big'; give a size as in 500MB or 10GB"),
         (["prune", "--passes", "-1"], "--passes is -1"),
-        (["show", "good"], "5 runs have that in their names"),
+        (["show", "good"], "5 runs match that name"),
         (["show", "seed9"], "there is no such run"),
         (["list", "--store", "nowhere"], "no such directory"),
     ],

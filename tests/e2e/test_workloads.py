@@ -179,7 +179,7 @@ def test_nodes_that_were_not_ready_are_measured_once_more(monkeypatch):
     monkeypatch.setattr("splitbrain.harness.commands.measure.execute", fails_at_first)
     failing = 1
     assert measure(Config(time_limit_s=1), "register", "none", 1, said.append).seeds == 1
-    assert said[0].endswith("no answer from n1 within 30 s; once more")
+    assert said[0].endswith("no answer from n1 within 30 s; trying again")
     failing = 4
     with pytest.raises(SetupError, match="no answer from n1"):
         measure(Config(time_limit_s=1), "register", "none", 1)

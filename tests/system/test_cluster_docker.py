@@ -119,7 +119,8 @@ def test_make_docker_proves_its_faults_and_confirms_its_verdict(engine, tmp_path
     assert "raft on cluster docker, 5 nodes" in done.stdout
     assert re.search(r"reached the same verdict on (\d+) of \1 keys", done.stdout)
     assert re.search(
-        r"confirmed by a probe: latency [1-9].*, partition [1-9].*\n  partitions by tc", done.stdout
+        r"confirmed by a probe: latency [1-9].*, partition [1-9].*\n  partitions are injected with tc",
+        done.stdout,
     )
 
 

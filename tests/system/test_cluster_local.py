@@ -109,7 +109,7 @@ def test_replicas_that_differ_are_found_though_no_client_sees_it(tmp_path):
     assert code == 1, said
     checks = results_of(summary)["checks"]
     assert [name for name, check in checks.items() if check["valid"] is False] == ["replicas"]
-    assert "holds another state than" in checks["replicas"]["lines"][0]
+    assert "holds data different from" in checks["replicas"]["lines"][0]
     assert checks["replicas"]["lines"][1] == "they differ in: names given out"
 
 

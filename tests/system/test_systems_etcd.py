@@ -111,14 +111,14 @@ def test_members_are_compared_by_what_they_hold(tmp_path, is_well):
     found = json.loads((Path(summary["run_dir"]) / "results.json").read_text())["checks"]["replicas"]
     assert (code, found["valid"]) == ((0, True) if is_well else (1, False)), said
     assert found["positions_compared"] > 0
-    assert is_well or found["lines"][0].startswith("n2 holds another state than n1, n3 at position ")
+    assert is_well or found["lines"][0].startswith("n2 holds data different from n1, n3 at position ")
     assert is_well or found["lines"][1] == "they differ in: forgotten"
 
 
 @pytest.mark.parametrize(
     ("options", "says"),
     [
-        ((), "needs real nodes, and cluster 'sim' has none; add --cluster local"),
+        ((), "needs real nodes, and cannot run in the simulator (cluster 'sim'); add --cluster local"),
         (
             ("--cluster", "local", "--workload", "log"),
             "does not support the workload log: it has no send",
@@ -159,10 +159,10 @@ def test_a_sweep_keeps_what_went_wrong_and_shrink_runs_it_again(tmp_path):
     shrink = ["shrink", str(runs[0]), "--budget-s", "30", "--tries", "3", "--store", "small"]
     done = subprocess.run([sys.executable, "-m", "splitbrain", *shrink], check=False, **how)
     if done.returncode == 2:  # real nodes need not fail again, and then that is said
-        assert "it did not fail again" in done.stdout
+        assert "the failure did not recur" in done.stdout
         return
     assert done.returncode == 1, done.stdout + done.stderr
-    assert re.search(r"The last plan failed in try [1-3] of 3", done.stdout), done.stdout
+    assert re.search(r"reproduced the failure on try [1-3] of at most 3", done.stdout), done.stdout
     (small,) = (path for path in (tmp_path / "small").iterdir() if not path.is_symlink())
     assert json.loads((small / "results.json").read_text())["valid"] is False
     assert "Failed checks" in (small / "story.txt").read_text()

@@ -73,8 +73,8 @@ def with_nodes(config: Config) -> Config:
         unknown = next((name for name in names if name not in there), None)
         if unknown is not None:
             raise ConfigError(
-                f"{config.compose_file} has no service {unknown!r}; it has {', '.join(there)}: give those that are "
-                "nodes, each with --node"
+                f"{config.compose_file} has no service {unknown!r}; it has {', '.join(there)}: name each "
+                "service that is a node with --node"
             )
         names = names or tuple(there)
     if not names:
@@ -201,7 +201,9 @@ class ComposeCluster(RealCluster):
             async with asyncio.timeout(UP_TIMEOUT_S):
                 _, said = await process.communicate()
         except TimeoutError:
-            raise SetupError(f"cluster 'compose': not up within {UP_TIMEOUT_S:g} s") from None
+            raise SetupError(
+                f"cluster 'compose': the services were not up within {UP_TIMEOUT_S:g} s"
+            ) from None
         finally:
             if process.returncode is None:
                 process.terminate()

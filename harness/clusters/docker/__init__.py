@@ -139,9 +139,9 @@ def check(plan: Plan) -> None:
         place = Path(tempfile.gettempdir()).resolve()
         if (kinds := shims.needed(plan)) and not containers.sees_our_files(client, place):
             raise ConfigError(
-                f"faults of the {kinds[0]} are controlled by files in {place}, which the Docker engine does not "
-                f"see: splitbrain runs in a container; start that with -v {place}:{place}, or remove these "
-                "faults"
+                f"{kinds[0]} faults are controlled by files in {place}, which the Docker engine does "
+                "not see: splitbrain runs in a container; start that container with -v "
+                f"{place}:{place}, or remove these faults"
             )
     backend = backends.choose(_known())
     there = (*libraries(), *(["disk"] if fuse_disks.is_used(plan) else []))

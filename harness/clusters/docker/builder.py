@@ -57,7 +57,7 @@ def build(
             return _Steps(client, context, tag, labels).perform(arguments)
         except Exception as other:  # noqa: BLE001 - likewise
             raise BuildError(
-                f"the engine's builder refuses ({short(error)}), and without it: {short(other)}"
+                f"the engine's builder failed ({short(error)}), and so did building without it: {short(other)}"
             ) from None
     return image
 

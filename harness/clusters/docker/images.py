@@ -135,7 +135,7 @@ def find_base(client: Any, wanted: str | None, say: Say) -> str:
             client.images.pull(*REGISTRY_BASE.split(":"))
     except Exception as error:  # noqa: BLE001 - as above
         say(f"no {REGISTRY_BASE} from a registry ({short(error)}); making {BASE} of Debian packages instead")
-        with progress(say, f"making {BASE}, which takes a few minutes, once"):
+        with progress(say, f"making {BASE}, which takes a few minutes the first time"):
             _make_base()
         return BASE
     return REGISTRY_BASE

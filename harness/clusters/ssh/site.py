@@ -420,8 +420,9 @@ def _packed(python: str, machine: str, kinds: tuple[str, ...]) -> bytes:
         built = bundle.fill(Path(name), python, machine, kinds)
         if missing := [kind for kind in kinds if kind not in built]:
             raise SetupError(
-                f"cluster 'ssh': the fault {missing[0]!r} needs a library that is compiled here, by a C compiler (on "
-                f"Debian: apt-get install gcc libc6-dev), on Linux for {machine} as the host is"
+                f"cluster 'ssh': the fault {missing[0]!r} needs a library that is compiled here for the "
+                f"hosts; run splitbrain on {machine} Linux with a C compiler (on Debian: apt-get install "
+                "gcc libc6-dev)"
             )
         packed = io.BytesIO()
         with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=1) as tar:

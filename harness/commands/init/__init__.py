@@ -51,11 +51,12 @@ def main(args: argparse.Namespace) -> int:
         _write(args.directory / file, Template(text).substitute(fields))
     if "file://" in source:
         sys.stdout.write(
-            f"note: the nightly job installs {source!r}; replace that by a URL that it can reach\n"
+            f"note: the nightly job installs {source!r}; replace that with a URL that your CI can reach\n"
         )
     adapter = args.directory / f"{name}.py"
     sys.stdout.write(
-        f"fill in {adapter}, then: {shell_command('splitbrain', 'verify', f'{adapter}:{klass}')}\n"
+        f"next, complete the adapter in {adapter}, then run: "
+        f"{shell_command('splitbrain', 'verify', f'{adapter}:{klass}')}\n"
     )
     return EXIT_VALID
 

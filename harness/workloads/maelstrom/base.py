@@ -51,12 +51,12 @@ LATENCY_MS_MAX = 600_000
 COMMON: Mapping[str, Option] = {
     "latency": Option(default=0.0, help="mean delay of a message between nodes, in ms", high=LATENCY_MS_MAX),
     "latency_dist": Option(
-        default="constant", help="the distribution of these delays: constant, uniform or exponential"
+        default="constant", help="the distribution of message delays: constant, uniform or exponential"
     ),
     "loss": Option(default=0.0, help="fraction of the messages between nodes that are lost", high=1),
     "duplicate": Option(default=0.0, help="fraction of the messages between nodes that arrive twice", high=1),
     "clock": Option(
-        default="auto", help="the nodes' clock: virtual, real, or auto for virtual where that works"
+        default="auto", help="the nodes' clock: virtual, real, or auto (virtual if this machine supports it)"
     ),
 }
 

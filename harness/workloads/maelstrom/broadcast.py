@@ -22,7 +22,10 @@ class Broadcast(Converging):
     told = "message"
     shown = "messages"
     own_options: Mapping[str, Option] = {
-        "topology": Option(default="grid", help="neighbours: grid, line, total, tree, tree2, tree3, tree4")
+        "topology": Option(
+            default="grid",
+            help="the topology that assigns each node its neighbours: grid, line, total, tree, tree2, tree3, tree4",
+        )
     }
     efficiency = ("messages_per_op", "stable_latency")
 

@@ -79,7 +79,7 @@ class PnCounter(Converging):
     """See the module."""
 
     name = "pn-counter"
-    summary = "a counter that goes up and down on any node; in the end all nodes have the sum"
+    summary = "a counter that goes up and down on any node; in the end every node must report the total"
     told = "delta"
     kind = int
     checker = "eventual-counter"
@@ -94,7 +94,7 @@ class GCounter(PnCounter):
     """See the module."""
 
     name = "g-counter"
-    summary = "a counter that only grows, on any node; in the end all nodes have the sum"
+    summary = "a counter that only grows, on any node; in the end every node must report the total"
 
     def added(self, number: int, die: float) -> int:
         """From 0 to 4."""

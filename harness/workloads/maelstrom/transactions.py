@@ -27,14 +27,16 @@ class _Transactions(Workload):
     checker = ""
     write = ""
     own_options: Mapping[str, Option] = {
-        "key_count": Option(default=10, help="keys in use at a time", low=1, high=10_000),
+        "key_count": Option(default=10, help="number of keys in use at a time", low=1, high=10_000),
         "min_txn_length": Option(
             default=1, help="minimum number of operations in a transaction", low=1, high=100
         ),
         "max_txn_length": Option(
             default=4, help="maximum number of operations in a transaction", low=1, high=100
         ),
-        "max_writes_per_key": Option(default=16, help="writes before a key is replaced", low=1, high=10_000),
+        "max_writes_per_key": Option(
+            default=16, help="number of writes to a key before a new key replaces it", low=1, high=10_000
+        ),
         "consistency_models": Option(
             default="strict-serializable", help="the consistency models to check, separated by commas"
         ),
@@ -116,7 +118,8 @@ class TxnRwRegister(_Transactions):
 
     name = "txn-rw-register"
     summary = (
-        "transactions that read and write registers; finds anomalies as far as the order of writes is known"
+        "transactions that read and write registers; finds anomalies where the order of writes can be "
+        "inferred"
     )
     checker = "rw-register"
     write = "w"

@@ -171,7 +171,7 @@ def test_how_far_a_plan_reaches_past_its_time_limit(file, stored_plan):
         return plan.read(file(json.dumps(fields)))
 
     assert reaching(0, 0).faults
-    for extra, message in (((1, 0), "an operation at"), ((0, 1), "the fault a lasts until")):
+    for extra, message in (((1, 0), "an operation is planned at"), ((0, 1), "the fault a lasts until")):
         with pytest.raises(ConfigError, match=message):
             reaching(*extra)
 

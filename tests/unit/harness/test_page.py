@@ -301,7 +301,7 @@ def test_check_draws_the_failure_of_a_run_with_several_violated_checks(failed, t
 
 def test_options_of_a_history_are_refused_for_a_run(failed, capsys):
     assert cli.main(["report", str(failed.directory), "--model", "register"]) == 254
-    assert "--model is for a history" in capsys.readouterr().err
+    assert "--model applies only to a history" in capsys.readouterr().err
 
 
 JEPSEN = """

@@ -184,7 +184,7 @@ def test_every_option_that_is_named_is_there():
     ("edit", "fails"),
     [
         (("", ""), None),
-        (("host.storage", "{}"), "n1, which leads, is killed"),
+        (("host.storage", "{}"), r"n1 \(the leader\) is killed"),
         (('("n1", "n2", "n3")', '("n1",)'), "'partition' needs at least 2 nodes"),
     ],
 )

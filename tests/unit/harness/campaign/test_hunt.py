@@ -112,7 +112,7 @@ def test_the_summary_counts_bugs_only():
     counted = summary(results)
     assert (counted["bugs"], counted["dead"], counted["by_history"]) == (3, 2, 1)
     assert counted["missed"] == ["commit-prior-term"]
-    assert told(results[2]) == "commit-prior-term: missed, 200 seeds in 60 s"
+    assert told(results[2]) == "commit-prior-term: not found in 200 seeds (60 s)"
     rows = markdown(results, BUGS, "60s")
     assert rows.pop() == "Of 3 safety bugs, histories alone showed 1."
     assert len(rows) == 2 + 3 + 3
@@ -154,7 +154,7 @@ def test_a_hunt_that_is_interrupted_tells_what_was_found(capsys, monkeypatch):
     out, err = capsys.readouterr()
     summary = json.loads(out.splitlines()[-1])
     assert (summary["interrupted"], summary["dead"], summary["missed"]) == (True, 1, [])
-    assert "interrupted; 1 of 2 hunts had ended" in err
+    assert "interrupted; the search had finished for 1 of 2 bugs" in err
 
 
 @pytest.mark.parametrize(

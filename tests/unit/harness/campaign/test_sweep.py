@@ -320,7 +320,7 @@ def test_seeds_a_minute_are_those_of_this_time(monkeypatch):
     tally.add(Result(2, "valid"))
     now_s[0] = 30.0
     assert display.to_json()["seeds_per_minute"] == 2.0
-    assert "3 of 4 seeds, 2 seeds per minute" in display.closing_lines()[-1]
+    assert "3 of 4 seeds run (2 per minute)" in display.closing_lines()[-1]
 
 
 def test_swarmed_configurations_differ_by_seed_and_keep_what_the_user_named():

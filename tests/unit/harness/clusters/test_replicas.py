@@ -34,7 +34,7 @@ def test_equal_positions_are_compared_and_no_others():
     assert compared(ahead, behind, ("n2", {"entry 9": "new"})) == ("valid", "", 1)
     valid, said, _ = compared(ahead, behind, ("n2", {"entry 9": "other"}))
     assert valid == "invalid"
-    assert "n2 holds another state than n1 at entry 9, seen at 2.000 s" in said
+    assert "n2 holds data different from n1 at entry 9, seen at 2.000 s" in said
 
 
 def test_who_is_alone_and_what_differs_is_named():
@@ -46,7 +46,7 @@ def test_who_is_alone_and_what_differs_is_named():
         ("n2", {"entry 7": state | {"clock": "0"}}),
     )
     assert said == (
-        "n3 holds another state than n1, n2 at entry 7, seen at 1.000 s they differ in: key 0, key 1, key 2, key 3, "
+        "n3 holds data different from n1, n2 at entry 7, seen at 1.000 s they differ in: key 0, key 1, key 2, key 3, "
         "key 4 and 4 more"
     )
     assert positions == 1

@@ -193,7 +193,7 @@ def test_without_a_tracer_a_run_uses_real_time_and_says_so(node, tmp_path, monke
     monkeypatch.setattr(cluster, "find_tracer", lambda: "ptrace is forbidden")
     program = node(HEAD, READY, ECHO)
     assert node_time(results(run(program, tmp_path))["facts"])[0].startswith(
-        "real time, because ptrace is forbidden"
+        "the nodes ran on real time, because ptrace is forbidden"
     )
     with pytest.raises(SetupError, match="clock is 'virtual', but ptrace is forbidden; give auto or real"):
         run(program, tmp_path, "--clock", "virtual")
@@ -215,7 +215,7 @@ def test_drifting_timers_withhold_the_message_rate(node, tmp_path, monkeypatch, 
     program = node(HEAD, READY, TICKER.format(wait=WAITS["sleep"]), computing, "\n")
     facts = results(run(program, tmp_path, "--clock", "real", seconds=0.3, rate=100))["facts"]
     assert facts["messages_per_op"] is None
-    assert "message counts and latencies do not hold" in node_time(facts)[1]
+    assert "message counts and latencies are unreliable" in node_time(facts)[1]
 
 
 @BOTH_CLOCKS

@@ -102,7 +102,7 @@ def test_depth_whole_is_not_drawn_on_an_interpreter_that_cannot_run_it(monkeypat
 
 
 def test_random_commands_need_the_fast_simulator():
-    with pytest.raises(ConfigError, match="random_commands is set, which only the simulator at depth 'fast'"):
+    with pytest.raises(ConfigError, match="random_commands is set, but only the simulator with --depth fast"):
         validate(Config(depth="whole", random_commands=True))
 
 

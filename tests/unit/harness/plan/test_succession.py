@@ -134,8 +134,10 @@ def test_report_and_page_list_the_faults_that_struck(tmp_path):
     main(["run", "--fault", "succession", "--time-limit", "2", "--seed", "1", "--store", str(tmp_path)])
     run_dir = tmp_path / "latest"
     injected = json.loads((run_dir / "results.json").read_text())["faults"]
-    armed = [line for line in (run_dir / "report.txt").read_text().splitlines() if "armed" in line]
-    assert armed == [f"  armed, triggered {injected} times  succession on leader"]
+    armed = [line for line in (run_dir / "report.txt").read_text().splitlines() if "triggered" in line]
+    assert armed == [
+        f"  fault succession, which is injected when a node becomes leader, was triggered {injected} times"
+    ]
     events = json.loads((run_dir / "results.json").read_text())["fault_events"]
     never_triggered = sum(event.get("set_off") == 0 for event in events)
     heading = f"<h2>{injected} faults injected, {never_triggered} more planned but not injected</h2>"

@@ -42,7 +42,9 @@ def test_what_must_always_hold_makes_a_run_invalid():
 
 def test_what_never_happened_in_any_seed_fails_the_test():
     assert scenarios.run(one_life, 0).reached == {"restarted": False}
-    with pytest.raises(SimulationFailed, match="in none of 3 seeds did this hold: restarted"):
+    with pytest.raises(
+        SimulationFailed, match="these `sometimes` assertions never held in any of 3 seeds: restarted"
+    ):
         splitbrain.simulate(seeds=3)(one_life)()
 
 

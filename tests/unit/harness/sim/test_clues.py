@@ -49,4 +49,4 @@ def test_a_failure_without_faults_says_if_another_seed_passes():
 
     with pytest.raises(RuntimeError) as raised:
         test()
-    assert "passes: the failure depends on what the seed chooses" in raised.value.__notes__[0]
+    assert "passes, so the failure depends on what the seed controls" in raised.value.__notes__[0]

@@ -35,7 +35,7 @@ def test_a_second_vote_in_a_term_is_seen_where_it_is_given(depth):
     for seed in range(10):
         check = run(seed, bug="vote-twice", depth=depth, rate_hz=5.0, concurrency=2)
         if check.valid == "invalid":
-            assert "changed its vote of term" in check.lines[0]
+            assert "changed its vote in term" in check.lines[0]
             assert ", seen at " in check.lines[0] or "after the nodes were started" in check.lines[0]
             return
     pytest.fail("no seed showed it")
@@ -68,7 +68,7 @@ def test_a_broken_one_stops_the_run_where_that_is_asked_for(depth):
             assert all(op.time_ns <= record.end_ns for op in ops)
             (check,) = judge.check_invariants(record)
             assert check.valid == "invalid"
-            assert "the run was stopped there" in check.lines[1]
+            assert "the run was stopped at this violation" in check.lines[1]
             assert judge.check_harness(record).valid == "valid"
             return
         assert not record.stopped

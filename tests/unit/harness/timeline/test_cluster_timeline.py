@@ -31,6 +31,7 @@ from splitbrain.nemesis.plan.impacts import Now, resolve
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.raft.node import Node
 
+ONE_WAY = "one-way partition: messages from"
 WHOLE = "the partition ends"
 NODES = ("n1", "n2", "n3", "n4", "n5")
 
@@ -39,10 +40,12 @@ NODES = ("n1", "n2", "n3", "n4", "n5")
     ("fault", "begins", "heals"),
     [
         (Partition(topology="leader", nodes=("n2",)), "n2 is cut off from n1, n3, n4, n5", WHOLE),
-        (Partition(topology="one", nodes=("n1",), hearing="deaf"), "nothing from n2 n3 n4 n5 reaches n1", WHOLE),
-        (Partition(topology="one", nodes=("n1",), hearing="mute"), "nothing from n1 reaches n2 n3 n4 n5", WHOLE),
-        (Kill(aim="leader", nodes=("n2",)), "n2, which leads, is killed", "n2 may start again"),
-        (Pause(aim="one", nodes=("n3", "n4")), "n3 n4 are paused", "n3 n4 are resumed"),
+        (Partition(topology="one", nodes=("n1",), hearing="deaf"),
+         f"{ONE_WAY} n2, n3, n4, n5 to n1 are dropped", WHOLE),
+        (Partition(topology="one", nodes=("n1",), hearing="mute"),
+         f"{ONE_WAY} n1 to n2, n3, n4, n5 are dropped", WHOLE),
+        (Kill(aim="leader", nodes=("n2",)), "n2 (the leader) is killed", "n2 is allowed to restart"),
+        (Pause(aim="one", nodes=("n3", "n4")), "n3, n4 are paused", "n3, n4 are resumed"),
         (Membership(change="remove", aim="one", nodes=("n3",)), "n3 is removed from the cluster", "n3 is added back"),
     ],
 )  # fmt: skip
@@ -63,7 +66,7 @@ def test_a_fault_is_told_in_words_that_need_no_manual(fault, begins, heals):
         ),
         (
             Pause(aim="one", nodes=("n1",)), Pause(aim="one", nodes=("n1", "n2")),
-            ['"n1 is paused" is over, but n1 n2 are paused', "n1 n2 are resumed"],
+            ['"n1 is paused" is over, but n1, n2 are paused', "n1, n2 are resumed"],
         ),
         (Pause(aim="one", nodes=("n1",)), Pause(aim="one", nodes=("n2",)), ["n1 is resumed", "n2 is resumed"]),
     ],
@@ -243,7 +246,7 @@ def test_a_long_timeline_omits_old_operations_and_counts_them():
     writes = [Event(at, "client 0", f"ok: write {at}", Kind.OPERATION) for at in range(200)]
     _, omitted, first, *rows = render([Event(0, "n1", "becomes leader"), *writes])
     assert len(rows) == ROWS_MAX - 2
-    assert omitted.strip() == f"... {200 - len(rows)} other lines left out ..."
+    assert omitted.strip() == f"... {200 - len(rows)} less relevant lines are left out ..."
     assert first.endswith("becomes leader")
     assert rows[-1].endswith("ok: write 199")
 

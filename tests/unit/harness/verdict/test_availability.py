@@ -48,7 +48,7 @@ def test_many_outages_that_leave_an_answer_now_and_then():
     assert found.share_out < 0.1
     assert found.share_out_in_all == 1
     assert "in 20 outages" in lines[0]
-    assert "during 100% of the outage" in lines[1]
+    assert "active during 100% of the outage" in lines[1]
 
 
 @pytest.mark.parametrize(
