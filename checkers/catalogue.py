@@ -375,7 +375,8 @@ def _not_known(checker: str, entry: CheckerEntry, history: History) -> str:
     others = f"--checker {fitting} knows all operations of the history; " if fitting else ""
     what = f"{strange.span} of process {strange.process} is {strange.f}, which the checker {checker} does not know"
     known, ignore = ", ".join(entry.knows), f"{checker}:ignore={strange.f}"
-    advice = f"Use a checker that supports this history ({fitting}). " if fitting else ""
+    names = ", ".join(checkers_that_know(there))
+    advice = f"These checkers support all operations of the history: {names}. " if names else ""
     return reworded(
         f"{what}: it knows {known}; {others}if {strange.f} changes nothing, give {ignore}",
         f"checker {checker} supports only {known}, but operation {strange.span} is {strange.f!r}. {advice}"

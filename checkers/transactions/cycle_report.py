@@ -41,10 +41,7 @@ def told(
     if len(members) > _MEMBERS_MAX:
         lines[0] = f"cycle {_arrows(main[:_MEMBERS_MAX], names).rpartition(' ')[0]} ... ({len(main)} steps)"
     if len(proof) > 1:
-        lines[0] += (
-            " (assuming the write order derived below; any other write order also creates a cycle, and "
-            "the anomaly name covers them all)"
-        )
+        lines[0] += " (given the write order derived below; any other write order also creates a cycle)"
     lines += [f"{names[place]} = {shown(everyone[place])}" for place in members[:_MEMBERS_MAX]]
     known: set[Edge] = set()
     for edge in main[:_MEMBERS_MAX]:
