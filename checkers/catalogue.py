@@ -30,7 +30,6 @@ from splitbrain.checkers.usage import Use
 from splitbrain.checkers.user_checker import CheckerObject, is_own, run_own
 from splitbrain.checkers.values import freeze, show
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
-from splitbrain.checkers.words import reworded
 from splitbrain.checkers.workloads import LOG_OPERATIONS
 from splitbrain.checkers.workloads.sessions import GUARANTEES
 
@@ -371,24 +370,19 @@ def _not_known(checker: str, entry: CheckerEntry, history: History) -> str:
     strange = next((c for c in calls_of(history) if c.f not in entry.knows and c.status != "fail"), None)
     if strange is None:
         return ""
-    fitting = " or ".join(checkers_that_know(there))
-    others = f"--checker {fitting} knows all operations of the history; " if fitting else ""
-    what = f"{strange.span} of process {strange.process} is {strange.f}, which the checker {checker} does not know"
     known, ignore = ", ".join(entry.knows), f"{checker}:ignore={strange.f}"
     names = ", ".join(checkers_that_know(there))
     advice = f"These checkers support all operations of the history: {names}. " if names else ""
-    return reworded(
-        f"{what}: it knows {known}; {others}if {strange.f} changes nothing, give {ignore}",
+    return (
         f"checker {checker} supports only {known}, but operation {strange.span} is {strange.f!r}. {advice}"
-        f"If {strange.f!r} does not change the state, you can skip it with --checker {ignore}",
+        f"If {strange.f!r} does not change the state, you can skip it with --checker {ignore}"
     )
 
 
 def _not_empty(checker: str, history: History) -> str:
     if checker not in _BEGIN_EMPTY or history.initial in (None, [], ()):
         return ""
-    return reworded(
-        f"the history begins with {show(freeze(history.initial), 40)}, but this checker needs empty objects",
+    return (
         f"the history has the initial value {show(freeze(history.initial), 40)}, but this checker "
-        "requires objects that start empty",
+        "requires objects that start empty"
     )

@@ -37,7 +37,6 @@ from splitbrain.checkers.usage import NOTHING_ANSWERED, UnusedPart, notes_on, re
 from splitbrain.checkers.user_checker import given_checker, is_own
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import Verdict, merge
-from splitbrain.checkers.words import displayed
 
 
 def check(
@@ -310,7 +309,7 @@ def _decided(history: History, choice: Choice, request: _Request) -> Judgement:
         if other.verdicts[0].valid != "unknown":
             why = (
                 f"model {choice.fallback} was used because the {verdict.checker} check was inconclusive "
-                f"({displayed(verdict.cause or '')})"
+                f"({verdict.cause})"
             )
             return replace(other, why=why)
     return judged

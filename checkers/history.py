@@ -46,7 +46,6 @@ from typing import Any, Literal
 import msgspec
 
 from splitbrain.checkers.values import freeze, show
-from splitbrain.checkers.words import reworded
 
 OpType = Literal["invoke", "ok", "fail", "info"]
 Status = Literal["ok", "info", "mismatch"]
@@ -466,10 +465,7 @@ def why_empty(history: History) -> str | None:
             f"events of a named process such as {show(freeze(named), 40)} are not checked; give "
             "each client an integer process"
         )
-    return reworded(
-        "no client did anything in this history: there is nothing to check",
-        "the history has no client operations: there is nothing to check",
-    )
+    return "the history has no client operations: there is nothing to check"
 
 
 def backwards(where: str, before: Op, op: Op) -> HistoryError:

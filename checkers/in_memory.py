@@ -21,7 +21,7 @@ from splitbrain.checkers.formats.unpack import unpack
 from splitbrain.checkers.history import History, HistoryError, Op
 from splitbrain.checkers.values import freeze, number, show
 
-Lines: TypeAlias = "Iterable[Op] | Iterable[Mapping[str, Any]] | IO[Any]"
+Lines: TypeAlias = Iterable[Op] | Iterable[Mapping[str, Any]] | IO[Any]
 """What `history_of` takes."""
 
 _GIVE = "give a sequence of splitbrain.Op objects or dicts, an open file, or a path"

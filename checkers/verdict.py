@@ -12,13 +12,12 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
 
+from splitbrain.checkers.drawing import Figure
 from splitbrain.checkers.text import one_line
-from splitbrain.checkers.words import counted, displayed, legend, notation
+from splitbrain.checkers.words import counted, legend, notation
 
 if TYPE_CHECKING:
     import networkx as nx
-
-    from splitbrain.checkers.drawing import Figure
 
 Validity = Literal["valid", "invalid", "unknown"]
 #: What the graph checker decides a second time: nothing, the keys that were found invalid, or every key.
@@ -158,7 +157,7 @@ class Verdict:
             if getattr(self, name):
                 out[name] = getattr(self, name)
         if self.cause:
-            out["cause"] = str(self.cause)  # encoders reject the subclass that `reworded` returns
+            out["cause"] = self.cause
         if self.anomalies:
             out["anomalies"] = dict(self.anomalies)
         for name in ("failing_keys", "unknown_keys", "violated", "also_violated", "evidence", "at", "notes"):
@@ -240,7 +239,7 @@ class Verdict:
         if self.parts:
             return [*out, *(f"  {line}" for part in self.parts for line in part.lines())]
         if self.cause:
-            out.append(f"  {displayed(self.cause)}")
+            out.append(f"  {self.cause}")
         out += [
             f"  {what} keys ({len(keys)}): "
             f"{', '.join(keys[:_KEYS_SHOWN])}{', ...' if len(keys) > _KEYS_SHOWN else ''}"

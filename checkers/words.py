@@ -94,32 +94,6 @@ def counted(count: int, noun: str, plural: str | None = None) -> str:
     return f"{count} {noun if count == 1 else plural or f'{noun}s'}"
 
 
-class _Reworded(str):
-    """A cause that is stored as one text and displayed as another."""
-
-    __slots__ = ("displayed",)
-    displayed: str
-
-
-def reworded(stored: str, text: str) -> str:
-    """Return the cause `stored`, to be displayed as `text`.
-
-    The signature of an unknown verdict is made from its cause, so the stored wording must never change.
-
-    >>> cause = reworded("nothing was echoed", "no echo request succeeded")
-    >>> cause, displayed(cause)
-    ('nothing was echoed', 'no echo request succeeded')
-    """
-    cause = _Reworded(stored)
-    cause.displayed = text
-    return cause
-
-
-def displayed(cause: str) -> str:
-    """Return the text that users see for a cause."""
-    return cause.displayed if isinstance(cause, _Reworded) else cause
-
-
 def meaning(checker: str, anomaly: str) -> str:
     """Return what the name of a checker's anomaly means, or "" if the name says it.
 

@@ -38,7 +38,7 @@ from splitbrain.checkers.models.validation import (
 )
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import KEY_CHARS, Validity, Verdict
-from splitbrain.checkers.words import counted, reworded
+from splitbrain.checkers.words import counted
 
 if TYPE_CHECKING:
     from splitbrain.checkers.linear import containers, revisions
@@ -502,10 +502,9 @@ def _how_far(problem: Problem, outcome: Outcome, key: Hashable, budget: Budget) 
     """Says what ran out, what is proved, where it is hard and what to lower."""
     levels = Levels(problem)
     if not levels.rets:  # then the search has not even begun: what never returned may never have happened
-        return reworded(
-            f"ran out of its budget of {budget.seconds:g} s before the search: raise the budget",
+        return (
             f"the time limit of {budget.seconds:g} s was reached before the search began; raise it "
-            "with --seconds",
+            "with --seconds"
         )
     level = min(outcome.level, len(levels.rets) - 1)
     returning = problem.operations[levels.rets[level]]
@@ -515,24 +514,15 @@ def _how_far(problem: Problem, outcome: Outcome, key: Hashable, budget: Budget) 
         for place, bit in enumerate(levels.bit)
         if not bit and problem.call[place] < problem.ret[levels.rets[level]]
     )
-    amount = {
-        "configurations": f"{budget.configurations} configurations",
-        "bytes": f"{budget.bytes_max >> 20} MiB of configurations",
-        "seconds": f"{budget.seconds:g} s",
-    }[outcome.cause or "configurations"]
     where = "" if key is None else f" on key {show(key, 40)}"
-    reached = f"linearizable up to completion {outcome.level} of {len(levels.rets)}"
-    there = f"where {pending} operations are open and {infos} earlier ones never returned"
     limit, option = {
         "configurations": (counted(budget.configurations, "step"), "--configurations"),
         "bytes": (f"{budget.bytes_max >> 20} MiB", "--mib"),
         "seconds": (f"{budget.seconds:g} s", "--seconds"),
     }[outcome.cause or "configurations"]
-    return reworded(
-        f"ran out of its budget of {amount}{where}; {reached} (index {returning.complete_index}), {there}: "
-        "raise the budget, or run fewer clients or fewer operations per key",
+    return (
         f"the search reached its limit of {limit}{where}. It found no violation in the first {outcome.level} of "
         f"{counted(len(levels.rets), 'completed operation')}, and stopped at history index "
         f"{returning.complete_index} with {counted(pending, 'operation')} in flight and {infos} of unknown outcome. "
-        f"Raise the limit (splitbrain check {option}), or use fewer clients or fewer operations per key",
+        f"Raise the limit (splitbrain check {option}), or use fewer clients or fewer operations per key"
     )

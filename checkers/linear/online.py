@@ -62,7 +62,6 @@ from splitbrain.checkers.models import Register, model_by_name
 from splitbrain.checkers.usage import NOTHING_ANSWERED, notes_on
 from splitbrain.checkers.values import freeze, show
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import reworded
 
 _READS, _WRITES = frozenset({"read", "get"}), frozenset({"write", "put"})
 _SHOWN = 48
@@ -164,10 +163,7 @@ class Online:
     def _invoke(self, op: Op, process: int, moment: int) -> None:
         name = freeze(op.key)
         if op.f not in _READS | _WRITES:
-            self.unfit = reworded(
-                f"index {op.index}: a register that is checked online has reads and writes only, not {op.f!r}",
-                f"index {op.index}: online checking supports only reads and writes, not {op.f!r}",
-            )
+            self.unfit = f"index {op.index}: online checking supports only reads and writes, not {op.f!r}"
             return
         if process in self._open:
             self.unfit = (
@@ -180,19 +176,17 @@ class Online:
             value = freeze(op.value)
             blocks = self._key(name).blocks
             if value in blocks:
-                self.unfit = reworded(
-                    f"index {op.index}: {show(value, _SHOWN)} is written twice; check the stored history",
+                self.unfit = (
                     f"index {op.index}: the value {show(value, _SHOWN)} is written twice, but "
-                    "online checking requires unique values; check the history without --online",
+                    "online checking requires unique values; check the history without --online"
                 )
                 return
             blocks[value] = _Block(NEVER, moment, value)
 
     def _complete(self, op: Op, process: int, moment: int) -> None:
         if process not in self._open:
-            self.unfit = reworded(
-                f"index {op.index}: process {process} completes {op.f!r} but has nothing open",
-                f"index {op.index}: process {process} completes {op.f!r} but has no pending invocation",
+            self.unfit = (
+                f"index {op.index}: process {process} completes {op.f!r} but has no pending invocation"
             )
             return
         call, asked, name = self._open.pop(process)

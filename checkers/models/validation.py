@@ -23,7 +23,6 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
 from splitbrain.checkers.values import show
-from splitbrain.checkers.words import reworded
 
 if TYPE_CHECKING:
     from splitbrain.checkers.models.hidden_state import Kept
@@ -141,23 +140,16 @@ class UserModel:
         if isinstance(after, Inconsistent) and isinstance(again, Inconsistent):
             if self._says(operation) is Effect.OVERWRITE:
                 raise ModelError(
-                    reworded(
-                        f"effect of the model {self.name} says OVERWRITE, which is possible in every state, but "
-                        f"step is not {at}: return GENERAL",
-                        f"effect() of the model {self.name} returned OVERWRITE, which means that the "
-                        f"operation is possible in every state, but step() rejected it {at}: return "
-                        "GENERAL",
-                    )
+                    f"effect() of the model {self.name} returned OVERWRITE, which means that the "
+                    f"operation is possible in every state, but step() rejected it {at}: return "
+                    "GENERAL"
                 )
             self._sample.add((state, operation, after))
             return after
         self._look_at(after, at)
         if hash(state) != before:
             raise ImpureError(
-                reworded(
-                    f"step of the model {self.name} changed the state {at}: return a new one instead",
-                    f"step() of the model {self.name} mutated the state {at}: return a new state instead",
-                )
+                f"step() of the model {self.name} mutated the state {at}: return a new state instead"
             )
         if after != again:
             changed = "" if self._kept is None else " and ".join(self._kept.changed())
@@ -194,14 +186,10 @@ class UserModel:
         asked = [(before, one) for before, one, _ in self._sample.steps[:_LOOKS]]
         if is_reason(self._model, state, operation, after, asked):
             raise ModelError(
-                reworded(
-                    f"step of the model {self.name} returned {_text(after)} {_At(state, operation)}, as for any wrong "
-                    f"result: return Inconsistent({'reason' if after is None else _text(after)}) there",
-                    f"step() of the model {self.name} returned {_text(after)} {_At(state, operation)}, "
-                    "and does so for any wrong result: return "
-                    f"Inconsistent({'reason' if after is None else _text(after)}) to reject an "
-                    "operation",
-                )
+                f"step() of the model {self.name} returned {_text(after)} {_At(state, operation)}, "
+                "and does so for any wrong result: return "
+                f"Inconsistent({'reason' if after is None else _text(after)}) to reject an "
+                "operation"
             )
         self._no_reasons[operation.f] = looks + 1
         if isinstance(after, str) and " " in after and not is_said(state, operation, after):

@@ -17,16 +17,14 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
 from splitbrain.checkers.calls import Call, calls_of, hashable
+from splitbrain.checkers.drawing import Figure
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.values import show
-
-if TYPE_CHECKING:
-    from splitbrain.checkers.drawing import Figure
 
 Micro = tuple[str, Any, Any]  # f, key, value
 

@@ -34,7 +34,6 @@ from splitbrain.checkers.transactions import (
 from splitbrain.checkers.transactions.graph import find_cycle, sorted_by
 from splitbrain.checkers.transactions.versions import Versions
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import reworded
 
 MODEL = "causal"
 #: Causal consistency implies this model, and rules out the same anomalies of single reads.
@@ -57,10 +56,9 @@ def with_causality(verdict: Verdict, history: History) -> Verdict:
     """Turn a valid verdict by rule 1 into the verdict of causal consistency."""
     order = _CausalOrder(without_retried(transactions_of(history)))
     if len(order.nodes) * len(order.sessions) > CLOCK_ENTRIES_MAX:
-        cause = reworded(
-            f"{len(order.nodes)} transactions of {len(order.sessions)} processes are too many: check fewer",
+        cause = (
             f"the history is too large for the causal check ({len(order.nodes)} transactions from "
-            f"{len(order.sessions)} processes); check a shorter history",
+            f"{len(order.sessions)} processes); check a shorter history"
         )
         return replace(verdict, valid="unknown", cause=cause)
     violation = order.violation()

@@ -53,7 +53,7 @@ from splitbrain.checkers.transactions.violations import (
     violations,
 )
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import legend, reworded
+from splitbrain.checkers.words import legend
 
 if TYPE_CHECKING:
     from splitbrain.checkers.drawing import Figure
@@ -312,10 +312,9 @@ class _Check:
         verdict = self._judged(bad, undecided, ruled_out, allowed)
         if verdict.valid != "valid" or not hidden:
             return verdict
-        cause = reworded(
-            f"the allowed cycles are cases of {hidden} and may hide others: allow it too, or choose a weaker model",
+        cause = (
             f"the cycles that you allowed are special cases of {hidden} and may hide other cases; allow "
-            f"{hidden} too, or choose a weaker model",
+            f"{hidden} too, or choose a weaker model"
         )
         return replace(verdict, valid="unknown", cause=cause)
 
@@ -423,18 +422,15 @@ class _Check:
 
     def _cause(self, undecided: NotDecided) -> str:
         if time.process_time() > self.meter.deadline_s:
-            return reworded(
-                "the search for an order of versions ran out of time: raise it with --seconds",
-                "the search for a valid order of the writes ran out of time; raise the limit with --seconds",
+            return (
+                "the search for a valid order of the writes ran out of time; raise the limit with --seconds"
             )
         spans = [self.everyone[place].call.span for place in undecided.members[:3]]
         more = ", ..." if len(undecided.members) > 3 else ""
-        return reworded(
-            f"it was not decided whether any order of versions explains {len(undecided.members)} transactions "
-            f"({', '.join(spans)}{more}): the search reached its bound; check fewer transactions, or a weaker model",
+        return (
             "the search reached its limit before it could decide whether any order of the writes "
             f"explains {len(undecided.members)} transactions ({', '.join(spans)}{more}); check "
-            "fewer transactions, or use a weaker model",
+            "fewer transactions, or use a weaker model"
         )
 
 

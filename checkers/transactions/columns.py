@@ -28,7 +28,6 @@ from splitbrain.checkers.compiled.passes import (
     WRITE,
 )
 from splitbrain.checkers.transactions import Transaction, show_value, shown
-from splitbrain.checkers.words import reworded
 
 _STATUS = {"ok": OK, "info": INFO, "fail": FAIL}
 
@@ -124,20 +123,13 @@ def columns_of(  # noqa: C901
                 return _other_kind(one, f)
             version = (number, hashable(value))
             if write == "w" and (version[1] is None or version[1] == first):
-                return reworded(
-                    f"{show_value(value)}, the initial value, is written to {key}: values must be unique",
-                    f"{show_value(value)}, the initial value, is written to key {key}: values must be unique",
+                return (
+                    f"{show_value(value)}, the initial value, is written to key {key}: values must be unique"
                 )
             if version in versions:
                 if write == "w":
-                    return reworded(
-                        f"{show_value(value)} is written twice to {key}: values must be unique",
-                        f"{show_value(value)} is written twice to key {key}: values must be unique",
-                    )
-                return reworded(
-                    f"{show_value(value)} is appended twice to {key}: elements must be unique",
-                    f"{show_value(value)} is appended twice to key {key}: elements must be unique",
-                )
+                    return f"{show_value(value)} is written twice to key {key}: values must be unique"
+                return f"{show_value(value)} is appended twice to key {key}: elements must be unique"
             last[number] = versions[version] = len(versions)
             columns.by.append(t)
             columns.of.append(number)

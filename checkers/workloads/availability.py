@@ -5,7 +5,7 @@ from __future__ import annotations
 from splitbrain.checkers.calls import calls_of
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import counted, reworded
+from splitbrain.checkers.words import counted
 from splitbrain.checkers.workloads.findings import Findings
 
 ANSWERED = "answered"
@@ -35,9 +35,8 @@ def check_answered(history: History, *, share: float = 1.0) -> Verdict:
         )
     cause = "" if calls else "there were no requests: there is nothing to check"
     if pending and found - pending / len(calls) < share:
-        cause = reworded(
-            f"the history ends with {counted(pending, 'request')} in flight, whose outcome decides the share",
+        cause = (
             f"the history ends with {counted(pending, 'request')} in flight, so it is unknown "
-            "whether the required fraction succeeded",
+            "whether the required fraction succeeded"
         )
     return findings.verdict(ANSWERED, len(calls), 1, cause)

@@ -20,7 +20,6 @@ from typing import Any
 from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import reworded
 from splitbrain.checkers.workloads.findings import Findings, some
 
 NAME = "bank"
@@ -56,10 +55,9 @@ def check_bank(
             f"no total balance was given, so {total} was assumed; set it with --checker bank:total=N"
         )
         if total != USUAL_TOTAL:
-            cause = reworded(
-                f"every read adds up to {total}; if the bank started with that, give --checker bank:total={total}",
+            cause = (
                 f"every read adds up to {total}, but the expected total was not given; if {total} is "
-                f"correct, pass --checker bank:total={total}",
+                f"correct, pass --checker bank:total={total}"
             )
     for call in reads:
         _judge(call, findings, total, accounts, negative=negative)

@@ -33,7 +33,6 @@ from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History
 from splitbrain.checkers.transactions.graph import cyclic_components, sorted_by
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import reworded
 from splitbrain.checkers.workloads.findings import Findings, some
 
 NAME = "causal"
@@ -105,23 +104,20 @@ class _Causes:
             if call.f == "write":
                 name = (hashable(call.key), hashable(call.argument))
                 if self._is_initial(call.argument):
-                    return reworded(
-                        f"{some(name[1:])}, the initial value, is written to {some(name[:1])}: values must be unique",
+                    return (
                         f"{some(name[1:])}, the initial value, is written to key {some(name[:1])}: "
-                        "values must be unique",
+                        "values must be unique"
                     )
                 if name in self._writer:
-                    return reworded(
-                        f"{some([name[1]])} is written twice to {some([name[0]])}: values must be unique",
-                        f"{some([name[1]])} is written twice to key {some([name[0]])}: values must be unique",
+                    return (
+                        f"{some([name[1]])} is written twice to key {some([name[0]])}: values must be unique"
                     )
                 self._writer[name] = node
                 self._writes.setdefault((process, name[0]), []).append((position, node))
         if len(numbers) * len(self.calls) > WORK_MAX:
-            return reworded(
-                f"{len(self.calls)} operations of {len(numbers)} processes are too many to check",
+            return (
                 f"the history is too large for the causal check ({len(self.calls)} operations from "
-                f"{len(numbers)} processes)",
+                f"{len(numbers)} processes)"
             )
         reads = [node for node, call in enumerate(self.calls) if call.f == "read"]
         for node in reads:

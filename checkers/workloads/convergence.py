@@ -39,7 +39,6 @@ from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import reworded
 from splitbrain.checkers.workloads.findings import Findings, some
 from splitbrain.checkers.workloads.sets import latency_notes
 
@@ -136,12 +135,10 @@ def check_eventual_counter(history: History) -> Verdict:
             value = hashable(call.result)
             possible = sums.has(value)
             if possible is None:
-                undecided = reworded(
-                    f"{_of(call)} is {value}: additions of unknown outcome are too large to tell whether that is one "
-                    f"of their sums, which are from {sums.low} to {sums.high}",
+                undecided = (
                     f"{_of(call)} returned {value}; the additions with unknown outcome are too "
                     "large to decide whether that is a possible sum (the sums range from "
-                    f"{sums.low} to {sums.high})",
+                    f"{sums.low} to {sums.high})"
                 )
             elif not possible:
                 of = f" for key {some([key])}" if key is not None else ""
@@ -224,10 +221,7 @@ def _untested(groups: dict[Any, list[Call]], otherwise: str) -> str:
         return f"{_of(silent[0])} did not succeed: the final state of its node is unknown"
     unread = [key for key, calls in groups.items() if not any(call.f == FINAL for call in calls)]
     return (
-        reworded(
-            f"{some(unread)} had no {FINAL}",
-            f"these keys had no {FINAL} operation, so their final state is unknown: {some(unread)}",
-        )
+        f"these keys had no {FINAL} operation, so their final state is unknown: {some(unread)}"
         if unread
         else ""
     )

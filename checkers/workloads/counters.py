@@ -22,7 +22,6 @@ from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import reworded
 from splitbrain.checkers.workloads.findings import Findings, some
 
 COUNTER = "counter"
@@ -66,14 +65,7 @@ def check_counter(history: History) -> Verdict:
                     f"the read {call.span} of process {call.process}{of} returned {some([value])}, but "
                     f"the value must have been {low if low == high else f'between {low} and {high}'}",
                 )
-    cause = (
-        ""
-        if groups
-        else reworded(
-            "nothing was counted: there is nothing to check",
-            "the history has no counter operations: there is nothing to check",
-        )
-    )
+    cause = "" if groups else "the history has no counter operations: there is nothing to check"
     notes = () if reads or not groups else ("no read succeeded, so no value of the counter was checked",)
     return findings.verdict(COUNTER, sum(map(len, groups.values())), len(groups), cause, notes)
 
@@ -132,10 +124,5 @@ def check_unique_ids(history: History) -> Verdict:
         UNIQUE_IDS,
         len(calls),
         1,
-        ""
-        if given
-        else reworded(
-            "no identifier was given: there is nothing to check",
-            "no operation returned an ID: there is nothing to check",
-        ),
+        "" if given else "no operation returned an ID: there is nothing to check",
     )

@@ -7,7 +7,6 @@ from typing import Any
 from splitbrain.checkers.calls import calls_of, hashable
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import reworded
 from splitbrain.checkers.workloads.findings import Findings, some
 
 ECHO = "echo"
@@ -30,14 +29,7 @@ def check_echo(history: History) -> Verdict:
                 call.complete.index,
                 f"operation {call.span} of process {call.process} sent <{sent}>, but the reply was <{came}>",
             )
-    cause = (
-        ""
-        if answered
-        else reworded(
-            "nothing was echoed: there is nothing to check",
-            "no echo request succeeded: there is nothing to check",
-        )
-    )
+    cause = "" if answered else "no echo request succeeded: there is nothing to check"
     return findings.verdict(ECHO, len(calls), 1, cause)
 
 

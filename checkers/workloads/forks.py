@@ -31,7 +31,6 @@ from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import reworded
 from splitbrain.checkers.workloads.findings import Findings, some
 
 LONG_FORK = "long-fork"
@@ -56,10 +55,9 @@ def check_long_fork(history: History) -> Verdict:
             groups.setdefault(group, []).append((call, seen))
             for member in group if _is_txn(call.result) else ():
                 if group_of.setdefault(member, group) != group:
-                    mixed = reworded(
-                        f"{member} is read in groups that differ: read each member with the same others",
+                    mixed = (
                         f"key {member} is read together with different sets of keys; this checker "
-                        "requires each key to be read with the same other keys every time",
+                        "requires each key to be read with the same other keys every time"
                     )
     for reads in groups.values():
         reads.sort(key=lambda read: (len(read[1]), read[0].call))
@@ -73,14 +71,7 @@ def check_long_fork(history: History) -> Verdict:
                 )
                 findings.add("long-fork", max(one.complete.index, other.complete.index), sentence)
     compared = any(len(reads) > 1 for reads in groups.values())
-    cause = (
-        mixed
-        if compared
-        else reworded(
-            "no group was read twice: there is nothing to check",
-            "no group of keys was read twice: there is nothing to check",
-        )
-    )
+    cause = mixed if compared else "no group of keys was read twice: there is nothing to check"
     return findings.verdict(LONG_FORK, len(calls), len(groups), cause)
 
 
@@ -142,14 +133,7 @@ def check_causal_reverse(history: History) -> Verdict:
             missing = [write for write in before if hashable(write.argument) not in seen]
             if missing:
                 findings.add("missing-cause", call.complete.index, _reversed(call, latest, missing))
-    cause = (
-        ""
-        if compared
-        else reworded(
-            "no read saw anything: there is nothing to check",
-            "no read returned a written value: there is nothing to check",
-        )
-    )
+    cause = "" if compared else "no read returned a written value: there is nothing to check"
     return findings.verdict(CAUSAL_REVERSE, len(calls), len(groups), cause)
 
 

@@ -12,7 +12,6 @@ from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.models import MultiRegister, model_by_name
 from splitbrain.checkers.values import freeze, show
 from splitbrain.checkers.verdict import Confirmation, ConfirmationScope, Verdict, worst
-from splitbrain.checkers.words import reworded
 
 NAME = "multi-register"
 
@@ -38,10 +37,7 @@ def check_multi_register(
         return Verdict(
             valid="unknown",
             checker=NAME,
-            cause=reworded(
-                "there is not a transaction: there is nothing to check",
-                "the history has no transactions: there is nothing to check",
-            ),
+            cause="the history has no transactions: there is nothing to check",
         )
     apart = {
         show(key): History(lines, source=history.source, timed=history.timed, locate=history.locate)

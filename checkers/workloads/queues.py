@@ -36,7 +36,7 @@ import msgspec
 from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import counted, reworded
+from splitbrain.checkers.words import counted
 from splitbrain.checkers.workloads.findings import Findings, some
 
 QUEUE = "queue"
@@ -215,19 +215,16 @@ def _total(key: Any, calls: Sequence[Call], findings: Findings, *, redelivery: b
         late = left[_LATE] - (perhaps - left[_INSIDE])  # or they are lost: nobody looked
         if not late:
             return ""
-        return reworded(
-            f"the queue {some([key])} was not emptied at the end, and {late.total()} elements are missing",
+        return (
             f"the queue {some([key])} was not drained at the end, so "
-            f"{counted(late.total(), 'element')} may be either lost or still queued",
+            f"{counted(late.total(), 'element')} may be either lost or still queued"
         )
     # One of these may have taken all there was.
     drains = any(call.f == "drain" and call.result is None for call in lost)
     if drains or missing.total() <= nameless:
-        return reworded(
-            f"{missing.total()} elements of the queue {some([key])} are missing, and {nameless} dequeues without a "
-            "known outcome may have taken them",
+        return (
             f"the queue {some([key])} is missing {counted(missing.total(), 'element')}, which "
-            f"{counted(nameless, 'dequeue')} with unknown outcome may have taken",
+            f"{counted(nameless, 'dequeue')} with unknown outcome may have taken"
         )
     puts = [
         call

@@ -49,10 +49,10 @@ def check_stats(history: History) -> Verdict:
         if of["ok"] == 0
     ]
     if not by_f:
-        never = ["there is no operation of a client"]
+        never = ["the history has no client operations"]
     return Verdict(
         valid="unknown" if never else "valid",
         checker="outcomes of operations",
         operations=sum(sum(of.values()) for of in by_f.values()),
-        cause="; ".join(never) + ": look at the errors, or run longer" if never else None,
+        cause="; ".join(never) + "; check the clients' errors, or run for longer" if never else None,
     )

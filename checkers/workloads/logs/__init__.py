@@ -48,7 +48,7 @@ from collections.abc import Mapping
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import counted, reworded
+from splitbrain.checkers.words import counted
 from splitbrain.checkers.workloads.findings import Findings, some
 from splitbrain.checkers.workloads.logs.cycles import find_cycle
 from splitbrain.checkers.workloads.logs.messages import Book
@@ -87,10 +87,7 @@ def check_log(history: History, *, whole: bool = False) -> Verdict:
     cause = (
         ""
         if book.anything
-        else reworded(
-            "no message was polled, nor sent to a known offset: there is nothing to check",
-            "no message was polled, and no send returned an offset: there is nothing to check",
-        )
+        else "no message was polled, and no send returned an offset: there is nothing to check"
     ) or unread
     early = (
         f"{counted(book.early, 'message')} seemed to be polled before being sent; check whether the "
@@ -235,10 +232,9 @@ def _look_at_ends(book: Book, findings: Findings) -> str:
                 findings.several("unseen", missing, key, turn.call.complete.index, what)
     unread = sorted(known.keys() - read)
     return (
-        reworded(
-            f"no client polled all of {some(unread)}, so losses there cannot be detected",
+        (
             "no client polled the whole log of these keys, so lost messages cannot be detected there: "
-            f"{some(unread)}",
+            f"{some(unread)}"
         )
         if unread
         else ""

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from splitbrain.checkers.words import reworded
 from splitbrain.checkers.workloads.findings import some
 from splitbrain.checkers.workloads.logs.operations import Turn
 
@@ -67,10 +66,9 @@ class Book:
                     self.senders[name] = turn
                 elif turn.call.status != "fail":
                     both = f"in {before.call.span} and in {turn.call.span}"
-                    self.sent_twice = reworded(
-                        f"{some([sent.value])} was sent to {sent.key} {both}: messages must be unique",
+                    self.sent_twice = (
                         f"message {some([sent.value])} was sent to key {sent.key} {both}: messages "
-                        "must be unique",
+                        "must be unique"
                     )
 
     def _note_polls(self) -> None:

@@ -1,7 +1,7 @@
 """The first line of an invalid verdict names the anomaly; the JSON form does not depend on it."""
 
 import json
-import pickle
+import typing
 
 import msgspec
 import pytest
@@ -9,8 +9,6 @@ import pytest
 import splitbrain
 from splitbrain.checkers import excerpts
 from splitbrain.checkers.verdict import Verdict, merge
-from splitbrain.harness.verdict.checks import Check
-from splitbrain.harness.verdict.signature import anomaly_of
 
 
 def serial(*operations):
@@ -83,11 +81,11 @@ def test_a_run_names_the_anomaly_of_its_signature(tmp_path):
     assert "invalid: not linearizable (stale read) with model etcd-register" in run.report
 
 
-def test_a_reworded_cause_keeps_its_signature():
+def test_an_unknown_verdict_is_plain_data_with_resolvable_type_hints():
     verdict = splitbrain.check(serial(("frob", 1, 1)), checkers="echo")
-    stored = json.loads(msgspec.json.encode(verdict.to_json()))
-    assert anomaly_of(Check("echo", "unknown", tuple(verdict.lines()), stored)).startswith(
-        "[#..#] of process # is frob, which the checker echo does not know: it knows echo;"
+    assert (
+        "supports only echo, but operation [0..1] is 'frob'"
+        in json.loads(msgspec.json.encode(verdict))["cause"]
     )
-    assert "checker echo supports only echo, but operation [0..1] is 'frob'" in verdict.lines()[1]
-    assert pickle.loads(pickle.dumps(verdict)).lines() == verdict.lines()
+    assert "figure" in typing.get_type_hints(Verdict)
+    assert typing.get_type_hints(splitbrain.check)["return"] is Verdict
