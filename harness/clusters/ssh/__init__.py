@@ -1,4 +1,4 @@
-"""`--cluster ssh --node user@host ...`: nodes are hosts reached over ssh, where `sudo` may run tc.
+"""`--cluster ssh --node user@host ...`: nodes are hosts reached over ssh, with passwordless `sudo`.
 
 Rules of this module
     1. Nothing has to be prepared on a host but Python, tc, iptables, a key of ours, and `sudo` without a password;
@@ -76,7 +76,7 @@ async def _probe(site: Site) -> Abilities:
 
 async def _tried(site: Site, node: str) -> Abilities:
     if site.facts[node].sudo == "false":
-        reason = f"sudo wants a password; allow {site.pool.hosts[node].user} tc and iptables without one (NOPASSWD)"
+        reason = f"sudo asks for a password; let {site.pool.hosts[node].user} run a root shell without one (NOPASSWD)"
         return Abilities(dict.fromkeys(backends.PROBES, reason))
     try:
         return backends.parse(await site.run(node, ["sh"], backends.probe_script("python3")))

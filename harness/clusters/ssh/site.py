@@ -4,8 +4,8 @@ Rules of this module
     1. All of it lies below one directory of the run, `/tmp/splitbrain-...`; nothing is installed on the host. Where
        `/tmp` takes no programs (noexec) on one of the hosts, it is another of `PLACES` on all of them.
     2. It ends with this process, however that ends: a shell on each host waits at the end of our connection, and when
-       that closes kills the node, removes our rules from the network, and the directory. `sudo` is asked for nothing
-       but `tc`, `iptables`, `ip` and the packet queue.
+       that closes kills the node, removes our rules from the network, and the directory. `sudo` starts a root shell,
+       which runs only `tc`, `iptables`, `ip` and the packet queue.
     3. A connection may end without a word: a cut network, a machine without power. So the shell hears from us every
        `BEAT_S`, and takes `SILENCE_S` without for the end.
     4. What a node prints goes to a file there, and is fetched.
