@@ -102,6 +102,7 @@ class Begun:
         met: by each link, as they were.
         probing: what is still looked at.
         probes_sent: how many packets of our own may have met it.
+        masked: its links that another fault blocked both after the injection and before the heal.
     """
 
     impact: Impact
@@ -111,6 +112,7 @@ class Begun:
     met: Mapping[Link, int] = field(default_factory=dict)
     probing: asyncio.Task[None] | None = None
     probes_sent: int = 0
+    masked: frozenset[Link] = frozenset()
 
     @property
     def is_proved(self) -> bool:
@@ -132,7 +134,7 @@ class Prover:
 
     def begin(self, impact: Impact) -> Begun:
         """Look at a fault that was just injected, in the background."""
-        begun = Begun(impact, self._now_ms())
+        begun = Begun(impact, self._now_ms(), masked=self._masked(impact))
         if self._probes:
             begun.probing = asyncio.get_running_loop().create_task(self._probe(self._probes, begun))
         return begun
@@ -144,6 +146,7 @@ class Prover:
         if begun.probing is not None:
             begun.probing.cancel()
             await asyncio.gather(begun.probing, return_exceptions=True)
+        begun.masked &= self._masked(begun.impact)
         looks = self._last_looks(begun)
         try:
             async with asyncio.timeout(LAST_LOOK_S_MAX):
@@ -176,7 +179,7 @@ class Prover:
             begun.troubles[node] = await probes.probe_troubles(node)
         if impact.rules.links:
             begun.met = await probes.probe_met()
-        for link in _some(tuple(impact.rules.links)):
+        for link in _some([link for link in impact.rules.links if link not in begun.masked]):
             begun.found.append(await self._safely(functools.partial(self._link, link=link, begun=begun)))
         for node in _losing(impact):
             begun.found.append(_lost(node, begun.troubles[node]))
@@ -202,16 +205,32 @@ class Prover:
 
     # -- links ------------------------------------------------------------------------------------------------
 
+    def _masked(self, impact: Impact) -> frozenset[Link]:
+        """Return the fault's links that only other faults block; the fault changes nothing there."""
+        active = self._nemesis.rules.links
+        return frozenset(
+            link
+            for link, rule in impact.rules.links.items()
+            if not rule.blocked and link in active and active[link].blocked
+        )
+
     async def _link(self, probes: ProbeTarget, *, link: Link, begun: Begun) -> Evidence:
         src, dst = link
         rules, was_written = self._nemesis.rules.links, self._nemesis.is_network_written
-        there, back = rules.get((src, dst), LinkRule()), rules.get((dst, src), LinkRule())
+        there, back = _both_ways(rules, link)
+        own = _both_ways(begun.impact.rules.links, link)
+        if (there.blocked or back.blocked) and not any(rule.blocked for rule in own):
+            return Evidence("unproved", (f"{src}->{dst}: another fault blocked the probe",))
         count = _probes_for(there, back)
         begun.probes_sent += count
         found = await probes.probe_link(src, dst, count)
         if self._nemesis.rules.links != rules or not (was_written and self._nemesis.is_network_written):
             return Evidence("unproved", (f"{src}->{dst}: the network changed while it was probed",))
-        return judge_link(f"{src}->{dst}", there, back, found)
+        together = judge_link(f"{src}->{dst}", there, back, found)
+        if together.verdict != "proved":
+            return together
+        alone = judge_link(f"{src}->{dst}", *own, found)
+        return alone if alone.verdict == "proved" else NOTHING
 
     # -- processes and clocks ---------------------------------------------------------------------------------
 
@@ -274,7 +293,10 @@ class Prover:
 
     async def _met(self, probes: ProbeTarget, begun: Begun) -> Evidence:
         now = await probes.probe_met()
-        met = sum(max(0, now.get(link, 0) - begun.met.get(link, 0)) for link in begun.impact.rules.links)
+        links = begun.impact.rules.links.keys() - begun.masked
+        if not links:
+            return Evidence("unproved", ("another fault blocked all of its links",))
+        met = sum(max(0, now.get(link, 0) - begun.met.get(link, 0)) for link in links)
         if met > PACKETS_PER_PROBE * begun.probes_sent:
             return Evidence("proved", (f"{met} packets met it",))
         return Evidence("unproved", (f"{met} packets were affected, including probes",))
@@ -387,6 +409,11 @@ def judge_link(name: str, there: LinkRule, back: LinkRule, found: LinkProbe) -> 
         if _is_certain(there) and _is_certain(back):
             return Evidence("refuted", (f"{line}, and should take {asked_ms:g} ms",))
     return NOTHING
+
+
+def _both_ways(rules: Mapping[Link, LinkRule], link: Link) -> tuple[LinkRule, LinkRule]:
+    src, dst = link
+    return rules.get((src, dst), LinkRule()), rules.get((dst, src), LinkRule())
 
 
 def _is_certain(rule: LinkRule) -> bool:

@@ -92,6 +92,21 @@ def test_a_fault_in_force_is_proved(name):
     assert 500 <= record.started_ns / 1e6 < record.stopped_ns / 1e6 <= 1800
 
 
+@pytest.mark.parametrize("fault", [Latency(**ONE, delay_ms=40), Loss(**ONE, probability=0.5)])
+@pytest.mark.parametrize(("partition_stop_ms", "verdict"), [(2000, "unproved"), (900, "proved")])
+def test_a_partition_proves_no_other_fault_of_its_links(fault, partition_stop_ms, verdict):
+    cut = event(PROVED["partition"][0], start_ms=200, stop_ms=partition_stop_ms, name="cut")
+    records = {record.event.id: record.evidence for record in records_of(planned(cut, event(fault)))}
+    assert (records["cut"].verdict, records["fault-1"].verdict) == ("proved", verdict), records
+
+
+def test_the_delay_of_another_fault_is_no_proof_of_loss():
+    delay = event(Latency(**ONE, delay_ms=20), start_ms=200, stop_ms=2000, name="delay")
+    records = records_of(planned(delay, event(Loss(**ONE, probability=1e-9))))
+    (loss,) = (record for record in records if record.event.id == "fault-1")
+    assert not any("round trip" in line for line in loss.evidence.lines)
+
+
 def test_a_fault_that_is_not_in_force_is_refuted(monkeypatch):
     """The mutant: a cluster that does nothing of what it is asked."""
 
