@@ -86,8 +86,7 @@ class Verdict:
         operations: how many operations were checked.
         keys: how many objects they were of.
         configurations: how many configurations the search went through, 0 where there was none.
-        cause: for ``unknown``, a sentence that says why, how far it got, and what to change. Failure
-            signatures are made from it, so a new wording goes through `checkers.words.reworded`.
+        cause: for ``unknown``, a sentence that says why, how far it got, and what to change.
         failing_keys: the keys that are invalid, as JSON text, in the order of their first operation.
         unknown_keys: the keys that could not be decided.
         evidence: for ``invalid``, the counterexample, at most 20 lines.

@@ -30,9 +30,9 @@ Theory of operation
 ...     Op(4, 5, 1, "invoke", "read"), Op(5, 6, 1, "ok", "read", value=1),
 ... ):
 ...     online.add(op)
->>> print(*online.verdict().lines(), sep="\n")
+>>> print(*online.verdict().lines(), sep="\n")  # doctest: +ELLIPSIS
 invalid: not linearizable (stale read) with model register: 3 operations
-  no order is possible at index 5: the value 1 must have been written both before and after the value 2
+  the history stops being linearizable at index 5: to explain the results, the value 1 would have to be written ...
 """
 
 from __future__ import annotations

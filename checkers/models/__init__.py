@@ -438,10 +438,10 @@ def model_by_name(name: str, initial: Any = None) -> Model:
 
     >>> model_by_name("cas-register", initial=0).initial()
     0
-    >>> model_by_name("regster")  # doctest: +ELLIPSIS
+    >>> model_by_name("regster")
     Traceback (most recent call last):
     ...
-    ValueError: unknown model 'regster': did you mean 'register'? Known models: ...
+    ValueError: unknown model 'regster'; did you mean 'register'?
     """
     make = MODELS.get(name)
     if make is None:

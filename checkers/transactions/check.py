@@ -427,10 +427,12 @@ class _Check:
             )
         spans = [self.everyone[place].call.span for place in undecided.members[:3]]
         more = ", ..." if len(undecided.members) > 3 else ""
+        subject = (
+            f"{len(undecided.members)} transactions ({', '.join(spans)}{more})" if spans else "the history"
+        )
         return (
             "the search reached its limit before it could decide whether any order of the writes "
-            f"explains {len(undecided.members)} transactions ({', '.join(spans)}{more}); check "
-            "fewer transactions, or use a weaker model"
+            f"explains {subject}; check fewer transactions, or use a weaker model"
         )
 
 

@@ -19,7 +19,7 @@ Rules of this module
 >>> from splitbrain.checkers import History, Op
 >>> lines = [Op(i, i, 0, ("invoke", "ok")[i % 2], "add", value=i // 2, revision=(None, 7)[i % 2]) for i in range(2, 6)]
 >>> check_revisions(History.of(lines)).evidence[0]
-'repeated (1): [4..5] of process 0 created revision 7, and so did [2..3] of process 0'
+'repeated (1): operation [4..5] of process 0 created revision 7, and so did operation [2..3] of process 0'
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ Rules of this module
 >>> history = History.of([Op(0, 1, 0, "invoke", "read"), Op(1, 2, 0, "info", "read", error="timeout")])
 >>> print(*check_stats(history).lines(), sep="\n")
 unknown: outcomes of operations, 1 operation
-  no read ever succeeded (0 ok, 0 fail, 1 info): look at the errors, or run longer
+  no read ever succeeded (0 ok, 0 fail, 1 info); check the clients' errors, or run for longer
 """
 
 from __future__ import annotations

@@ -94,9 +94,7 @@ class ClusterTimeline:
         elif first is not None and not first.inside:
             ops = ops[: first.index + 1]
         if broken_ns is not None and broken_ns <= end_ns:
-            causes = [
-                ("INVARIANT", f"{describe_violation(message)}") for message in self._broken_invariants()
-            ]
+            causes = [("INVARIANT", describe_violation(message)) for message in self._broken_invariants()]
             causes += [("CRASH", message) for message in self._crashes()]
             closing += [Event(broken_ns, source, text) for source, text in causes[:1]]
         marked = {violation.index for violation in self.violations if not violation.inside}

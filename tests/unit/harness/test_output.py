@@ -93,7 +93,10 @@ def test_a_finding_stays_text_in_markdown():
     finding = Finding(suite=HOSTILE, name=HOSTILE, signature="", state="new", since="<i>", why=(HOSTILE,))
     heading, _, sentence, *rest = reports._told(finding)
     span = r"`` \u001b[2J\u009b\u0007\u000d\u202e[/]`<b>\u000avalid: forged ``"
-    assert (heading, sentence) == (f"### {span}", rf"Seen in 0 runs of suite {span}; first found on \<i\>.")
+    assert (heading, sentence) == (
+        f"### {span}",
+        rf"Seen in 0 runs of suite {span}, rechecks included; first found on \<i\>.",
+    )
     assert all(line.isprintable() for line in rest)
 
 

@@ -137,7 +137,7 @@ def test_no_window_refutes_a_linearizable_history(fuzz, count):
 @pytest.mark.parametrize(
     ("budget", "named"),
     [
-        (Budget(configurations=50), "50 configurations"),
+        (Budget(configurations=50), "50 steps"),
         (Budget(bytes_max=1 << 20), "1 MiB"),
         (Budget(seconds=1e-9), "1e-09 s"),
     ],

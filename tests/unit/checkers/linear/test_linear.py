@@ -161,10 +161,7 @@ def test_a_budget_that_runs_out_is_unknown_and_says_how_far():
     verdict = check_linearizable(twice, "register", budget=Budget(configurations=1))
     assert verdict.valid == "unknown"
     assert verdict.to_json()["valid"] == "unknown"
-    assert (
-        "ran out of its budget of 1 configurations; linearizable up to completion 1 of 6 (index 3)"
-        in verdict.cause
-    )
+    assert "limit of 1 step. It found no violation in the first 1 of 6 completed" in verdict.cause
     with pytest.raises(ValueError, match="budget seconds is 0"):
         Budget(seconds=0)
 
@@ -256,7 +253,7 @@ def test_a_history_without_clients_is_no_pass():
     for lines in ([], [Op(0, 1, "nemesis", "info", "start")]):
         verdict = check_linearizable(lines, "register")
         assert (verdict.valid, verdict.operations, verdict.keys) == ("unknown", 0, 0)
-        assert verdict.cause == "no client did anything in this history: there is nothing to check"
+        assert verdict.cause == "the history has no client operations: there is nothing to check"
     refused = history((0, "invoke", "cas", [1, 2]), (0, "fail", "cas", [1, 2], "mismatch"))
     assert check_linearizable(refused, "etcd-register").valid == "valid", "it says what was not there"
     verdict = check_linearizable(refused, "cas-register")

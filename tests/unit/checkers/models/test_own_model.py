@@ -115,7 +115,7 @@ MISTAKES = {
         lambda _self, _state, _operation: Plain(1),
         r"compare by identity.*frozen",
     ),
-    "changed in place": (Growing, in_place, r"changed the state"),
+    "changed in place": (Growing, in_place, r"mutated the state"),
 }
 
 
@@ -138,7 +138,7 @@ def test_a_mistake_is_unknown_and_told(initial, step, message):
         ({"write": Effect.OVERWRITE}, r"says OVERWRITE, whose new state .* made it 1 and 2 at write 1"),
         (
             {"read": Effect.OVERWRITE},
-            r"says OVERWRITE, which is possible in every state, but step is not at read",
+            r"returned OVERWRITE, .* possible in every state, but step\(\) rejected it at read",
         ),
     ],
 )
@@ -517,7 +517,7 @@ def test_a_reason_is_no_state(model, rows):
     """It was taken for one, and the wrong answer for a right one."""
     verdict = check_linearizable(asked(*rows), model)
     assert verdict.valid == "unknown"
-    assert "as for any wrong result: return Inconsistent(" in verdict.cause
+    assert "does so for any wrong result: return Inconsistent(" in verdict.cause
 
 
 def correct(state, operation):

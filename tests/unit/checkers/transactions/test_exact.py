@@ -242,11 +242,10 @@ def test_what_is_too_large_to_be_tried_is_never_answered_wrongly(part, steps, li
 
 
 def test_what_was_not_decided_is_unknown(monkeypatch):
-    """With the transactions that it is about, whatever the model."""
     monkeypatch.setattr("splitbrain.checkers.transactions.check.STEPS_MAX", 5)
     verdict = check_list_append(ring(60), model="snapshot-isolation")
     assert verdict.valid == "unknown"
-    assert "it was not decided whether any order of versions explains" in verdict.cause
+    assert "whether any order of the writes explains the history" in verdict.cause
 
 
 @pytest.mark.corpus

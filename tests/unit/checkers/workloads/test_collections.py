@@ -324,7 +324,7 @@ def test_forks_between_groups_that_overlap_are_not_passed_over():
     assert check("long-fork", read(0, **few), read(10, **few)).valid == "valid"
     mixed = check("long-fork", read(0, **few), read(10, **few), read(20, **more), read(30, **more))
     assert mixed.valid == "unknown"
-    assert "is read in groups that differ" in mixed.cause
+    assert "is read together with different sets of keys" in mixed.cause
 
 
 @pytest.mark.parametrize(("read_at_n2", "valid"), [([1], "valid"), ([1, 2], "valid"), ([], "invalid")])

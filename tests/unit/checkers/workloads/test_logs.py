@@ -361,7 +361,10 @@ def test_a_message_that_is_sent_twice_cannot_be_judged_but_may_be_tried_again():
         both(0, "send", [["send", "x", 5]], [["send", "x", [0, 5]]]),
         both(0, "send", [["send", "x", 5]], [["send", "x", [1, 5]]]),
     )
-    assert judged(*once, *again).cause == "5 was sent to x in [0..1] and in [2..3]: messages must be unique"
+    assert (
+        judged(*once, *again).cause
+        == "message 5 was sent to key x in [0..1] and in [2..3]: messages must be unique"
+    )
     failed = (once[0], (0, "fail", "send", [["send", "x", 5]]))
     polled = both(1, "poll", [["poll"]], [["poll", {"x": [[1, 5]]}]])
     assert judged(*failed, *again, *polled).valid == "valid"

@@ -256,7 +256,7 @@ def test_a_completion_is_of_what_was_invoked(name):
 
 def test_why_transactions_cannot_be_judged_is_one_sentence():
     rows = done((0, "append", "x", 1, 1), (0, "append", "x", 1, 1))
-    assert check("list-append", *rows).cause == "1 is appended twice to x: elements must be unique"
+    assert check("list-append", *rows).cause == "1 is appended twice to key x: elements must be unique"
     cause = check("list-append", *done((0, "write", "x", 1, 1))).cause
     assert (
         cause
@@ -336,7 +336,7 @@ def test_registers_begin_with_what_the_history_says(name):
     assert check(name, *done(write, first), initial=7).valid == "invalid"
     assert check(name, *done(first, write)).valid == "invalid"
     assert (
-        "7, the initial value, is written to x"
+        "7, the initial value, is written to key x"
         in check(name, *done((0, "write", "x", 7, 7), first), initial=7).cause
     )
 
@@ -354,13 +354,15 @@ def test_counters_and_groups_begin_with_what_the_history_says():
 def test_what_begins_empty_cannot_be_judged_where_the_history_says_otherwise():
     rows = done((0, "add", "s", 1, 1), (0, "read", "s", None, [7, 1]))
     verdict = check("set", *rows, initial=[7])
-    assert (verdict.valid, "begins with [7]" in verdict.cause) == ("unknown", True)
+    assert (verdict.valid, "has the initial value [7]" in verdict.cause) == ("unknown", True)
     assert check("set", *rows, initial=[]).anomalies == {"unexpected": 1}
 
 
 def test_operations_that_a_checker_does_not_know_are_no_fault_of_the_system():
     swapped = done((0, "write", "x", 1, 1), (0, "cas", "x", [1, 2], [1, 2]), (0, "read", "x", None, 2))
-    assert check("causal", *swapped).cause.startswith("[2..3] of process 0 is cas, which")
+    assert check("causal", *swapped).cause.startswith(
+        "checker causal supports only read, write, but operation [2..3]"
+    )
     refused = done((0, "write", "x", 1, 1), (0, "read", "x", None, 1))
     refused[2:2] = [(1, "invoke", "cas", "x", [5, 6]), (1, "fail", "cas", "x", [5, 6])]
     assert check("causal", *refused).valid == "valid"

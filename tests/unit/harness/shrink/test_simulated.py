@@ -252,7 +252,7 @@ def test_a_broken_invariant_that_no_client_has_seen_is_shrunk_as_well():
     assert shrunk.run.violations[0].what == run.violations[0].what == "invariant Monotonic Vote"
     assert len(shrunk.case.ops) <= 12
     assert len(shrunk.case.faults) <= 5
-    assert "Monotonic Vote: " in timeline(shrunk.case)
+    assert 'invariant "Monotonic Vote" violated' in timeline(shrunk.case)
 
 
 def test_a_crash_keeps_its_message(monkeypatch):
