@@ -137,9 +137,9 @@ def test_a_saved_failure_without_a_verdict_says_why_and_tells_no_old_story(night
     assert (code, states(summary)) == (2, ["unclear"])
     error = ET.parse(tmp_path / "nightly/junit.xml").getroot().find(".//error")
     for told in (page, error.text):
-        assert "no client did anything" in told
+        assert "the history has no client operations" in told
         assert "an old story" not in told
-    assert "no client did anything" in error.get("message")
+    assert "the history has no client operations" in error.get("message")
 
 
 def test_junit_has_a_case_for_each_finding_and_counts_them(night, tmp_path, monkeypatch):

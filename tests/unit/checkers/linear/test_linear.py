@@ -287,11 +287,11 @@ def test_running_out_of_time_is_said_to_be_that():
     twice = [Op(n, 0, n // 2, ("invoke", "ok")[n % 2], "write", None, 1) for n in range(40)]
     verdict = check_linearizable(History(twice), "register", budget=Budget(configurations=2, seconds=1e-9))
     assert verdict.valid == "unknown"
-    assert "ran out of its budget of 1e-09 s" in verdict.cause
+    assert "limit of 1e-09 s" in verdict.cause
     lost = [Op(0, 0, 0, "invoke", "cas", None, [1, 2]), Op(1, 0, 1, "invoke", "cas", None, [2, 1])]
     verdict = check_linearizable(lost, "cas-register", algorithm="search", budget=Budget(seconds=1e-9))
     assert verdict.valid == "unknown"
-    assert "ran out of its budget of 1e-09 s before the search" in verdict.cause
+    assert "limit of 1e-09 s before the search" in verdict.cause
 
 
 def test_a_budget_counts_processor_time(monkeypatch):
