@@ -32,7 +32,7 @@ from splitbrain.checkers.history import (
 )
 from splitbrain.checkers.models import model_by_name, uses_of
 from splitbrain.checkers.synonyms import FINAL_READ, SPELLINGS, in_terms_of
-from splitbrain.checkers.usage import unused_parts
+from splitbrain.checkers.usage import explained_field_options, unused_parts
 
 #: The name of a model, or a checker with its options.
 Target = str | CheckerCall
@@ -249,7 +249,7 @@ class _Shape:
         known = frozenset[str]().union(*(fs for fs, _ in _MODEL_BY_FS))
         example = next((f for f in sorted(self.names) if f not in known), None)
         rename = (
-            f", or map the operation names to known ones, e.g. --field f=f:{example}=write"
+            f", or map the operation names to known ones, e.g. {explained_field_options([f'f=f:{example}=write'])}"
             if example and not checkers
             else ""
         )

@@ -100,7 +100,8 @@ def _first_writers(
 
 def _on_initial(value: Any) -> str:
     return (
-        f"the history is valid if the initial value is {show(value, _CHARS)}; if it was, pass --initial "
+        f"the history is valid if the initial value is {show(value, _CHARS)}; if your system starts with that value, "
+        "pass --initial "
         f"{show(value, _CHARS)}"
     )
 

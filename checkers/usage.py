@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import enum
 import itertools
+import re
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
@@ -194,6 +195,19 @@ def field_options(mappings: Sequence[str]) -> str:
     "--field key=k --field 'outcome=rc:*=info'"
     """
     return " ".join(f"--field {shlex.quote(mapping)}" for mapping in mappings)
+
+
+def explained_field_options(mappings: Sequence[str]) -> str:
+    """Format mappings as options, and explain the first translation of a value by example.
+
+    >>> explained_field_options(["type=kind:done=ok"])
+    '--field type=kind:done=ok (this reads "done" in the field "kind" as "ok")'
+    """
+    options = field_options(mappings)
+    for mapping in mappings:
+        if parts := re.match(r"\w+=([^:]+):([^=,]+)=([^,]+)", mapping):
+            return f'{options} (this reads "{parts[2]}" in the field "{parts[1]}" as "{parts[3]}")'
+    return options
 
 
 def refusal(history: History, sentence: str) -> AmbiguousHistoryError:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from splitbrain.checkers.drawing import Figure
 from splitbrain.checkers.text import one_line
-from splitbrain.checkers.words import counted, legend, notation
+from splitbrain.checkers.words import counted, definitions, notation
 
 if TYPE_CHECKING:
     import networkx as nx
@@ -56,22 +56,21 @@ class Confirmation:
         """The confirmation as a line of a report.
 
         >>> Confirmation(53, 53).line()
-        'an independent graph checker reached the same verdict on 53 of 53 keys'
+        'a second, independent checker reached the same verdict on 53 of 53 keys'
         >>> Confirmation(3, 2, "counterexample", counterexample=True, reason="its search reached its limit").line()
-        'an independent graph checker reached the same verdict on 2 of 3 failing keys, and confirmed the counterexample; on the other keys its search reached its limit'
+        'a second, independent checker reached the same verdict on 2 of 3 failing keys, and confirmed the counterexample; on the other keys its search reached its limit'
         """  # noqa: E501 - one line of output
         total = counted(self.keys, "key" if self.scope == "all" else "failing key")
         if self.keys and not self.confirmed_keys:
-            return f"an independent graph checker could not confirm the verdict: on {total} {self.reason}"
+            return f"a second, independent checker could not confirm the verdict: on {total} {self.reason}"
         example = {
             None: "",
             True: ", and confirmed the counterexample",
             False: ", but could not confirm the counterexample",
         }[self.counterexample]
         rest = f"; on the other keys {self.reason}" if self.reason else ""
-        is_only_failure = self.keys == 1 and self.scope != "all"
-        scope = "the failing key" if is_only_failure else f"{self.confirmed_keys} of {total}"
-        return f"an independent graph checker reached the same verdict on {scope}{example}{rest}"
+        scope = "" if self.keys == 1 else f" on {self.confirmed_keys} of {total}"
+        return f"a second, independent checker reached the same verdict{scope}{example}{rest}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -234,7 +233,8 @@ class Verdict:
 
     def _lines(self) -> list[str]:
         names = self._named_anomalies[:_ANOMALIES_SHOWN]
-        out = [f"{self.valid}: {self._headline()}{legend(self.checker, names)}"]
+        out = [f"{self.valid}: {self._headline()}"]
+        out += [f"  definition of {entry}" for entry in definitions(self.checker, names)]
         if self.parts:
             return [*out, *(f"  {line}" for part in self.parts for line in part.lines())]
         if self.cause:

@@ -14,10 +14,10 @@ _MEANINGS = {
     "G1b": "a read of a transaction's intermediate write",
     "G1c": "a cycle of transactions that read or overwrite each other's writes",
     "G-single": "a dependency cycle in which one transaction misses a write",
-    "G-nonadjacent": "a dependency cycle in which non-adjacent transactions miss writes",
+    "G-nonadjacent": "a dependency cycle with several missed writes (rw edges), no two of them consecutive",
     "G2-item": "a dependency cycle in which several transactions miss writes, as in write skew",
     "G2": "two inserts succeeded, although each required the other's row to be absent",
-    "OTV": "a transaction misses a write of an earlier transaction that is visible to it",
+    "OTV": "a transaction observed an earlier transaction, but missed one of that transaction's writes",
     "fractured-read": "a transaction saw only some writes of another",
     "lost-update": "two transactions read the same version of a key, and both wrote that key",
     "unexpected-element": "a read of a value that no transaction wrote",
@@ -71,8 +71,8 @@ _MEANINGS = {
     "int-nonmonotonic-send": "a later message of one transaction got an earlier offset",
 }
 _ORDERS = {
-    "-process": ", when each client's own order is included",
-    "-realtime": ", when real-time order is included",
+    "-process": ", if each client's transactions must take effect in the order in which it ran them",
+    "-realtime": ", if transactions must take effect in real-time order",
 }
 _SPAN = re.compile(r"\[(\d+)\.\.(\d+)\]")
 _OPEN_SPAN = re.compile(r"\[(\d+)\.\.\]")
@@ -100,11 +100,20 @@ def meaning(checker: str, anomaly: str) -> str:
     >>> meaning("list-append", "G1a"), meaning("linearizable", "stale read")
     ('a read of an aborted write', '')
     >>> meaning("list-append", "G0-realtime")
-    'a cycle of writes that overwrite each other, when real-time order is included'
+    'a cycle of writes that overwrite each other, if transactions must take effect in real-time order'
     """
     order = next((suffix for suffix in _ORDERS if anomaly.endswith(suffix)), "")
     text = _MEANINGS.get(f"{checker} {anomaly}") or _MEANINGS.get(anomaly.removesuffix(order))
     return text + _ORDERS.get(order, "") if text else ""
+
+
+def definitions(checker: str, anomalies: Iterable[str]) -> list[str]:
+    """Define each anomaly whose name does not explain itself.
+
+    >>> definitions("watch", ["gap", "stale read"])
+    ['gap: a watch missed changes']
+    """
+    return [f"{name}: {text}" for name in anomalies if (text := meaning(checker, name))]
 
 
 def legend(checker: str, anomalies: Iterable[str]) -> str:
@@ -113,7 +122,7 @@ def legend(checker: str, anomalies: Iterable[str]) -> str:
     >>> legend("watch", ["gap"])
     ' [gap: a watch missed changes]'
     """
-    entries = [f"{name}: {text}" for name in anomalies if (text := meaning(checker, name))]
+    entries = definitions(checker, anomalies)
     return f" [{'; '.join(entries)}]" if entries else ""
 
 

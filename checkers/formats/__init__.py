@@ -37,7 +37,7 @@ from splitbrain.checkers.history import (
     Unused,
     collector_paused,
 )
-from splitbrain.checkers.usage import VALID, field_options
+from splitbrain.checkers.usage import VALID, explained_field_options, field_options
 
 __all__ = [
     "FORMATS",
@@ -355,11 +355,11 @@ def _sniff(data: bytes, source: str, mapping: FieldMapping) -> str:
     suggested = table.suggest_columns(text)
     if suggested:
         raise HistoryError(
-            f"{source}: the table's column names are not recognized; map them with {field_options(suggested)}"
+            f"{source}: the table's column names are not recognized; map them with {explained_field_options(suggested)}"
         )
     raise NoHistoryError(
-        f"{source}: unrecognized history format (the text begins with {first[:40]!r}); expected JSON, "
-        "EDN, a Jepsen log or CSV (docs/history-format.md); remove any text before the history, or "
+        f"{source}: unrecognized history format: the text begins with {first[:40]!r}. Expected JSON, "
+        "EDN, a Jepsen log or CSV; see docs/history-format.md. Remove any text before the history, or "
         "use --format"
     )
 

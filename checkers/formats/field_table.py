@@ -53,7 +53,7 @@ class FieldTable:
 
     def subject(self, name: str, place: int) -> str:
         """Name a field with its value on one line, for a message."""
-        return f"the field {name} ({show(freeze(self.columns[name][place]), 30)} on {self.where(place)})"
+        return f'the field "{name}" ({show(freeze(self.columns[name][place]), 30)} on {self.where(place)})'
 
     def is_known_early(self, column: Sequence[Any]) -> bool:
         """Whether the field already varies on invocations, so that it cannot describe how they ended."""

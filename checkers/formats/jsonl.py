@@ -350,7 +350,7 @@ def with_header(reading: Reading, header: Header) -> Reading:
         initial=implied.initial if header.initial is None else header.initial,
         checkers=header.checkers or (() if header.model else implied.checkers),
     )
-    unused = (Unused(f"the field {name} of the header") for name in header.others)
+    unused = (Unused(f'the field "{name}" of the header') for name in header.others)
     return replace(reading, told=told, unused=(*reading.unused, *unused))
 
 

@@ -15,7 +15,7 @@ from splitbrain.checkers.formats.spans import is_span, read_spans
 from splitbrain.checkers.formats.suggestions import suggest_layout
 from splitbrain.checkers.formats.times import column_of, columns_in
 from splitbrain.checkers.history import HistoryError, Op, Unused
-from splitbrain.checkers.usage import EITHER, field_options
+from splitbrain.checkers.usage import EITHER, explained_field_options
 
 
 def read_maps(
@@ -55,7 +55,8 @@ def read_maps(
         suggested = suggest_layout(records)
         if not suggested:
             raise
-        raise HistoryError(f"{error}; or map the file's fields with {field_options(suggested)}") from None
+        options = explained_field_options(suggested)
+        raise HistoryError(f"{error}; or map the file's fields and values with {options}") from None
 
 
 def _read_events(

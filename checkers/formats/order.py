@@ -164,8 +164,8 @@ def _sorted(lines: Sequence[Op], keys: Sequence[int]) -> Sequence[Op]:
 def _note(keys: Sequence[int], name: str, source: str) -> str:
     place = next(n for n, (one, other) in enumerate(itertools.pairwise(keys), 1) if one > other)
     return (
-        f"{source}: events were sorted by {name}, because the file has them out of order ({name} "
-        f"{keys[place - 1]} comes before {name} {keys[place]}); use --order lines to keep the file's "
+        f"{source}: events were sorted by {name}, because the file has them out of order (it lists {name} "
+        f"{keys[place - 1]} above {name} {keys[place]}); use --order lines to keep the file's "
         "order"
     )
 

@@ -46,7 +46,7 @@ class UnusedFields(FieldTable):
         answered = self.answered()
         for name, column in self.columns.items():
             if vocabulary.is_annotation(name) or self._is_constant(name):
-                yield Unused(f"the field {name}")
+                yield Unused(f'the field "{name}"')
                 continue
             place, mappings = self._as_outcome(name, answered)
             mappings = [
@@ -62,7 +62,7 @@ class UnusedFields(FieldTable):
                 overturns = EITHER if mappings or is_named else ("invalid",)
                 mappings.insert(0 if is_named else len(mappings), f"key={name}")
             if not mappings:
-                yield Unused(f"the field {name}")
+                yield Unused(f'the field "{name}"')
                 continue
             if place is None:
                 place = next(place for place in self.clients if column[place] is not None)

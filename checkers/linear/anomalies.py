@@ -22,7 +22,8 @@ from typing import Any
 from splitbrain.checkers.excerpts import excerpt_of
 from splitbrain.checkers.history import History, Op, Operation
 from splitbrain.checkers.linear.first_violation import first_violations
-from splitbrain.checkers.models import Model, Register
+from splitbrain.checkers.models import Model, Register, effect_of, reaches_of
+from splitbrain.checkers.models.effects import Effect
 from splitbrain.checkers.values import freeze
 from splitbrain.checkers.verdict import Verdict
 
@@ -44,11 +45,13 @@ class Anomaly:
         name: the kind of anomaly.
         key: None if the model has a single object.
         index: `Op.index` of the completion that made the key's history impossible.
+        label: the phrase for the headline, where it differs from `name`, which is stored and is part of signatures.
     """
 
     name: str
     key: Any
     index: int
+    label: str = ""
 
 
 def find_anomalies(
@@ -99,18 +102,36 @@ def _classify(
     anomalies = []
     for key, index in first.items():
         failing = by_completion[index]
+        label = ""
         if isinstance(model, Register):
             name = _register_anomaly(failing, history, model, load_end_ns)
         else:
             name = f"impossible {failing.f}"
-        anomalies.append(Anomaly(name, key, index))
+            if read := _doomed_read(failing, history, model):
+                label = f"impossible {read.f}"
+        anomalies.append(Anomaly(name, key, index, label))
     return sorted(anomalies, key=lambda anomaly: (_severity(anomaly.name), anomaly.index))
 
 
 def with_names(verdict: Verdict, anomalies: Sequence[Anomaly]) -> Verdict:
     """Return the verdict with these anomalies in its headline; without any, it keeps its own names."""
-    names = tuple(dict.fromkeys(anomaly.name for anomaly in anomalies))
+    names = tuple(dict.fromkeys(anomaly.label or anomaly.name for anomaly in anomalies))
     return replace(verdict, anomaly_names=names or verdict.anomaly_names)
+
+
+def _doomed_read(failing: Operation, history: History, model: Model) -> Operation | None:
+    """Return the next read of the key if the search stopped at a write, which the model never rejects.
+
+    The search looks ahead (R7 of `linear.search`), so it can stop at a write after which a later read is impossible.
+    """
+    if reaches_of(model) is None or effect_of(model, failing) not in (Effect.BLIND, Effect.OVERWRITE):
+        return None
+    reads = (
+        operation
+        for operation in history.operations
+        if operation.key == failing.key and effect_of(model, operation) is Effect.PURE
+    )
+    return next((read for read in reads if (read.ret or 0) > (failing.ret or 0)), None)
 
 
 def _severity(name: str) -> int:

@@ -521,8 +521,10 @@ def _how_far(problem: Problem, outcome: Outcome, key: Hashable, budget: Budget) 
         "seconds": (f"{budget.seconds:g} s", "--seconds"),
     }[outcome.cause or "configurations"]
     return (
-        f"the search reached its limit of {limit}{where}. It found no violation in the first {outcome.level} of "
-        f"{counted(len(levels.rets), 'completed operation')}, and stopped at history index "
-        f"{returning.complete_index} with {counted(pending, 'operation')} in flight and {infos} of unknown outcome. "
+        f"the search reached its limit of {limit}{where}. It stopped at history index {returning.complete_index}, "
+        f"and found no violation before that index. It had ordered {outcome.level} of the "
+        f"{counted(len(levels.rets), 'operation')} that must take effect. "
+        f"The cost grows with concurrent operations ({pending} at that index) "
+        f"and with unknown outcomes ({infos} so far). "
         f"Raise the limit (splitbrain check {option}), or use fewer clients or fewer operations per key"
     )

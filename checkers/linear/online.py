@@ -394,7 +394,7 @@ class _Stream:
         verdict = check.verdict()
         if verdict.valid == "invalid":
             self.reader.check_violation()
-        unused = [Unused(f"the field {name}") for name in self.reader.unused]
+        unused = [Unused(f'the field "{name}"') for name in self.reader.unused]
         verdict = replace(verdict, notes=(*self.notes, *notes_on(unused)))
         if verdict.valid != "valid" or check.answers:
             return verdict

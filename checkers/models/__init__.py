@@ -276,6 +276,8 @@ class StringKv:
             if result == state:
                 return state
             got, held = show_apart(result, state)
+            if operation.result is None:
+                got = "null (an absent key)"
             return Inconsistent(f"got {got} while the value was {held}")
         if not isinstance(argument, str):
             return _MISFIT

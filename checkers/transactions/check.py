@@ -467,14 +467,13 @@ def _implies(weaker: Level, level: Level) -> bool:
 
 
 def _evidence(
-    bad: dict[str, list[Anomaly]], counts: dict[str, int], weakest: Iterable[str]
+    bad: dict[str, list[Anomaly]], counts: dict[str, int], weakest: Sequence[str]
 ) -> tuple[tuple[str, ...], Figure | None]:
     """Return the violated models and the simplest example of each anomaly that fits, and the first cycle's figure."""
     figure = None
-    lines = [
-        f"weakest consistency models violated: {', '.join(weakest)}; anomalies found: "
-        + ", ".join(f"{name} ({counts[name]})" for name in sorted(bad)),
-    ]
+    totals = ", ".join(f"{name} ({counts[name]})" for name in sorted(bad))
+    models = "model that they violate is" if len(weakest) == 1 else "models that they violate are"
+    lines = [f"anomalies found: {totals}; the weakest consistency {models} {', '.join(weakest)}"]
     before: dict[tuple[str, ...], str] = {}
     for name, found in sorted(bad.items(), key=lambda item: len(item[1][0].lines)):
         example = min(found, key=lambda one: (len(one.lines), one.at))

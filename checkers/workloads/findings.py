@@ -16,14 +16,14 @@ EXAMPLES_MAX = 3
 _SHOWN = 8
 _CHARS = 40
 
-#: What the counts of a valid history mean, by their names in Jepsen.
+#: What the counts of a valid history mean, by their names in Jepsen. Each follows "1 element was" or "2 elements were".
 HARMLESS = {
-    "recovered": "recovered (not acknowledged, but present later)",
-    "stable": "stable (added and never lost)",
-    "never-read": "never-read (no read began after the add)",
-    "failed": "absent (the add was rejected)",
-    "unseen": "unseen (sent, but not yet polled when the history ends)",
-    "redelivered": "redelivered (dequeued more than once)",
+    "recovered": "returned to a client although the add or enqueue was not acknowledged (recovered)",
+    "stable": "added and never lost (stable)",
+    "never-read": "not checked, because no read began after the element was known to be present (never-read)",
+    "failed": "not added, because the add operation failed",
+    "unseen": "sent, but not polled before the history ended (unseen)",
+    "redelivered": "dequeued more than once (redelivered)",
 }
 
 
@@ -54,11 +54,14 @@ class Findings:
             self.wrong.setdefault(name, []).append((at, sentence))
 
     def several(self, name: str, elements: Sequence[Hashable], key: Hashable, at: int, what: str) -> None:
-        """Elements of one key for which the same is wrong, and what that is."""
+        """Report elements of one key that share an anomaly; `what` completes "the values were ..."."""
         if elements:
             self.count(name, len(elements) - 1)
             of = f" in key {some([key])}" if key is not None else ""
-            self.add(name, at, f"{'value' if len(elements) == 1 else 'values'} {some(elements)}{of}: {what}")
+            subject = f"value {some(elements)}{of} was"
+            if len(elements) > 1:
+                subject = f"{len(elements)} values{of} ({some(elements)}) were"
+            self.add(name, at, f"{subject} {what}")
 
     def seen(self, call: Call) -> list[Any] | None:
         """The elements that a read has seen, none where it found nothing; None, which is wrong, for what is no list."""
@@ -83,7 +86,7 @@ class Findings:
             for _, sentence in sorted(found)[:EXAMPLES_MAX]
         ]
         harmless = {name: count for name, count in self.counts.items() if name not in self.wrong}
-        counts = ", ".join(_harmless(name, count) for name, count in harmless.items())
+        counts = "; ".join(_harmless(name, count) for name, count in harmless.items())
         return Verdict(
             valid="invalid" if lines else "unknown" if cause else "valid",
             checker=checker,
@@ -100,7 +103,7 @@ class Findings:
 def _harmless(name: str, count: int) -> str:
     if name not in HARMLESS:
         return f"{counted(count, 'case')} of {name} (permitted here)"
-    verb = "is" if count == 1 else "are"
+    verb = "was" if count == 1 else "were"
     return f"{counted(count, 'message' if name == 'unseen' else 'element')} {verb} {HARMLESS[name]}"
 
 

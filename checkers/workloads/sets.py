@@ -166,8 +166,11 @@ def _follow(
     return [
         f"{meaning}, in ms: " + "  ".join(f"p{q} {_quantile(found, q):.1f}" for q in (50, 95, 100))
         for meaning, found in (
-            ("time from an add until all later reads showed the element", stable_ms),
-            ("age of each lost element at the last read that missed it", lost_ms),
+            ("how long reads still missed an element after it was known to be present", stable_ms),
+            (
+                "time from when a lost element was known to be present to the last read that missed it",
+                lost_ms,
+            ),
         )
         if any(found) and timed
     ]

@@ -201,8 +201,8 @@ def test_a_directory_with_a_history_that_cannot_be_checked(capsys, tmp_path):
     for _ in range(2):  # what does not pair, then a line that is none
         code, out, _ = check(capsys, tmp_path)
         assert code == 254
-        assert "could not be checked: bad.jsonl (" in out
-        assert "skipped (not a history): plan.json (the header on line 1" in out
+        assert "could not be checked: bad.jsonl\n  " in out
+        assert "skipped (not a history): plan.json\n  the header on line 1" in out
         bad.write_text((tmp_path / "good.jsonl").read_text() + "{\n")
     history(tmp_path, *STALE, name="stale.jsonl")
     assert check(capsys, tmp_path)[0] == 1
@@ -453,7 +453,10 @@ def test_usual_mistakes_are_told(capsys, tmp_path):
     code, out, _ = check(capsys, history(tmp_path, *lost, *again, *STALE, *read))
     assert (code, "recorded as fail" in out) == (1, False), "somebody else wrote it too"
     code, out, _ = check(capsys, history(tmp_path, *read))
-    assert (code, "is valid if the initial value is 7; if it was, pass --initial 7" in out) == (1, True)
+    assert (
+        code,
+        "is valid if the initial value is 7; if your system starts with that value, pass --initial 7" in out,
+    ) == (1, True)
     code, out, _ = check(capsys, history(tmp_path, *STALE))
     assert (code, "recorded as fail" in out, "--initial" in out) == (1, False, False)
     for f, checker in (("transfer", "bank"), ("generate", "unique-ids"), ("broadcast", "set-full")):

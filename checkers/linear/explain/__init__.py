@@ -46,7 +46,7 @@ from splitbrain.checkers.linear.problem import (
     compile_problem,
 )
 from splitbrain.checkers.linear.search import Config, Outcome, Searcher, Trail, search
-from splitbrain.checkers.models import Model, effect_of
+from splitbrain.checkers.models import Model, Register, effect_of
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
 from splitbrain.checkers.values import show
 from splitbrain.checkers.words import counted
@@ -66,8 +66,8 @@ _WINDOWS = (1, 2, 3, 4, 6, 8, 12, 16, 24, 32, 48, 64, 96, 128, 192, 255)
 _OPERATIONS_SHOWN, _OPERATIONS_MIN = 9, 5
 _EARLIER_SHOWN = 2
 _VALUES_SHOWN = 4
-_REASONS_SHOWN, _STEPS_SHOWN, _LINE_CHARS = 6, 3, 160
-_NOT_FIRST = " cannot take effect first, because "
+_REASONS_SHOWN, _STEPS_SHOWN, _LINE_CHARS = 6, 3, 180
+_NOT_FIRST = " cannot take effect just before "
 _VALUE_CHARS = 48
 
 
@@ -165,7 +165,7 @@ def explain(
     firm = [originals[o.invoke_index] for o in core if o.ret is not None]
     others = _that_write_what_they_saw(firm, core, operations, failing, model)
     shown = sorted([*firm, *others], key=lambda operation: operation.call)
-    headline = _headline(window, len(operations), failing, model, key)
+    headline = [_headline(len(operations), failing, model, key), *_start(window, shown, model)]
     reasons, arrows, endings = _reasons(window, core, shown, model)
     summary = _summary(arrows, endings, originals, originals[failing.invoke_index])
     if scope:  # the table has the results as recorded, and only the reasons have the reduced ones
@@ -443,22 +443,27 @@ def _that_write_what_they_saw(
     return within + earlier[-_EARLIER_SHOWN:]
 
 
-def _headline(window: _Window, count: int, failing: Operation, model: Model, key: Hashable) -> list[str]:
+def _headline(count: int, failing: Operation, model: Model, key: Hashable) -> str:
     where = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
     first = f"{where}the history stops being linearizable at index {failing.complete_index}"
-    lines = [f"{first} (model {model.name}, {counted(count, 'operation')})"]
+    return f"{first} (model {model.name}, {counted(count, 'operation')})"
+
+
+def _start(window: _Window, shown: Sequence[Operation], model: Model) -> list[str]:
+    """Introduce the table of operations, with the state that the window starts from."""
     if window.after is None:
-        return [*lines, "no order is possible for:"]
+        return ["no order is possible for:"]
     starts = " or ".join(show(start, _VALUE_CHARS) for start in window.starts)
     if model.name == "mutex":
         starts = " or ".join("locked" if bool(start) else "unlocked" for start in window.starts)
-    where = f"index {window.after.complete_index}"
+    noun = "value" if isinstance(model, Register) else "state"
+    index, start = window.after.complete_index, window.after.ret
+    assert start is not None, "a window starts at a completion"
+    has_earlier = any(operation.ret is not None and operation.ret <= start for operation in shown)
+    context = f" (those that completed by index {index} are only context)" if has_earlier else ""
     return [
-        *lines,
-        (
-            f"at history {where} the model's state must be {starts}; starting from that state, no valid "
-            "order exists for these operations:"
-        ),
+        f"the history is linearizable up to index {index}, where the {noun} is {starts} in every valid order",
+        f"from that starting {noun}, no valid order exists for these operations{context}:",
     ]
 
 
@@ -483,11 +488,7 @@ def _reasons(
     if len(window.starts) == 1:
         from splitbrain.checkers.linear.explain.order_graph import contradiction  # noqa: PLC0415 - imports networkx
 
-        value = (
-            "the initial value"
-            if window.after is None
-            else f"the value at index {window.after.complete_index}"
-        )
+        value = "the initial value" if window.after is None else "the starting value"
         told = contradiction(core, shown, _From(model, window.starts[0]), value)
         if told.lines:
             known = {START, *(operation.invoke_index for operation in shown)}
@@ -541,7 +542,7 @@ def _dead_ends(
 
     Of the operations that are shown, also why none of them can help.
     """
-    paths: dict[str, list[str]] = {}
+    paths: dict[str, list[Operation]] = {}
     misfits: list[dict[str, str]] = []
     what = ""
     for start in starts:
@@ -562,7 +563,11 @@ def _dead_ends(
             if isinstance(after, Inconsistent):
                 paths.setdefault(after.reason, _path(problem, end.trail))
                 misfits.append(_misfits(searcher, end, returning, model, shown))
-    lines = [f"operation {what} is impossible in any order of these operations:"]
+    has_unlisted = any(
+        step.invoke_index not in shown for path in paths.values() for step in path[:_STEPS_SHOWN]
+    )
+    unlisted = ", even if operations that are not listed above take effect too" if has_unlisted else ""
+    lines = [f"operation {what} is impossible in any order of these operations{unlisted}:"]
     lines += [
         _dead_end(f"[{failing.invoke_index}] {reason}", path)
         for reason, path in list(paths.items())[:_REASONS_SHOWN]
@@ -574,7 +579,10 @@ def _dead_ends(
     ]
     return [
         *lines,
-        *(f"  {other}{_NOT_FIRST}it {reason}" for other, reason in always[:_REASONS_SHOWN]),
+        *(
+            f"  {other}{_NOT_FIRST}[{failing.invoke_index}], because it {reason}"
+            for other, reason in always[:_REASONS_SHOWN]
+        ),
     ]
 
 
@@ -597,22 +605,22 @@ def _misfits(
     return found
 
 
-def _path(problem: Problem, trail: Trail | None) -> list[str]:
+def _path(problem: Problem, trail: Trail | None) -> list[Operation]:
     """The operations by which a search got to a state, the last one first; what made no difference is not in it."""
-    steps: list[str] = []
+    steps: list[Operation] = []
     while trail is not None and len(steps) <= _STEPS_SHOWN:
-        operation = problem.operations[trail.operation]
-        steps.append(f"[{operation.invoke_index}] {call_text(operation)}")
+        steps.append(problem.operations[trail.operation])
         trail = trail.before
     return steps
 
 
-def _dead_end(reason: str, path: Sequence[str]) -> str:
+def _dead_end(reason: str, path: Sequence[Operation]) -> str:
     """A line, with as much of the path as there is room for."""
     line = f"  {reason}"
     for count in range(1, min(len(path), _STEPS_SHOWN) + 1):
-        more = "..., " if count < len(path) else ""
-        longer = f"  after {more}{', '.join(reversed(path[:count]))}: {reason}"
+        more = "an order that ends with " if count < len(path) else ""
+        steps = ", ".join(f"[{step.invoke_index}] {call_text(step)}" for step in reversed(path[:count]))
+        longer = f"  after {more}{steps}: {reason}"
         if len(longer) > _LINE_CHARS:
             break
         line = longer

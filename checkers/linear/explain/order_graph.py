@@ -107,12 +107,11 @@ def _unwritten(
     for operation in nodes:
         for value in _seen_value(codes[operation.invoke_index]):
             if operation.ret is not None and value not in written:
-                text = f"{initial_name} is {show(model.initial(), 40)}, but "
+                name, seen = f"[{operation.invoke_index}]", show(value, 40)
                 return [
-                    text
-                    + (
-                        f"operation [{operation.invoke_index}] saw {show(value, 40)}, which no operation can "
-                        "have written in between"
+                    (
+                        f"operation {name} saw {seen}, but {initial_name} is {show(model.initial(), 40)}, and no "
+                        f"operation can have changed it to {seen} before {name} returned"
                     )
                 ]
     return []
@@ -136,9 +135,10 @@ def _facts(nodes: Sequence[Operation], codes: dict[int, RegisterCode], model: Mo
     _real_time(facts, firm, [operation for operation in nodes if operation.invoke_index in certain])
     facts.writers = [index for index in sorted(certain - {INITIAL}) if _new_value(codes[index])]
     for index in facts.writers:
-        facts.edge(INITIAL, index, "start", f"{_INITIAL_NAME} comes before the write [{index}]")
+        facts.edge(INITIAL, index, "start", f"{_INITIAL_NAME} was in place before [{index}] wrote")
     for reader, writer in facts.saw:
-        facts.edge(writer, reader, "saw", f"{_name(writer)} comes before [{reader}], which saw its value")
+        order = "" if writer == INITIAL else f"[{writer}] must come before [{reader}]: "
+        facts.edge(writer, reader, "saw", f"{order}[{reader}] saw {_value_of(writer)}")
     return facts
 
 
@@ -150,7 +150,7 @@ def _real_time(facts: _Facts, firm: Sequence[Operation], certain: Sequence[Opera
             b = after.invoke_index
             if before.ret < after.call:
                 facts.edge(
-                    a, b, "real time", f"[{a}] comes before [{b}]: [{a}] returned before [{b}] was called"
+                    a, b, "real time", f"[{a}] must come before [{b}]: [{a}] returned before [{b}] was called"
                 )
 
 
@@ -169,15 +169,15 @@ def _saturate(facts: _Facts) -> bool:
     for reader, writer, other in pairs:
         if other in reach.get(writer, ()):
             text = (
-                f"[{reader}] comes before [{other}]: [{reader}] saw {_value_of(writer)}, "
+                f"[{reader}] must come before [{other}]: [{reader}] saw {_value_of(writer)}, "
                 f"which [{other}] later overwrites"
             )
             found |= facts.edge(reader, other, "forced", text, facts.path(writer, other))
     for reader, writer, other in [] if found else pairs:
         if reader in reach.get(other, ()):
             text = (
-                f"[{other}] comes before {_name(writer)}: otherwise [{other}], which precedes "
-                f"[{reader}], would have overwritten {_value_of(writer)} before [{reader}] saw it"
+                f"[{other}] must come before {_name(writer)}: [{reader}] follows both, "
+                f"and saw {_value_of(writer)}"
             )
             found |= facts.edge(other, writer, "forced", text, facts.path(other, reader))
     return found

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from splitbrain.checkers import ALGORITHMS, MODELS, Budget
 from splitbrain.checkers.formats import FORMATS, ORDERS, stores, unpack
+from splitbrain.checkers.formats.fields import EXTRA_ROLES, LAYOUT_ROLES
 from splitbrain.checkers.text import one_line
 from splitbrain.harness.commands.check import one
 from splitbrain.harness.commands.check.folder import check_folder, check_several
@@ -72,8 +73,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--with-log",
         action="store_true",
-        help="also check the history against the system's committed log (log.jsonl in the run's "
-        "directory), which reveals whether operations with unknown outcome took effect",
+        help="also compare the history with log.jsonl, the list of committed requests that `splitbrain run --with-log` "
+        "stores beside it. That list shows which operations with an unknown outcome took effect",
     )
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
@@ -85,8 +86,8 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         "--model",
         metavar="NAME",
         help=f"the specification to check against: {', '.join(sorted(MODELS))}, an isolation level such as "
-        "snapshot-isolation, or your own as FILE.py:CLASS (default: inferred from the file's header, "
-        "its Jepsen test or its operations); see docs/models.md",
+        "snapshot-isolation, or your own as FILE.py:CLASS (default: the model that the file's first line "
+        "names, else the one that a stored Jepsen test used, else one that fits the operations); see docs/models.md",
     )
     add(
         "--checker",
@@ -105,9 +106,10 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         "--field",
         action="append",
         metavar="ROLE=FIELD[:WORD=MEANING,...]",
-        help="map a field of the file to its role in an operation; repeatable. For example, key=register "
-        'takes keys from the field "register"; outcome=rc:0=ok,*=info treats rc 0 as ok and any other '
-        "rc as info; ignore=FIELD skips a field. See docs/history-format.md",
+        help="read a part of each operation (ROLE) from the file's FIELD; repeatable. For example, key=register "
+        'reads keys from the field "register". WORD=MEANING translates a value of the field, as in outcome=rc:0=ok. '
+        f"The roles are {', '.join((*LAYOUT_ROLES, *EXTRA_ROLES))}. To skip a field, pass ignore=FIELD. "
+        "See docs/history-format.md",
     )
     add(
         "--order",

@@ -51,8 +51,8 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
     """Print a line for each history and a total. A file that was named is never skipped."""
     stream = sys.stderr if args.json else sys.stdout
     done: list[Checked] = []
-    skipped: list[str] = []
-    faulty: list[str] = []
+    skipped: list[tuple[Path, str]] = []
+    faulty: list[tuple[Path, str]] = []
     surprises: list[str] = []
     noted: set[str] = set()
     for task in tasks:
@@ -62,8 +62,8 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
         except HistoryError as error:
             if task.expected is not None:
                 raise
-            told = f"{name} ({str(error).removeprefix(f'{task.path}: ')})"
-            (skipped if isinstance(error, NoHistoryError) and task.files else faulty).append(told)
+            reason = str(error).removeprefix(f"{task.path}: ")
+            (skipped if isinstance(error, NoHistoryError) and task.files else faulty).append((name, reason))
             continue
         done.append(checked)
         stream.write(f"{checked.verdict.valid:8} {checked.wall_s:7.3f} s  {one_line(str(name))}\n")
@@ -84,14 +84,14 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
     stream.write(
         f"{counted(len(done), 'history', 'histories')} in {sum(checked.wall_s for checked in done):.1f} s: {counts}\n"
     )
-    stream.writelines(f"skipped (not a history): {one_line(line)}\n" for line in skipped)
-    stream.writelines(f"could not be checked: {one_line(line)}\n" for line in faulty)
+    for label, files in (("skipped (not a history)", skipped), ("could not be checked", faulty)):
+        stream.writelines(f"{label}: {one_line(str(name))}\n  {one_line(reason)}\n" for name, reason in files)
     stream.writelines(f"unexpected verdict: {one_line(line)}\n" for line in surprises)
     if args.json:
         summary = {
             "files": [c.to_json() for c in done],
-            "skipped": skipped,
-            "faulty": faulty,
+            "skipped": [f"{name} ({reason})" for name, reason in skipped],
+            "faulty": [f"{name} ({reason})" for name, reason in faulty],
             "surprises": surprises,
         }
         sys.stdout.write(json.dumps({**summary, **total}) + "\n")

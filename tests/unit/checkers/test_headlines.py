@@ -30,6 +30,7 @@ STALE = serial(("write", 1, 1), ("write", 2, 2), ("read", None, 1))
         (serial(("write", 1, 1), ("write", 2, 2), ("cas", [1, 3], [1, 3])), "etcd-register", "lost write"),
         (serial(("write", 1, 1), ("read", None, 7)), "register", "value never written"),
         (serial(("enqueue", 1, 1), ("dequeue", None, 2)), "fifo-queue", "impossible dequeue"),
+        (serial(("put", "a", "a"), ("get", None, None)), "string-kv", "impossible get"),
     ],
 )
 def test_a_linearizability_violation(history, model, anomaly):
@@ -64,10 +65,10 @@ def test_an_allowed_anomaly_is_not_named():
 
 def test_a_checker_without_a_model():
     verdict = splitbrain.check(serial(("add", 1, 1), ("read", None, [])), checkers="set")
-    assert (
-        verdict.lines()[0]
-        == "invalid: set check failed (lost), 2 operations [lost: an acknowledged element disappeared]"
-    )
+    assert verdict.lines()[:2] == [
+        "invalid: set check failed (lost), 2 operations",
+        "  definition of lost: an acknowledged element disappeared",
+    ]
 
 
 def test_a_merged_verdict_leads_with_its_first_failure():

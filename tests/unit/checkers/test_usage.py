@@ -150,12 +150,12 @@ def test_values_that_no_mapping_can_use_are_refused():
         check(appended)
     assert check(appended, fields=["ignore=results"]).valid == "valid"
     headed = [{"splitbrain": "history", "author": "me"}, *events(("write", 1, {}))]
-    assert check(headed).notes == ("the check ignored the field author of the header",)
+    assert check(headed).notes == ('the check ignored the field "author" of the header',)
 
 
 def test_an_unused_field_is_noted_and_can_be_ignored():
     lines = spans(put("a", latency=3, size=10), get("a", latency=4, size=12))
-    assert check(lines).notes == ("the check ignored the field latency, the field size",)
+    assert check(lines).notes == ('the check ignored the field "latency", the field "size"',)
     assert check(lines, fields=["ignore=latency,size"]).notes == ()
     doubtful = spans(put("a", good=False), get("a", good=True))
     assert check(doubtful, fields=["ignore=good"]).valid == "valid"

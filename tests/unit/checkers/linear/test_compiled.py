@@ -117,7 +117,7 @@ def test_budgets_of_the_compiled_search(monkeypatch):
     lines = random_operations(random.Random(7), 1_500, 12, 0.01, 5, broken=False)
     verdict = check_linearizable(lines, model_by_name("cas-register", 0), budget=Budget(configurations=500))
     assert verdict.valid == "unknown"
-    assert "reached its limit of 500 steps. It found no violation in the first" in verdict.cause
+    assert "reached its limit of 500 steps. It stopped at history index" in verdict.cause
 
 
 def test_a_slow_model_is_not_explored_for_ever():

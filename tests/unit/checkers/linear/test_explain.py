@@ -68,7 +68,7 @@ def test_what_is_told_is_a_proof():
         if "contradict each other" in text:
             continue
         assert re.search(
-            r"in any order of these operations:\n  (\[\d+\]|after) |form a cycle: |no operation can have written",
+            r"in any order of these operations.*:\n  (\[\d+\]|after) |form a cycle: |no operation can have changed",
             text,
         ), (
             seed,
@@ -102,7 +102,7 @@ def test_what_leads_to_a_dead_end_is_told(monkeypatch):
     monkeypatch.setattr(explain, "_minimal", lambda window, *_: window.operations)
     lines = [Op(n, n + 1, process, kind, f, None, value) for n, (process, kind, f, value) in enumerate(rows)]
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
-    assert "  after ..., [1] push 1: [2] returned 8 while the model expected 1" in evidence
+    assert "  after an order that ends with [1] push 1: [2] returned 8 while the model expected 1" in evidence
     monkeypatch.setattr(explain, "_LINE_CHARS", 40)
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
     assert "  [2] returned 8 while the model expected 1" in evidence, "where there is no room for the path"
@@ -162,4 +162,4 @@ def test_values_that_made_no_difference_are_told_in_words():
     verdict = check_linearizable(History.of(lines), model_by_name("cas-register", 0), algorithm="search")
     assert verdict.valid == "invalid"
     evidence = "\n".join(verdict.evidence)
-    assert "state must be a value that no operation saw; starting from that state" in evidence
+    assert "is a value that no operation saw in every valid order" in evidence

@@ -181,11 +181,11 @@ def test_each_scope_confirms_its_keys():
         scope: check_linearizable(history, "register", confirm=scope).lines()[-1].strip()
         for scope in ("none", "counterexample", "all")
     }
-    assert "graph checker" not in lines["none"]
+    assert "independent checker" not in lines["none"]
     assert lines["counterexample"].endswith("on 2 of 2 failing keys, and confirmed the counterexample")
     assert (
         lines["all"]
-        == "an independent graph checker reached the same verdict on 3 of 3 keys, and confirmed the counterexample"
+        == "a second, independent checker reached the same verdict on 3 of 3 keys, and confirmed the counterexample"
     )
 
 
@@ -208,7 +208,7 @@ def test_at_the_bound_the_fast_verdict_stands_and_says_how_much_was_confirmed(mo
     verdict = check_linearizable([*hard, *easy], "register", confirm="all")
     assert verdict.valid == "valid"
     assert verdict.lines()[-1].strip() == (
-        "an independent graph checker reached the same verdict on 1 of 2 keys; "
+        "a second, independent checker reached the same verdict on 1 of 2 keys; "
         "on the other keys its search reached its limit"
     )
     assert "could not confirm the verdict" in check_linearizable(hard, "register", confirm="all").lines()[-1]

@@ -59,8 +59,8 @@ def test_a_stale_read_is_told_in_a_circle():
     text = "\n".join(verdict.lines())
     assert "[4..5]  process 1  read -> 1" in text
     assert "0.004000 s .. 0.005000 s" in text
-    assert "[0] comes before [2]: [0] returned before [2] was called" in text
-    assert "[4] comes before [2]: [4] saw the value written by [0], which [2] later overwrites" in text
+    assert "[0] must come before [2]: [0] returned before [2] was called" in text
+    assert "[4] must come before [2]: [4] saw the value written by [0], which [2] later overwrites" in text
     assert len(verdict.evidence) <= 20
 
 
@@ -161,7 +161,8 @@ def test_a_budget_that_runs_out_is_unknown_and_says_how_far():
     verdict = check_linearizable(twice, "register", budget=Budget(configurations=1))
     assert verdict.valid == "unknown"
     assert verdict.to_json()["valid"] == "unknown"
-    assert "limit of 1 step. It found no violation in the first 1 of 6 completed" in verdict.cause
+    assert "limit of 1 step. It stopped at history index 3," in verdict.cause
+    assert "It had ordered 1 of the 6 operations that must take effect" in verdict.cause
     with pytest.raises(ValueError, match="budget seconds is 0"):
         Budget(seconds=0)
 
@@ -291,7 +292,7 @@ def test_running_out_of_time_is_said_to_be_that():
     lost = [Op(0, 0, 0, "invoke", "cas", None, [1, 2]), Op(1, 0, 1, "invoke", "cas", None, [2, 1])]
     verdict = check_linearizable(lost, "cas-register", algorithm="search", budget=Budget(seconds=1e-9))
     assert verdict.valid == "unknown"
-    assert "limit of 1e-09 s before the search" in verdict.cause
+    assert "limit of 1e-09 s was reached before the search" in verdict.cause
 
 
 def test_a_budget_counts_processor_time(monkeypatch):
@@ -336,4 +337,7 @@ def test_who_cannot_rescue_a_stuck_operation_is_told_with_the_reason():
     verdict = check_linearizable(ops, model_by_name("cas-register"))
     told = "\n".join(verdict.lines())
     assert verdict.figure.summary.startswith("process 2 read 7 while the value was 17, whatever")
-    assert "[4] cas 15 to 7 cannot take effect first, because it expected 15 while the value was 17" in told
+    assert (
+        "[4] cas 15 to 7 cannot take effect just before [5], because it expected 15 while the value was 17"
+        in told
+    )

@@ -247,7 +247,7 @@ def test_a_new_assignment_begins_anew_and_messages_at_the_end_may_be_unseen():
     read = poll(1, 40, (0, "a"), (1, "b"))
     verdict = check("log", *SENT, read, other, again, poll(1, 50, (0, "a"), (1, "b")))
     assert verdict.valid == "valid"
-    assert verdict.notes == ("1 message is unseen (sent, but not yet polled when the history ends)",)
+    assert verdict.notes == ("1 message was sent, but not polled before the history ended (unseen)",)
     verdict = check("log", *SENT, read, again, poll(1, 50, (0, "a"), (1, "b")))
     assert found(verdict) == ["nonmonotonic-poll"]  # the log was assigned all the time
 

@@ -351,7 +351,7 @@ def test_logs_of_several_subscribers_may_be_handed_over():
     verdict = judged(*sent, *alone, *other, *polls)
     assert verdict.valid == "valid"
     assert verdict.notes == (
-        "1 case of poll-skip (permitted here), 1 case of nonmonotonic-poll (permitted here)",
+        "1 case of poll-skip (permitted here); 1 case of nonmonotonic-poll (permitted here)",
     )
     assert judged(*sent, *alone, *other, *polls, *poll(2, 3, 2)).anomalies == {"int-nonmonotonic-poll": 1}
 
