@@ -29,7 +29,7 @@ BREAKS = {
     "SR": "stale reads",
     "SB": "two leaders",
     "DV": "diverging nodes",
-    "DU": "duplicate or aborted writes",
+    "DU": "writes that are applied twice or wrongly reported as failed",
     "LV": "liveness",
     "LE": "leases that end early",
     "WG": "missed watch events",
@@ -42,7 +42,7 @@ NEEDS = {
     "P": "partitions",
     "C": "crashes",
     "R": "a restart of all nodes",
-    "D": "delayed, repeated or lost messages",
+    "D": "unreliable message delivery",
     "Z": "pauses",
     "E": "an even number of nodes (--nodes 4)",
     "M": "membership changes (--fault membership)",
@@ -50,7 +50,10 @@ NEEDS = {
 
 
 def _needs(bug: Any) -> str:
-    return ", ".join(NEEDS.get(letter, letter) for letter in bug.needs) or "nothing but load"
+    return (
+        ", ".join(NEEDS.get(letter, letter) for letter in bug.needs)
+        or "client operations alone, without faults"
+    )
 
 
 def _breaks(bug: Any) -> str:
@@ -67,6 +70,17 @@ def _cited(reference: str) -> str:
     """
     reference = re.sub(r"(^|; )(section|[Ff]igure) ", r"\1Raft paper, \2 ", reference)
     return re.sub(r"\bthesis ", "Ongaro's Raft thesis, section ", reference)
+
+
+def _details(bug: Any) -> list[str]:
+    """Return the lines under a bug's summary."""
+    if not bug.breaks:
+        return ["effects: none; this change is harmless (an equivalent mutant), so no check should fail"]
+    return [
+        f"effects: {_breaks(bug).replace('liveness', 'loss of liveness')}",
+        f"exposed by: {_needs(bug)}",
+        f"references: {_cited(bug.reference)}",
+    ]
 
 
 def main(args: argparse.Namespace) -> int:
@@ -89,9 +103,6 @@ def main(args: argparse.Namespace) -> int:
     for bug in bugs.values():
         console.print(f"[bold]{bug.name}[/]", highlight=False)
         console.print(Padding(bug.summary, (0, 0, 0, 4)), highlight=False, markup=False)
-        causes = (
-            _breaks(bug).replace("liveness", "loss of liveness") if bug.breaks else "no violation (a control)"
-        )
-        for line in (f"causes: {causes}; exposed by: {_needs(bug)}", f"references: {_cited(bug.reference)}"):
+        for line in _details(bug):
             console.print(Padding(Text(line, style="dim"), (0, 0, 0, 4)), highlight=False)
     return 0

@@ -114,7 +114,10 @@ class LockSetWorkload:
     """See the module."""
 
     name = "lock-set"
-    summary = "clients add to a set under a leased lock; without fencing, finds elements overwritten by a former holder"
+    summary = (
+        "clients read, extend and write back a set while they hold a leased lock; finds elements that are lost "
+        "when a client writes after its lease has ended"
+    )
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
@@ -151,7 +154,10 @@ class LeaseWorkload:
     """See the module."""
 
     name = "lease"
-    summary = "clients attach keys to leases; finds leases that end too early, or that outlast their release"
+    summary = (
+        "clients attach keys to leases; finds keys that vanish before their lease expires, or remain after the "
+        "client revokes the lease"
+    )
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {"ttl_ms": Option(1000, "how long a lease lasts, in ms", 100, 3_600_000)}

@@ -46,7 +46,8 @@ class SessionWorkload:
 
     name = "session"
     summary = (
-        "clients append to and read single keys; finds sessions that miss their own writes or go back in time"
+        "clients append to and read single keys; finds clients that miss their own writes, or read older data "
+        "than they read before"
     )
     model = ""
     faults: tuple[str, ...] = ()

@@ -83,5 +83,8 @@ WR = _Transactions(
     "wr",
     "w",
     "rw-register",
-    "transactions that read and write registers; finds anomalies where the order of versions can be inferred",
+    (
+        "transactions that read and write registers; finds isolation anomalies, but only if the history reveals "
+        "the order of the writes"
+    ),
 )

@@ -259,10 +259,7 @@ def _registry(kinds: Iterable[FaultKind]) -> Mapping[str, FaultKind]:
 _MIXED: tuple[FaultKind, ...] = (
     FaultKind(
         "partition",
-        (
-            "a random partition: two halves, a ring, a bridge, or the isolation of one node, a minority or "
-            "successive leaders"
-        ),
+        ("a partition of a random shape, such as two halves, a ring, a bridge or an isolated leader"),
         draw_partitions(TOPOLOGIES),
         draw_flap=cut_leader,
         storm=Storm(cut_leader, HUNT),
@@ -334,7 +331,7 @@ _PARTITIONS: tuple[FaultKind, ...] = (
     ),
     FaultKind(
         "partition-flapping",
-        "halves, minorities or leaders are cut off several times in quick succession",
+        "several partitions in quick succession; each cuts off half of the nodes, a minority or the leader",
         draw_partitions(TOPOLOGIES),
         draw_flap=draw_partitions(("halves", "minority-third", "leader")),
         nodes_min=2,
@@ -343,8 +340,8 @@ _PARTITIONS: tuple[FaultKind, ...] = (
     FaultKind(
         "moving-majority",
         (
-            "a series of partitions whose majorities share as few nodes as possible; the shared nodes "
-            "restart at each change"
+            "a series of partitions in which each majority overlaps the previous one in as few nodes as possible; "
+            "the nodes in the overlap restart between partitions"
         ),
         draw_moving_majorities,
         storm=Storm(draw_moving_majorities, MAJORITIES),
@@ -356,11 +353,11 @@ _PARTITIONS: tuple[FaultKind, ...] = (
 _LINKS: tuple[FaultKind, ...] = (
     FaultKind(
         "jitter",
-        "messages take 1 to 50 ms longer, with up to four times as much jitter, from several distributions",
+        "messages take 1 to 50 ms longer, with random jitter of 1 to 4 times that delay",
         draw_jitters,
         nodes_min=2,
     ),
-    FaultKind("loss-bursts", "5 to 40 % of messages are lost, many in a row", draw_bursts, nodes_min=2),
+    FaultKind("loss-bursts", "5 to 40 % of messages are lost, in bursts", draw_bursts, nodes_min=2),
     FaultKind(
         "delay-then-cut",
         "the leader's messages are delayed by 10 to 250 ms; meanwhile a one-way partition cuts the leader off",
@@ -401,7 +398,10 @@ _PROCESSES: tuple[FaultKind, ...] = (
     FaultKind("slow", "processes run 2 to 50 times slower", draw_slow, category="process"),
     FaultKind(
         "crash",
-        "processes crash before a sync, after one, during a snapshot, or during a membership change",
+        (
+            "processes crash at a chosen point: before or after an fsync, during a snapshot, or during a "
+            "membership change"
+        ),
         draw_crashes,
         category="process",
     ),
@@ -489,8 +489,8 @@ _MEMBERSHIP: tuple[FaultKind, ...] = (
     FaultKind(
         "transfer-in-trouble",
         (
-            "leadership is transferred while the leader's messages are delayed, or to a node that is killed or cut "
-            "off at that moment"
+            "leadership is transferred while messages to the leader are delayed, or while the target node is "
+            "killed or cut off"
         ),
         draw_troubled_transfers, storm=Storm(draw_troubled_transfers, AT_ONCE), nodes_min=3, category="membership",
         only_flaps=True,
@@ -499,11 +499,11 @@ _MEMBERSHIP: tuple[FaultKind, ...] = (
 
 _REACTIVE: tuple[FaultKind, ...] = (
     FaultKind(
-        "isolate-new-leader", "each new leader is cut off, several in a row",
+        "isolate-new-leader", "several leaders in a row are cut off, each soon after its election",
         cut_off_trigger, nodes_min=3, draw_trigger=_triggers("leader", (2, 5), (150, 2_000)),
     ),
     FaultKind(
-        "kill-new-leader", "each new leader is killed, several in a row",
+        "kill-new-leader", "several leaders in a row are killed, each soon after its election",
         kill_trigger, nodes_min=3, category="process",
         draw_trigger=_triggers("leader", (2, 5), (150, 2_000)),
     ),
@@ -531,11 +531,16 @@ _SUCCESSIONS: tuple[FaultKind, ...] = (
         "succession", "each new leader is cut off until the next one is elected", succession.cuts, "network"
     ),
     _succession(
-        "succession-restart", "each new leader is cut off, and all other nodes restart at that moment",
+        "succession-restart", (
+            "each new leader is cut off; usually all other nodes restart at the same time as the cut"
+        ),
         succession.restarts, "process",
     ),
     _succession(
-        "succession-unsynced", "each new leader is cut off just as followers with slow disks lose power",
+        "succession-unsynced", (
+            "after each election, the followers' fsyncs are slowed down; then the followers lose power and the "
+            "leader is cut off"
+        ),
         succession.unsynced, "disk",
     ),
     _succession(

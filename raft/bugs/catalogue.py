@@ -145,7 +145,7 @@ _ALL = (
     ),
     Bug(
         name="uptodate-skipped",
-        summary="any candidate of a new term gets the vote, whatever its log lacks",
+        summary="a voter grants its vote in a new term without checking that the candidate's log is up to date",
         breaks=("LW",),
         needs=("P",),
         reference="section 5.4.1",
@@ -162,7 +162,9 @@ _ALL = (
     ),
     Bug(
         name="ack-before-majority",
-        summary="a write is acknowledged, and applied, once it is on the disk of the leader",
+        summary=(
+            "a write is acknowledged and applied as soon as it is on the leader's disk, before a majority has it"
+        ),
         breaks=("LW",),
         needs=("P", "C"),
         reference="RedisLabs/redisraft#14; section 5.3",
@@ -186,7 +188,10 @@ _ALL = (
     ),
     Bug(
         name="truncate-without-conflict",
-        summary="a follower removes everything after prev_index before it appends, even if nothing conflicts",
+        summary=(
+            "a follower removes all entries after prev_index before it appends new ones, even if none of them "
+            "conflicts"
+        ),
         breaks=("LW",),
         needs=("D", "C"),
         reference="hashicorp/raft 0f31a01; openraft 9540c904; section 5.3",
@@ -213,7 +218,10 @@ _ALL = (
     ),
     Bug(
         name="ack-before-fsync",
-        summary="votes and acknowledgements do not wait for the disk, which is synced five times a second",
+        summary=(
+            "votes and acknowledgements are sent before the data is synced; the disk is synced only five times a "
+            "second"
+        ),
         breaks=("LW", "SB"),
         needs=("C",),
         reference="tikv/tikv#994; bakwc/PySyncObj#84; nats-io/nats-server#7564",
@@ -263,7 +271,7 @@ _ALL = (
     ),
     Bug(
         name="session-not-in-snapshot",
-        summary="a snapshot has the values but not the client sessions",
+        summary="a snapshot stores the keys and values, but not the client sessions that detect retried writes",
         breaks=("DU", "DV"),
         needs=("C", "P"),
         reference="logcabin 445f383; thesis 6.3",
@@ -299,7 +307,7 @@ _ALL = (
     ),
     Bug(
         name="keep-alive-not-replicated",
-        summary="the leader renews a lease in its memory only: the next leader treats it as expired",
+        summary="the leader renews a lease only in its own memory, so the next leader treats the lease as expired",
         breaks=("LE",),
         needs=("P", "C"),
         reference="etcd-io/etcd#2660; etcd-io/etcd#15247",
@@ -315,7 +323,10 @@ _ALL = (
     ),
     Bug(
         name="watch-gap",
-        summary="a node restored from a snapshot forgets the changes before it, and does not notify watchers",
+        summary=(
+            "a node that restores a snapshot loses the earlier change events, and does not tell watchers that "
+            "they missed events"
+        ),
         breaks=("WG",),
         needs=("C", "P"),
         reference="etcd-io/etcd#18089; etcd-io/etcd#19179",

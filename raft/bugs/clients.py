@@ -143,7 +143,7 @@ CLIENTS = (
     ),
     Bug(
         name="answered-by-index",
-        summary="a write is reported as done when another leader's entry is applied in its place",
+        summary="a write is reported as successful when another leader's entry is applied at the same log index",
         breaks=("LW",),
         needs=("P",),
         reference="section 5.3",
@@ -151,7 +151,7 @@ CLIENTS = (
     ),
     Bug(
         name="refused-and-done",
-        summary="an overloaded leader rejects writes that it has already appended",
+        summary="an overloaded leader reports a write as rejected, although it has appended the write to its log",
         breaks=("DU",),
         needs=("P",),
         reference="RedisLabs/redisraft#23",
@@ -160,7 +160,7 @@ CLIENTS = (
     ),
     Bug(
         name="txn-reads-after-writes",
-        summary="reads of a transaction see its own later writes",
+        summary="a read in a transaction sees writes that come later in the same transaction",
         breaks=("TX",),
         needs=(),
         reference="Adya 1999, 4.2.2",

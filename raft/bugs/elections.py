@@ -212,7 +212,7 @@ ELECTIONS = (
     ),
     Bug(
         name="vote-from-outsider",
-        summary="votes of learners and former members count",
+        summary="a candidate counts the votes of learners and former members",
         breaks=("SB", "LW"),
         needs=("M", "P"),
         reference="jgroups-extras/jgroups-raft#24; hashicorp/raft#398",
@@ -220,7 +220,10 @@ ELECTIONS = (
     ),
     Bug(
         name="quorum-of-answers",
-        summary="a candidate wins with a majority of the responses, not of the voters",
+        summary=(
+            "a candidate wins with votes from a majority of the nodes that responded, instead of a majority of "
+            "all voters"
+        ),
         breaks=("SB", "LW"),
         needs=("P",),
         reference="section 5.2",
@@ -288,7 +291,7 @@ ELECTIONS = (
     Bug(
         name="prevote-leader-kept",
         summary=(
-            "a node that asks for pre-votes still believes in the old leader, and rejects all other "
+            "a node that asks for pre-votes still treats the old leader as alive, and so rejects all other "
             "candidates"
         ),
         breaks=("LV",),
@@ -298,7 +301,10 @@ ELECTIONS = (
     ),
     Bug(
         name="recovering-follower-elects",
-        summary="a follower that lacks entries campaigns against the leader that sends them",
+        summary=(
+            "a follower that is catching up does not reset its election timer, so it starts elections against a "
+            "live leader"
+        ),
         breaks=("LV",),
         needs=("P",),
         reference="redpanda-data/redpanda#31547",

@@ -76,7 +76,7 @@ EQUIVALENT = (
     ),
     _mutant(
         "snapshot-one-entry-old",
-        "a snapshot says that it ends one entry earlier than it does",
+        "a snapshot records a last index that is one too low",
         SnapshotOneEntryOld,
     ),
     _mutant(

@@ -213,7 +213,7 @@ MEMBERSHIP = (
     ),
     Bug(
         name="config-lost-at-restart",
-        summary="a restarted node does not look for changes of membership in its log",
+        summary="a restarted node ignores the membership changes in its log",
         breaks=("SB", "LW"),
         needs=("M", "C"),
         reference="eBay/NuRaft#67; openraft 6c0ccaf3",
@@ -248,7 +248,10 @@ MEMBERSHIP = (
     ),
     Bug(
         name="joint-skipped",
-        summary="several members change in one step, so two majorities may be disjoint",
+        summary=(
+            "several members change in one step, without joint consensus, so the old and new majorities may be "
+            "disjoint"
+        ),
         breaks=("SB", "LW"),
         needs=("M", "P"),
         reference="section 6",
@@ -270,7 +273,7 @@ MEMBERSHIP = (
         ),
         breaks=("LV",),
         needs=("M", "P"),
-        reference="this store, version 0.1.0; thesis 3.10",
+        reference="a bug in splitbrain 0.1.0; thesis 3.10",
         core=TransferOutlastsReads,
     ),
     Bug(
@@ -331,7 +334,7 @@ MEMBERSHIP = (
     ),
     Bug(
         name="learner-cannot-vote",
-        summary="a node that joined later never grants votes, even after it becomes a voter",
+        summary="a node that was once a non-voter never grants votes, even after it becomes a voter",
         breaks=("LV",),
         needs=("M", "C"),
         reference="tikv/raft-rs#57",

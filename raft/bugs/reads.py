@@ -147,17 +147,20 @@ READS = (
     Bug(
         name="read-round-of-earlier-term",
         summary=(
-            "a re-elected leader counts the rejection of one of its old messages as confirmation of its "
-            "leadership for reads"
+            "a follower rejects a message from an earlier term, and the re-elected sender takes that reply as "
+            "confirmation of its leadership for a read"
         ),
         breaks=("SR",),
         needs=("D", "P"),
-        reference="this store, version 0.1.0; thesis 6.4",
+        reference="a bug in splitbrain 0.1.0; thesis 6.4",
         core=RoundOfEarlierTerm,
     ),
     Bug(
         name="read-then-confirm",
-        summary="a node reads its state first, and confirms afterwards that it may answer",
+        summary=(
+            "a node reads the value before leadership is confirmed and the read index is applied, and later "
+            "returns that old value"
+        ),
         breaks=("SR",),
         needs=("P", "C"),
         reference="d-engine#381",
@@ -165,7 +168,7 @@ READS = (
     ),
     Bug(
         name="follower-stale-read",
-        summary="followers answer reads from their memory",
+        summary="a follower answers reads from its local state without contacting the leader",
         breaks=("SR",),
         needs=("D",),
         reference="canonical/dqlite#258",
@@ -173,7 +176,7 @@ READS = (
     ),
     Bug(
         name="follower-read-not-waited",
-        summary="a follower serves a read before it has applied the read index",
+        summary="a follower serves a read before it has applied its log up to the read index",
         breaks=("SR",),
         needs=("D",),
         reference="thesis 6.4",
@@ -200,7 +203,10 @@ READS = (
     ),
     Bug(
         name="lease-counted-from-answer",
-        summary="the lease of a leader begins when a heartbeat is answered, not when it was sent",
+        summary=(
+            "a leader measures its read lease from the reply to a heartbeat, instead of from when it sent the "
+            "heartbeat"
+        ),
         breaks=("SR",),
         needs=("D", "P"),
         reference="sofastack/sofa-jraft#34; thesis 6.4.1",
@@ -227,7 +233,10 @@ READS = (
     ),
     Bug(
         name="lease-checked-on-timer",
-        summary="a leader checks its lease only periodically",
+        summary=(
+            "a leader checks its read lease only when it sends heartbeats, and so serves reads after the lease "
+            "has expired"
+        ),
         breaks=("SR",),
         needs=("P",),
         reference="sofastack/sofa-jraft#34",
@@ -236,7 +245,10 @@ READS = (
     ),
     Bug(
         name="lease-survives-pause",
-        summary="a leader that was paused checks its lease against the time before the pause",
+        summary=(
+            "a leader that resumes after a pause checks its read lease against a clock reading from before the "
+            "pause"
+        ),
         breaks=("SR",),
         needs=("Z",),
         reference="tikv/tikv#964",

@@ -239,7 +239,10 @@ class EntryCacheStale(Core):
 REPLICATION = (
     Bug(
         name="ack-own-last-index",
-        summary="a follower acknowledges the end of its log, not the end of what the leader has sent",
+        summary=(
+            "a follower acknowledges the last index of its own log, instead of the last index that the leader "
+            "sent"
+        ),
         breaks=("LW", "DV"),
         needs=("P",),
         reference="microsoft/CCF#6016; apache/ratis#1519",
@@ -255,7 +258,10 @@ REPLICATION = (
     ),
     Bug(
         name="log-matches-by-index",
-        summary="a follower appends after any entry with the right index, whatever its term",
+        summary=(
+            "a follower checks only the index of the entry that precedes new entries, and ignores that entry's "
+            "term"
+        ),
         breaks=("LW", "DV"),
         needs=("P",),
         reference="Figure 2, AppendEntries rule 2",
@@ -263,7 +269,10 @@ REPLICATION = (
     ),
     Bug(
         name="purged-prefix-taken-for-conflict",
-        summary="a late message about compacted entries makes a follower remove the entries that follow them",
+        summary=(
+            "a follower treats a delayed AppendEntries that starts before its snapshot as a conflict, and removes "
+            "all entries after the snapshot"
+        ),
         breaks=("LW",),
         needs=("D",),
         reference="databendlabs/openraft#511",
@@ -317,7 +326,7 @@ REPLICATION = (
     ),
     Bug(
         name="heartbeat-acks-unsynced",
-        summary="the answer to a heartbeat acknowledges entries that are not on the disk yet",
+        summary="a follower's reply to a heartbeat acknowledges entries that are not yet synced",
         breaks=("LW",),
         needs=("C",),
         reference="c5#263",
@@ -343,7 +352,10 @@ REPLICATION = (
     ),
     Bug(
         name="inflight-leak",
-        summary="acknowledged messages still count as in flight, until the leader stops sending to that follower",
+        summary=(
+            "acknowledged messages stay in a follower's in-flight window, so the window fills up and the leader "
+            "stops sending to the follower"
+        ),
         breaks=("LV",),
         needs=(),
         reference="etcd-io/raft e419ba5",
@@ -352,7 +364,10 @@ REPLICATION = (
     ),
     Bug(
         name="uncommitted-bytes-leak",
-        summary="committed entries still count as uncommitted, until the leader rejects every write",
+        summary=(
+            "committed entries still count towards the limit on uncommitted bytes, so the leader eventually "
+            "rejects every write"
+        ),
         breaks=("LV",),
         needs=(),
         reference="etcd-io/raft a370b6f",
@@ -361,7 +376,10 @@ REPLICATION = (
     ),
     Bug(
         name="durable-index-kept",
-        summary="new entries count as synced because the entries that they replaced were synced",
+        summary=(
+            "new entries that replace truncated ones are treated as synced, because the truncated entries were "
+            "synced"
+        ),
         breaks=("LW",),
         needs=("P", "C"),
         reference="rabbitmq/ra 39490978; ClickHouse/ClickHouse#102629",
@@ -369,7 +387,7 @@ REPLICATION = (
     ),
     Bug(
         name="entry-cache-stale",
-        summary="a leader sends entries from a cache that was not truncated with its log",
+        summary="a leader sends outdated entries, because its entry cache was not truncated when its log was",
         breaks=("DV", "LW"),
         needs=("P",),
         reference="cockroachdb/cockroach#63302",

@@ -208,8 +208,8 @@ SNAPSHOTS = (
     Bug(
         name="snapshot-keeps-wrong-tail",
         summary=(
-            "a follower that installs a snapshot keeps the log entries after it, even if they conflict "
-            "with the snapshot"
+            "a follower that installs a snapshot keeps its later log entries, even if its log conflicts with the "
+            "snapshot"
         ),
         breaks=("LV",),
         needs=("P",),
@@ -218,7 +218,7 @@ SNAPSHOTS = (
     ),
     Bug(
         name="chunk-offset-unchecked",
-        summary="the chunks of a snapshot are assembled in the order in which they arrive",
+        summary="the chunks of a snapshot are assembled in order of arrival, instead of by offset",
         breaks=("DV",),
         needs=("D",),
         reference="camunda/camunda#4346; logcabin b883ea1",
@@ -250,7 +250,7 @@ SNAPSHOTS = (
     ),
     Bug(
         name="leases-not-in-snapshot",
-        summary="a snapshot has the keys but not the leases that they are attached to",
+        summary="a snapshot stores the keys, but not the leases that the keys are attached to",
         breaks=("LE", "DV"),
         needs=("C", "P"),
         reference="logcabin 445f383",
@@ -274,7 +274,10 @@ SNAPSHOTS = (
     ),
     Bug(
         name="old-order-kept",
-        summary="a node restored from a snapshot serves ranges from its old key index",
+        summary=(
+            "a node that restores a snapshot keeps its old sorted list of keys, and uses that list to answer "
+            "range reads"
+        ),
         breaks=("DV",),
         needs=("P",),
         reference="section 7",
@@ -282,7 +285,9 @@ SNAPSHOTS = (
     ),
     Bug(
         name="sync-covers-later-writes",
-        summary="a finished sync counts for entries that were written after it began",
+        summary=(
+            "when an fsync finishes, entries that were written after the fsync began are also treated as durable"
+        ),
         breaks=("LW",),
         needs=("C",),
         reference="rabbitmq/ra 324d9bc5",
@@ -290,7 +295,7 @@ SNAPSHOTS = (
     ),
     Bug(
         name="vote-before-fsync",
-        summary="a vote is sent before it is on the disk, which is synced five times a second",
+        summary="a vote is sent before it is synced; the disk is synced only five times a second",
         breaks=("SB",),
         needs=("C",),
         reference="vesoft-inc/nebula#3415; Figure 2",
@@ -307,7 +312,7 @@ SNAPSHOTS = (
     ),
     Bug(
         name="last-entry-cut-at-restart",
-        summary="a restarted node removes the last entry of its log, as if its write had been torn",
+        summary="a restarted node always removes the last entry of its log, as if that entry were a torn write",
         breaks=("LW",),
         needs=("C",),
         reference="nats-io/nats-server#7549",
@@ -324,8 +329,8 @@ SNAPSHOTS = (
     Bug(
         name="snapshot-drops-right-tail",
         summary=(
-            "a follower that installs a snapshot removes the log entries after it, although they match "
-            "the leader's"
+            "a follower that installs a snapshot removes its later log entries, although they match the leader's "
+            "log"
         ),
         breaks=("LW",),
         needs=("D",),
@@ -334,7 +339,7 @@ SNAPSHOTS = (
     ),
     Bug(
         name="snapshot-counted-when-sent",
-        summary="a leader counts a snapshot as replicated while it is still in flight",
+        summary="a leader counts a snapshot as replicated while the snapshot is still being sent",
         breaks=("LW",),
         needs=("P",),
         reference="d-engine#308",

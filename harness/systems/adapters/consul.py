@@ -1,4 +1,4 @@
-"""Consul: registers, sets and queues in its key-value store, locks, and leases as sessions."""
+"""Consul: registers, sets, queues and locks in its key-value store; Consul sessions serve as leases."""
 
 from __future__ import annotations
 

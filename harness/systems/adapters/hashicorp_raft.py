@@ -1,4 +1,4 @@
-"""HashiCorp's Raft library for Go, in the small store `servers/raftkv.go`, which you build."""
+"""HashiCorp's Raft library for Go, tested through a key-value server that you compile from `servers/raftkv.go`."""
 
 from __future__ import annotations
 

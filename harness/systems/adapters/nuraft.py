@@ -1,4 +1,4 @@
-"""NuRaft, eBay's C++ library, in the small store `servers/nuraftkv.cc`, which you build."""
+"""eBay's Raft library for C++, tested through a key-value server that you compile from `servers/nuraftkv.cc`."""
 
 from __future__ import annotations
 

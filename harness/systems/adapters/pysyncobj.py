@@ -1,4 +1,4 @@
-"""PySyncObj, a Raft library for Python, in the small store `pysyncobj_node`."""
+"""PySyncObj, a Raft library for Python, tested through the small key-value server `pysyncobj_node`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""ZooKeeper: registers, sets, queues and locks in znodes, and leases as sessions."""
+"""ZooKeeper: registers, sets, queues and locks in znodes; ZooKeeper sessions serve as leases."""
 
 from __future__ import annotations
 
