@@ -200,6 +200,6 @@ def seed_range(text: str) -> tuple[int, int]:
     if not first < last <= MAX_SEED:
         raise ConfigError(
             f"seeds are {text!r}; "
-            "give A:B, with A below B, for the seeds from A to B - 1, or a number of seeds"
+            "give a count such as 100, or an ascending range such as 0:100 (seeds 0 to 99)"
         )
     return first, last

@@ -100,7 +100,7 @@ def servers(page, cwd, scripts):
                 shutil.copy(shutil.which("etcd"), cwd / version / "bin")
             yield {}
         case _:
-            yield {"MODULE:FACTORY": "test_values:test_a_value_survives"}
+            yield {"MODULE:FUNCTION": "test_values:test_a_value_survives"}
 
 
 def run_page(page, cwd, scripts):

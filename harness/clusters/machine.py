@@ -41,7 +41,9 @@ def facts() -> Mapping[str, Fact]:
     found = {
         "system": Fact(f"{platform.system()} {platform.release()} {platform.machine()}"),
         "python": Fact(platform.python_version()),
-        "checkers": Fact("compiled") if fast.installed() else Fact("interpreted", fast.slowness()),
+        "checkers": Fact("compiled (histories are checked at full speed)")
+        if fast.installed()
+        else Fact("interpreted", fast.slowness()),
         "user": Fact("root" if os.geteuid() == 0 else f"uid {os.geteuid()}"),
         "cores": Fact(
             str(len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count())

@@ -30,7 +30,7 @@ GROUPS: Mapping[str, Mapping[str, str]] = {
     "manage results": {
         "store": "list, prune, export and verify stored runs",
         "serve": "browse runs, failures and nightly results",
-        "failures": "keep the failures that `nightly` saves in git, between CI jobs",
+        "failures": "use git to keep the failures from `nightly` between CI jobs",
     },
     "test your database": {
         "init": "create templates for an adapter, its test and a nightly CI job",

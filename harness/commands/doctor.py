@@ -141,16 +141,16 @@ def _summary(facts: Mapping[str, machine.Fact], reports: Mapping[str, ClusterRep
     for name, report in reports.items():
         if not report.can:
             reason = report.reason.removeprefix(f"cluster {name!r}: ")
-            yield f"cluster {name}: not available: {reason}"
+            yield f"--cluster {name}: not available: {reason}"
             continue
         unavailable: dict[str, list[str]] = {}
         for kind, fault in report.faults.items():
             if not fault.can:
                 unavailable.setdefault("; ".join(filter(None, (fault.reason, fault.remedy))), []).append(kind)
         available = sum(fault.can for fault in report.faults.values())
-        yield f"cluster {name}: available, and supports {available} of {len(report.faults)} kinds of fault"
+        yield f"--cluster {name}: available, and supports {available} of {len(report.faults)} kinds of fault"
         for reason, kinds in unavailable.items():
-            yield f"cluster {name}: cannot inject {', '.join(kinds)} ({reason})"
+            yield f"--cluster {name}: cannot inject {', '.join(kinds)} ({reason})"
 
 
 def heal() -> list[str]:

@@ -18,8 +18,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "action", choices=("restore", "publish"),
         help=(
-            "`restore` fetches the saved failures from an open pull request (run it before `nightly`); "
-            "`publish` pushes them (run it after `nightly`)"
+            "run `publish` after `nightly`: it pushes the saved failures to the tested branch, or to a side "
+            "branch with a pull request. Run `restore` before `nightly`: it fetches the failures that still wait "
+            "on that side branch"
         ),
     )  # fmt: skip
     add(
@@ -28,7 +29,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     add(
         "--pull-request", action="store_true",
-        help="publish by pull request (default: only if the branch rejects a push)",
+        help=(
+            "always publish through a pull request. By default, a pull request is opened only if the push to the "
+            "tested branch is rejected"
+        ),
     )  # fmt: skip
 
 

@@ -120,7 +120,7 @@ def _mutants(args: argparse.Namespace) -> list[Mutant]:
 
 
 def told(outcome: HuntResult) -> str:
-    """A line for people.
+    """Describe how a bug was found, with one line for each finding.
 
     >>> told(HuntResult("stale-read", False, Detection(2, 0.7, "linearizable", "register"), None, 3, 0.7))
     'stale-read: found by the linearizable check (workload register) at seed 2, after 0.7 s'
@@ -141,13 +141,14 @@ def told(outcome: HuntResult) -> str:
     )
     if outcome.by_history is not None and outcome.by_history != first:
         line += (
-            f"; the client history alone showed it at seed {outcome.by_history.seed}, after "
-            f"{outcome.by_history.seconds:g} s"
+            "\n    the checks that see only the client history found it at seed "
+            f"{outcome.by_history.seed}, after {outcome.by_history.seconds:g} s"
         )
     if outcome.size is not None:
         ops, faults = outcome.size
         line += (
-            f"; the first failing run shrank to {counted(ops, 'operation')} and {counted(faults, 'fault')}"
+            f"\n    after shrinking, the first failure needs {counted(ops, 'client operation')} "
+            f"and {counted(faults, 'fault')}"
         )
     return line
 

@@ -18,7 +18,7 @@ from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, JSON_VALID, ConfigError
-from splitbrain.harness.nightly.replay import TRIES_REAL, Replay
+from splitbrain.harness.nightly.replay import TRIES_REAL, TRIES_SIMULATED, Replay
 from splitbrain.harness.paths import from_here
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store, version
@@ -42,8 +42,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--tries", type=int, metavar="N",
-        help=f"replay N times, and count the failures (default: until the failure recurs, at most {TRIES_REAL} times "
-        "on real nodes)",
+        help="replay N times, and count the failures. Without this option, replay stops when the failure recurs, "
+        f"or after {TRIES_REAL} tries on real nodes. In the simulator it makes one try for a run directory, and up to "
+        f"{TRIES_SIMULATED} for a saved failure",
     )  # fmt: skip
     add(
         "--store", metavar="DIR",

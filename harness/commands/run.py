@@ -87,7 +87,10 @@ def _add_system_options(add: AddArgument, defaults: configs.Config) -> None:
     add("--bug", metavar="NAME", help="enable a seeded bug; see `splitbrain bugs`")
     add(
         "--scenario", metavar="FILE.py:NAME",
-        help="test this asyncio scenario or @splitbrain.simulate test instead of a system; see docs/simulator.md",
+        help=(
+            "instead of testing a system, run this async function in the simulator: a scenario that starts its "
+            "own nodes, or a @splitbrain.simulate test; see docs/simulator.md"
+        ),
     )  # fmt: skip
 
 
@@ -113,8 +116,10 @@ def _add_cluster_options(add: AddArgument, defaults: configs.Config) -> None:
     )
     add(
         "--node", action="append", metavar="[USER@]HOST[:PORT][=ADDRESS]", dest="hosts",
-        help="a node's host (with --cluster ssh), or its service or running container (with --cluster "
-        "compose); repeatable",
+        help=(
+            "a node's host (with --cluster ssh), or its service or running container (with --cluster compose); "
+            "repeatable. Add =ADDRESS if the other nodes reach the host at an address other than its ssh address"
+        ),
     )  # fmt: skip
     add(
         "--file",
@@ -182,8 +187,9 @@ def _add_client_options(add: AddArgument, defaults: configs.Config) -> None:
         "--via",
         metavar="ROUTE",
         help=(
-            f"how clients choose the node to send a request to: {', '.join(configs.VIA)}; see "
-            f"docs/clusters.md (default: {defaults.via})"
+            "where a client sends its requests. `nodes`: to its assigned node, following redirects; `own`: "
+            "only to its assigned node; `leader`: to the node that answered last; `lb`: to the load balancer; "
+            f"`mixed`: clients use different routes. See docs/clusters.md (default: {defaults.via})"
         ),
     )
     add(
@@ -204,8 +210,9 @@ def _add_client_options(add: AddArgument, defaults: configs.Config) -> None:
 def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--fault", action="append", metavar="NAME", dest="faults",
-        help="the faults to inject: a name from `splitbrain faults`, `none`, or names combined by "
-        f"any(...), mix(...) or phases(...); repeatable (default {', '.join(defaults.faults)})",
+        help="the faults to inject: a name from `splitbrain faults`, or `none`; repeatable. any(A,B) injects A "
+        "and B independently, mix(A,B) injects one at a time, and phases(A,B) injects A in the first half of "
+        f"the run and B in the second (default {', '.join(defaults.faults)})",
     )  # fmt: skip
     add(
         "--fault-interval", type=durations.in_seconds, metavar="TIME", dest="fault_interval_s",
@@ -232,8 +239,10 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     )  # fmt: skip
     add(
         "--require-effect", action=argparse.BooleanOptionalAction, default=None,
-        help="make the verdict unknown if a kind of fault had no proven effect on any operation (default: "
-        "on for the kinds of fault that you name; in a sweep, an effect in one seed is enough)",
+        help=(
+            "make the verdict unknown unless each kind of fault was confirmed to take effect while operations "
+            "ran. By default, only the kinds that you name are required, and a sweep needs each in only one seed"
+        ),
     )  # fmt: skip
     add(
         "--damaged-nodes", type=int, metavar="N",

@@ -42,12 +42,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             "one fails"
         ),
     ).add_argument
-    add("scenario", metavar="MODULE:FACTORY", help="the scenario, as MODULE:NAME or FILE.py:NAME")
+    add(
+        "scenario",
+        metavar="MODULE:FUNCTION",
+        help=(
+            "the scenario to run: an async function that starts its own nodes, or a @splitbrain.simulate "
+            "test; FILE.py:FUNCTION also works"
+        ),
+    )
     add(
         "--seeds",
         metavar="A:B",
         help=(
-            "run the seeds from A to B - 1, or give a number of seeds (default: as in the test's "
+            "run the seeds from A to B - 1; a single number N means 0:N (default: as in the test's "
             "@splitbrain.simulate decorator, else 0:20)"
         ),
     )
@@ -77,8 +84,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--require-effect",
         action=argparse.BooleanOptionalAction,
         help=(
-            "require that faults are injected in every seed (default: each kind of fault must be "
-            "injected in at least one seed)"
+            "make the verdict unknown if any seed ends before a fault is injected. By default, each kind of fault "
+            "only has to be injected in one of the seeds"
         ),
     )
     add(
@@ -97,7 +104,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--search",
         type=int,
         metavar="N",
-        help="explore every schedule of one seed in which at most N events are delayed",
+        help="rerun one seed with every way of delaying at most N of its timers and network reads",
     )
     add(
         "--search-time",
@@ -109,7 +116,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--late",
         type=_numbers,
         metavar="N,N",
-        help="delay these events, to repeat a failure that --search found",
+        help=(
+            "delay the timers and network reads with these sequence numbers; --search prints the numbers when it "
+            "finds a failure"
+        ),
     )
     add(
         "--watch",
@@ -369,7 +379,11 @@ class _Command:
             if report.has_history:
                 self._print(one_line(f"history in {run_dir / files.HISTORY}"))
             if (run_dir / files.FAULTS).exists():
-                self._print(one_line(f"faults (reusable with --fault-plan) in {run_dir / files.FAULTS}"))
+                self._print(
+                    one_line(
+                        f"to inject the faults of the stored run again, use --fault-plan {run_dir / files.FAULTS}"
+                    )
+                )
         self._print(f"{'this' if report.signature else 'the last'} run used random seed {report.seed}")
 
     def _command_for(self, report: _Report) -> str:

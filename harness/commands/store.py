@@ -48,7 +48,14 @@ def _print(*lines: str) -> None:
 
 
 def _add_list(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("words", nargs="*", metavar="WORD", help="list only runs that match all these words")
+    parser.add_argument(
+        "words",
+        nargs="*",
+        metavar="WORD",
+        help=(
+            "list only runs that contain each WORD in their name, state, system, workload, cluster, bug or finding"
+        ),
+    )
     parser.add_argument(
         "--state", action="append", choices=STATES, help="list only runs in this state; repeatable"
     )
@@ -138,7 +145,8 @@ def _add_prune(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add(
         "--passes", type=int, default=PASSES, metavar="N",
-        help=f"keep the last N valid runs, and the last N runs without a verdict (default {PASSES})",
+        help="keep the last N valid runs, and the last N runs that are unknown, unfinished or damaged; "
+        f"invalid runs are always kept (default {PASSES})",
     )  # fmt: skip
     add(
         "--size",
@@ -172,10 +180,12 @@ def _prune(args: argparse.Namespace) -> int:
     _print(*[f"{would}compress {row.name}" for row in done.packed])
     failures = sum(1 for row in done.kept if row.state == "invalid")
     _print(
-        f"{'dry run, so nothing was changed; the result would be: ' if args.dry_run else ''}"
-        f"{counted(len(done.gone), 'run')} removed, {len(done.packed)} compressed, {len(done.kept)} kept "
-        f"({counted(failures, 'failure')}); {listing.shown_size(done.size)} in use, "
-        f"{listing.shown_size(max(0, done.free))} freed"
+        *(["dry run: nothing was changed; pruning would have this result:"] if args.dry_run else []),
+        (
+            f"{counted(len(done.gone), 'run')} removed, {len(done.packed)} compressed, {len(done.kept)} kept "
+            f"(including {counted(failures, 'invalid run')})"
+        ),
+        f"disk space: {listing.shown_size(done.size)} in use, {listing.shown_size(max(0, done.free))} freed",
     )
     if size_max is not None and done.size > size_max:
         _print(

@@ -60,7 +60,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             "not set, see docs/sweeps.md)"
         ),
     )  # fmt: skip
-    add("--swarm", action="store_true", help="randomize only the faults and rates for each seed")
+    add(
+        "--swarm",
+        action="store_true",
+        help=(
+            "for each seed, randomize only the kinds of fault and the load (operation rate, clients and keys)"
+        ),
+    )
     add(
         "--guided",
         action="store_true",
@@ -140,7 +146,7 @@ def _open(args: argparse.Namespace, until_s: float | None) -> ResultsFile:
         return file
     if args.swarm and args.as_stated:
         raise ConfigError(
-            "--swarm randomizes faults and rates, and --as-stated randomizes nothing; remove one of them"
+            "--swarm randomizes the faults and the load, and --as-stated randomizes nothing; remove one of them"
         )
     if args.seed is not None:
         raise ConfigError(f"--seed {args.seed} is for one run; a sweep takes --seeds A:B")

@@ -93,7 +93,8 @@ class SweepDisplay:
                 f"and {len(groups) - GROUPS_SHOWN} more kinds of failure, which the results file lists"
             )
         lines += map(one_line, self.tally.coverage())
-        return [*lines, *(f"unknown: {one_line(gap)}" for gap in self.tally.gaps()), self._progress()]
+        lines += (f"unknown: {one_line(gap)}" for gap in self.tally.gaps())
+        return [*lines, *self._totals(), self._progress()]
 
     def to_json(self) -> dict[str, Any]:
         """Return the summary for `--json`."""
@@ -137,16 +138,25 @@ class SweepDisplay:
         elapsed_s = time.monotonic() - self._started_s
         return (self.tally.seeds - self._resumed) * 60 / elapsed_s if elapsed_s > 0 else 0.0
 
+    def _totals(self) -> list[str]:
+        tally = self.tally
+        lines = [
+            f"in all seeds: {counted(tally.faults, 'fault')} injected, {counted(tally.ops, 'operation')}"
+        ]
+        if tally.reached:
+            lines.append(
+                f"state coverage: {len(tally.reached)} distinct patterns of node roles, commit lag and events"
+            )
+        if tally.recovered_ms_max is not None:
+            lines.append(f"slowest recovery after healing: {tally.recovered_ms_max / 1000:.2f} s")
+        return lines
+
     def _progress(self) -> str:
         tally = self.tally
         of = f" of {self._total}" if self._total is not None else ""
-        slowest = tally.recovered_ms_max
-        recovery = f"; slowest recovery after healing: {slowest / 1000:.2f} s" if slowest is not None else ""
         return (
-            f"{tally.seeds}{of} seeds run ({self._per_minute():.0f} per minute), {tally.faults} "
-            f"faults injected, {tally.ops} operations, {len(tally.reached)} distinct cluster states "
-            f"reached; seeds that did not pass: {tally.by_verdict['invalid']} invalid, "
-            f"{tally.by_verdict['unknown']} unknown{recovery}"
+            f"{tally.seeds}{of} seeds run ({self._per_minute():.0f} per minute); seeds that did not pass: "
+            f"{tally.by_verdict['invalid']} invalid, {tally.by_verdict['unknown']} unknown"
         )
 
     def _table(self) -> Rows:
@@ -163,7 +173,8 @@ class SweepDisplay:
                 *(Text(cell, style="red" if first.valid == "invalid" else "yellow") for cell in row)
             )
         bar = ProgressBar(total=self._total or 1, completed=self.tally.seeds if self._total else 0, width=40)
-        return Rows(bar, Text(self._progress()), *([table] if self.tally.groups else []))
+        figures = map(Text, (*self._totals(), self._progress()))
+        return Rows(bar, *figures, *([table] if self.tally.groups else []))
 
     def _print(self, line: str) -> None:
         self._console.print(line, highlight=False, markup=False, soft_wrap=True)

@@ -44,8 +44,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--node", action="append", metavar="[USER@]HOST[:PORT][=ADDRESS]", dest="hosts",
-        help="a node's host (with --cluster ssh), or its service or running container (with --cluster "
-        "compose); repeatable",
+        help=(
+            "a node's host (with --cluster ssh), or its service or running container (with --cluster compose); "
+            "repeatable. Add =ADDRESS if the other nodes reach the host at an address other than its ssh address"
+        ),
     )  # fmt: skip
     add(
         "--file",

@@ -84,7 +84,11 @@ class Finding:
     def status(self) -> str:
         """Its state in words, with the evidence."""
         evidence = self.evidence
-        rate = f"; reproduced in {evidence.reproduced} of {evidence.trials} trials" if evidence.trials else ""
+        rate = (
+            f"; reproduced in {evidence.reproduced} of {evidence.trials} trials (reruns of the saved failure)"
+            if evidence.trials
+            else ""
+        )
         words = {
             "new": f"new{rate}",
             "known": f"still fails{rate}",

@@ -119,7 +119,7 @@ def markdown(night: Night) -> str:
     lines += [
         "## Suites",
         "",
-        "| suite | verdict of new seeds | runs | operations | faults | minutes |",
+        "| suite | overall verdict, excluding saved failures | runs | operations | faults | minutes |",
         "|---|---|---:|---:|---:|---:|",
     ]
     lines += [_row(campaign) for campaign in night.campaigns]
@@ -145,14 +145,14 @@ def _headline(night: Night) -> str:
         counts.append(f"{accepted} of them accepted")
     runs = sum(campaign.tally.seeds for campaign in night.campaigns)
     found = f"Failures: {', '.join(counts)}." if counts else "No failure."
-    return f"{found} New seeds: {counted(runs, 'run')} in {night.seconds / 60:.1f} minutes."
+    return f"{found} Tested {counted(runs, 'new random seed')}; the nightly run took {night.seconds / 60:.1f} minutes."
 
 
 def _told(finding: Finding) -> list[str]:
     """A finding with its story, and what to do next."""
     found = (
-        f"Seen in {counted(finding.count, 'run')} of suite {_code(finding.suite)}, rechecks included; "
-        f"first found on {_plain(finding.since)}."
+        f"Seen in {counted(finding.count, 'run')} of suite {_code(finding.suite)}, including replays of the "
+        f"saved failure. First found on {_plain(finding.since)}."
     )
     lines = [
         f"### {_code(finding.name)}",

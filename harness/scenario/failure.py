@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
@@ -15,6 +16,7 @@ from splitbrain.harness.scenario.runner import ScenarioRunner
 from splitbrain.harness.scenario.shrinking import FaultShrinker
 from splitbrain.harness.scenario.timeline import events_of, failure_location
 from splitbrain.harness.shrink.driver import Shrunk
+from splitbrain.harness.sim.world import TEST
 from splitbrain.harness.timeline.text import render
 
 ROWS_MAX = 40
@@ -43,6 +45,8 @@ class Failure:
     def lines(self) -> list[str]:
         """Return the whole explanation: the reason, the source lines, the timeline and the notes."""
         timeline = ["", *self.story] if self.story else []
+        if any(re.search(rf"\b{TEST}\b", row) for row in self.story):
+            timeline.insert(1, f'in this timeline, "{TEST}" is the host that runs the test function')
         notes = [f"note: {note}" for note in self.ran.notes]
         return [*self.ran.lines, *self.place, *timeline, *filter(None, [self.note]), *notes]
 

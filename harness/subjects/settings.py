@@ -50,7 +50,7 @@ def load_test(test: str) -> Declaration:
         ConfigError: it does not exist, or needs pytest.
     """
     with patches.importing():
-        function = own_code.load("scenario", test, "FACTORY")
+        function = own_code.load("scenario", test, "FUNCTION")
     if not callable(function):
         raise ConfigError(f"scenario {test}: that is a {type(function).__name__}; give a function")
     declaration = getattr(function, "declaration", None)

@@ -35,18 +35,14 @@ _SHAPERS = {"netem": "tc netem", "nfqueue": "NFQUEUE (this kernel has no netem)"
 _PURPOSES = {
     "stats": "every kind of operation succeeds at least once",
     "harness": "the test itself runs as planned",
-    "availability": "the system responds for enough of the run",
+    "availability": "outages do not take up most of the run",
     "exercised": "faults that hit the leader cause a failover",
     "faults": "every kind of fault has an effect",
     "invariants": "the nodes keep the invariants of their protocol",
-    "revisions": "the store's revision numbers are unique and never decrease",
+    "revisions": "the database gives each write a unique revision number, and these numbers never decrease",
     "replicas": "the replicas hold the same data",
     "logs": "the nodes' logs are free of panics",
-    "liveness": "a healed majority makes progress in time",
-}
-_BESIDE_INVALID = {
-    "valid": "a separate check found no violation",
-    "unknown": "a separate check was inconclusive",
+    "liveness": "a majority of nodes, once free of faults, serves its clients within --liveness-bound",
 }
 
 SUMMARY_FIELDS = (
@@ -149,16 +145,16 @@ def told(check: Check) -> list[str]:
 
 
 def told_in_run(check: Check, verdict: Valid) -> list[str]:
-    """Like `told`, but in an invalid run a check with another verdict is marked as a separate check.
+    """Like `told`, but in an invalid run a check with another verdict is introduced by its name.
 
     >>> told_in_run(Check("counter", "valid", ("valid: counter check passed, 5 operations",)), "invalid")
-    ['a separate check found no violation: counter check passed, 5 operations']
+    ['also ran the counter check (verdict valid): counter check passed, 5 operations']
     >>> told_in_run(Check("counter", "valid", ("valid: counter check passed, 5 operations",)), "valid")
     ['valid: counter check passed, 5 operations']
     """
     lines, prefix = told(check), f"{check.valid}: "
     if verdict == "invalid" != check.valid and lines and lines[0].startswith(prefix):
-        lines[0] = f"{_BESIDE_INVALID[check.valid]}: {lines[0].removeprefix(prefix)}"
+        lines[0] = f"also ran the {check.name} check (verdict {check.valid}): {lines[0].removeprefix(prefix)}"
     return lines
 
 
@@ -211,10 +207,9 @@ def node_time(facts: dict[str, Any]) -> list[str]:
     """For Maelstrom nodes: return lines on their clock, and on what the seed controlled."""
     if facts.get("clock") == "real":
         lines = [
-            (
-                f"the nodes ran on real time, because {facts['clock_reason']}: the seed controls "
-                "operations, faults and the network, but not the nodes' timers, random numbers or threads"
-            )
+            f"the nodes ran on real time, because {facts['clock_reason']}",
+            "  the seed controls operations, faults and the network",
+            "  the seed does not control the nodes' timers, random numbers or threads",
         ]
         if facts["messages_per_op"] is None:
             lines.append(
@@ -226,11 +221,9 @@ def node_time(facts: dict[str, Any]) -> list[str]:
     if facts.get("clock") != "virtual":
         return []
     lines = [
-        (
-            "the nodes ran on virtual time: the seed controls operations, faults, the network, and the "
-            "nodes' clocks, timers and random numbers; it does not control data races between their "
-            "threads"
-        )
+        "the nodes ran on virtual time",
+        "  the seed controls operations, faults, the network, and the nodes' clocks, timers and random numbers",
+        "  the seed does not control data races between the threads of a node",
     ]
     if nodes := facts["connected_nodes"]:
         lines.append(
@@ -277,8 +270,7 @@ def _figures(result: dict[str, Any]) -> list[str]:
     lines = [
         (
             f"operations: {result['ops']}, of which {result['ok']} ok, {result['fail']} fail, "
-            f"{result['info']} info (outcome unknown); planned operations that were not started in "
-            f"time: {result['skipped']}"
+            f"{result['info']} info (outcome unknown)"
         )
     ]
     width = max([8, *map(len, result["by_f"])])
@@ -286,6 +278,8 @@ def _figures(result: dict[str, Any]) -> list[str]:
         f"  {f:<{width}} {n['ok']:>7} ok {n['fail']:>7} fail {n['info']:>7} info"
         for f, n in result["by_f"].items()
     ]
+    if result["skipped"]:
+        lines.append(f"generated operations that had not started when the run ended: {result['skipped']}")
     if result["latency_ms"]:
         shown = "  ".join(f"{name} {value:g}" for name, value in result["latency_ms"].items())
         lines.append(f"latency of successful operations, in ms: {shown}")
@@ -331,7 +325,9 @@ def _fault_lines(events: Sequence[dict[str, Any]]) -> list[str]:
             ),
         ]
         if event["caused"]:
-            lines.append(f"    during the fault and shortly after: {describe_events(event['caused'])}")
+            lines.append(
+                f"    cluster events during the fault and shortly after it: {describe_events(event['caused'])}"
+            )
     if len(events) > FAULTS_LISTED:
         lines.append(f"  and {len(events) - FAULTS_LISTED} more faults, which results.json lists")
     return lines

@@ -79,10 +79,10 @@ def describe_and_quote(text: str) -> str:
     """Describe a failure, and quote its signature for users who search for it or accept it.
 
     >>> describe_and_quote("watch: gap (raft)")
-    'watch check failed (a watch missed changes); failures of this kind share the signature "watch: gap (raft)"'
+    'watch check failed (a watch missed changes); its signature (failed check, anomaly, system) is "watch: gap (raft)"'
     """
     numbers = ", where # is any number" if "#" in text else ""
-    return f'{describe(text)}; failures of this kind share the signature "{text}"{numbers}'
+    return f'{describe(text)}; its signature (failed check, anomaly, system) is "{text}"{numbers}'
 
 
 def by_relevance(checks: Sequence[Check]) -> list[Check]:

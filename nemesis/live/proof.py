@@ -319,15 +319,17 @@ class Prover:
         assert isinstance(self._target, MembershipTarget), "only such a target removes members"
         view = await self._target.members()
         if view is None:
-            return Evidence("unproved", ("there is no leader to report the membership",))
+            return Evidence("unproved", ("there was no leader to ask whether the nodes had been removed",))
         is_out = not set(impact.removed) & set(view.voters)
         return Evidence("proved" if is_out else "unproved", (f"the voters are {' '.join(view.voters)}",))
 
 
 async def _crashed(node: str, probes: ProbeTarget) -> Evidence:
     if await probes.probe_process(node) == "down":
-        return Evidence("proved", (f"{node} is down: it reached its crash point, or exited earlier",))
-    return Evidence("unproved", (f"{node} did not reach its crash point",))
+        return Evidence(
+            "proved", (f"{node} is down, either from the injected crash or from an earlier exit",)
+        )
+    return Evidence("unproved", (f"{node} did not reach the point where the crash was to be injected",))
 
 
 async def _changed_version(node: str, probes: ProbeTarget) -> Evidence:

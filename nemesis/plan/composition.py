@@ -13,7 +13,7 @@ They nest, but for `mix`, whose parts are kinds.
 ('kill', 'pause')
 >>> parse("mix(kill")
 Traceback (most recent call last):
-splitbrain.nemesis.plan.fault_base.FaultError: fault 'mix(kill' ends too early; write a kind of fault, ...
+splitbrain.nemesis.plan.fault_base.FaultError: fault 'mix(kill' is incomplete: a name or a closing ...
 """
 
 from __future__ import annotations
@@ -121,5 +121,7 @@ def _read(tokens: list[str], text: str, depth: int, known: Callable[[str], str])
 
 def _take(tokens: list[str], text: str) -> str:
     if not tokens:
-        raise FaultError(f"fault {text!r} ends too early; {_REMEDY}")
+        raise FaultError(
+            f"fault {text!r} is incomplete: a name or a closing parenthesis is missing; {_REMEDY}"
+        )
     return tokens.pop()

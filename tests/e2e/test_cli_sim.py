@@ -361,7 +361,7 @@ def test_an_exception_in_a_connection_handler_fails_the_run(tmp_path):
         ((f"{EXAMPLE}:scenario", "--seed", "-1"), "seed is -1"),
         ((f"{EXAMPLE}:scenario", "--time-limit", "inf"), "time limit is inf"),
         (("nowhere:scenario",), "No module named 'nowhere'"),
-        (("nowhere",), "give FILE.py:FACTORY or MODULE:FACTORY"),
+        (("nowhere",), "give FILE.py:FUNCTION or MODULE:FUNCTION"),
         (("nowhere.py:x",), "no such file"),
         ((f"{EXAMPLE}:nothing",), "has no nothing"),
         ((f"{EXAMPLE}:scenario", "--fault", "meteor"), "unknown fault 'meteor'"),

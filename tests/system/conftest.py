@@ -118,7 +118,7 @@ def run_with_faults_from_inside(until_all_was_seen):
         lines = [line for event in events if event["proof"] == "proved" for line in event["evidence"]]
         return {
             "bits were flipped": any("of byte" in line for line in lines),
-            "a node died at its crash point": any("reached its crash point" in line for line in lines),
+            "a node died at its crash point": any("from the injected crash" in line for line in lines),
             "logs are followed while they are written": any(event.get("set_off") for event in events),
             "members changed": any("joint" in event["caused"] for event in events),
         }

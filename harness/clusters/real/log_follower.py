@@ -108,7 +108,7 @@ class LogFollower:
                 if entry != self._entries[entry.place - 1]:
                     self._problem = (
                         f"two nodes reported different entries at index {entry.place}, so "
-                        "there is no single log"
+                        "their committed logs differ"
                     )
                     return
             after = part.after + len(part.entries)

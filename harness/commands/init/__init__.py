@@ -51,7 +51,8 @@ def main(args: argparse.Namespace) -> int:
         _write(args.directory / file, Template(text).substitute(fields))
     if "file://" in source:
         sys.stdout.write(
-            f"note: the nightly job installs {source!r}; replace that with a URL that your CI can reach\n"
+            f"note: .github/workflows/{name}-nightly.yml installs {source!r}; in that file, replace the "
+            "file:// URL with one that your CI can reach\n"
         )
     adapter = args.directory / f"{name}.py"
     sys.stdout.write(

@@ -157,7 +157,7 @@ class InvariantWatch:
         Completeness), so nothing is missing if all up to its commit index were seen.
         """
         if self.violations:
-            return "the nodes broke an invariant, so there is no single log"
+            return "the nodes violated an invariant, so their committed logs may differ"
         if leader is None:
             return "there was no leader at the end of the run"
         core: Core = leader.node.core

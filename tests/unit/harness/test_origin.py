@@ -53,7 +53,7 @@ def test_a_generated_job_installs_from_the_source_of_this_copy(
     job = (tmp_path / ".github/workflows/mydb-nightly.yml").read_text()
     (requirement,) = shlex.split(re.search(r"pip install (.*)", job)[1])
     assert requirement.startswith(f"splitbrain @ {source}")
-    assert ("replace that with a URL" in capsys.readouterr().out) is (repository is None)
+    assert ("replace the file:// URL" in capsys.readouterr().out) is (repository is None)
 
 
 def test_the_release_switch_installs_by_name(monkeypatch):

@@ -48,7 +48,7 @@ PROVED = {
     "kill": (Kill(**ONE), "n2 is down"),
     "pause": (Pause(**ONE), "n2 is paused"),
     "slow": (Slow(**LEADER, factor=30), "slow"),
-    "crash": (Crash(**LEADER, point="after-sync"), "is down: it reached its crash point"),
+    "crash": (Crash(**LEADER, point="after-sync"), "is down, either from the injected crash"),
     "clock": (ClockSkew(**ONE, offset_ms=-5000), "ahead by -5000 ms"),
     "drift": (ClockDrift(**ONE, drift_ppm=50_000), "n2 gained 60.0 ms"),
     "strobe": (ClockStrobe(**ONE, delta_ms=700, period_ms=50), "jumped by 700 ms"),

@@ -470,14 +470,14 @@ def test_every_composition_is_drawn_again_from_its_text():
         ("mix(any(kill))", "takes kinds, at least one"),
         ("phases()", "without parts"),
         ("sum(kill)", "'sum' takes no parts"),
-        ("any(kill", "ends too early"),
+        ("any(kill", "is incomplete"),
         ("any(kill pause)", "lacks a comma"),
         ("kill)", "unexpected trailing text"),
         ("any(kil)", "did you mean 'kill'"),
         ("kill & pause", "unknown fault 'kill & pause'"),
         ("any(kill;pause)", "unknown fault"),
         ("any(" * 20, "nests deeper"),
-        ("", "ends too early"),
+        ("", "is incomplete"),
     ],
 )
 def test_a_composition_that_is_none_is_told(text, sentence):

@@ -82,9 +82,11 @@ def test_what_is_missing_is_named_with_a_remedy(monkeypatch, capsys):
     assert "apt-get install" in faults["loss"].remedy
     assert faults["clock"].can
     assert faults["disk"].reason == "the fault 'disk' needs a C compiler"
-    lines = [line for line in say(capsys)[1].splitlines() if re.match("cluster local:.*netem: unknown", line)]
+    lines = [
+        line for line in say(capsys)[1].splitlines() if re.match("--cluster local:.*netem: unknown", line)
+    ]
     assert len(lines) == 1, "one line for all kinds that lack the same"
-    assert lines[0].startswith("cluster local: cannot inject latency, loss, ")
+    assert lines[0].startswith("--cluster local: cannot inject latency, loss, ")
 
 
 def test_without_namespaces_the_reason_is_told(monkeypatch, capsys):
@@ -94,7 +96,7 @@ def test_without_namespaces_the_reason_is_told(monkeypatch, capsys):
     monkeypatch.setattr(local, "probe", refuse)
     code, out = say(capsys)
     assert code == 0
-    assert "cluster local: not available: no network namespaces here; run as root" in out
+    assert "--cluster local: not available: no network namespaces here; run as root" in out
 
 
 @pytest.mark.parametrize("found", [[], ["killed process 7 (python), left by process 6"]])
