@@ -31,7 +31,7 @@ _MEANINGS = {
     "cyclic-co": "a cycle in the causal order",
     "cyclic-cf": "readers disagree on the order of writes",
     "thin-air-read": "a read of a value that was never written",
-    "missing-cause": "a read saw a write, but not one that completed before it",
+    "missing-cause": "a read saw write B but missed write A, although A completed before B began",
     "long-fork": "two reads saw two writes in opposite orders",
     "lost": "an acknowledged element disappeared",
     "stale": "a read missed an element that had already been added",
@@ -71,8 +71,8 @@ _MEANINGS = {
     "int-nonmonotonic-send": "a later message of one transaction got an earlier offset",
 }
 _ORDERS = {
-    "-process": ", if each client's transactions must take effect in the order in which it ran them",
-    "-realtime": ", if transactions must take effect in real-time order",
+    "-process": ". The suffix -process means that the anomaly uses the order of each client's transactions",
+    "-realtime": ". The suffix -realtime means that the anomaly uses real-time order",
 }
 _SPAN = re.compile(r"\[(\d+)\.\.(\d+)\]")
 _OPEN_SPAN = re.compile(r"\[(\d+)\.\.\]")
@@ -100,7 +100,7 @@ def meaning(checker: str, anomaly: str) -> str:
     >>> meaning("list-append", "G1a"), meaning("linearizable", "stale read")
     ('a read of an aborted write', '')
     >>> meaning("list-append", "G0-realtime")
-    'a cycle of writes that overwrite each other, if transactions must take effect in real-time order'
+    'a cycle of writes that overwrite each other. The suffix -realtime means that the anomaly uses real-time order'
     """
     order = next((suffix for suffix in _ORDERS if anomaly.endswith(suffix)), "")
     text = _MEANINGS.get(f"{checker} {anomaly}") or _MEANINGS.get(anomaly.removesuffix(order))
@@ -114,16 +114,6 @@ def definitions(checker: str, anomalies: Iterable[str]) -> list[str]:
     ['gap: a watch missed changes']
     """
     return [f"{name}: {text}" for name in anomalies if (text := meaning(checker, name))]
-
-
-def legend(checker: str, anomalies: Iterable[str]) -> str:
-    """Explain the names of anomalies, as a suffix for the line that shows them.
-
-    >>> legend("watch", ["gap"])
-    ' [gap: a watch missed changes]'
-    """
-    entries = definitions(checker, anomalies)
-    return f" [{'; '.join(entries)}]" if entries else ""
 
 
 def notation(evidence: Iterable[str]) -> list[str]:

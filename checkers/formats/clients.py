@@ -37,7 +37,9 @@ def number_clients(lines: Sequence[Op], ignored: frozenset[str]) -> Interpretati
     )
     if not numbers:
         return Interpretation(lines, unused=unused)
-    listed = ", ".join(f"{name} is process {number}" for name, number in list(numbers.items())[:_NAMED])
+    listed = ", ".join(
+        f'client "{name}" is process {number}' for name, number in list(numbers.items())[:_NAMED]
+    )
     return Interpretation(
         [replace(op, process=numbers[op.process]) if op.process in numbers else op for op in lines],
         (f"named clients were assigned process numbers: {listed}{', ...' if len(numbers) > _NAMED else ''}",),

@@ -522,8 +522,7 @@ def _how_far(problem: Problem, outcome: Outcome, key: Hashable, budget: Budget) 
     }[outcome.cause or "configurations"]
     return (
         f"the search reached its limit of {limit}{where}. It stopped at history index {returning.complete_index}, "
-        f"and found no violation before that index. It had ordered {outcome.level} of the "
-        f"{counted(len(levels.rets), 'operation')} that must take effect. "
+        "and found no violation before that index. "
         f"The cost grows with concurrent operations ({pending} at that index) "
         f"and with unknown outcomes ({infos} so far). "
         f"Raise the limit (splitbrain check {option}), or use fewer clients or fewer operations per key"

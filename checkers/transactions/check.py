@@ -53,7 +53,7 @@ from splitbrain.checkers.transactions.violations import (
     violations,
 )
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import legend
+from splitbrain.checkers.words import definitions
 
 if TYPE_CHECKING:
     from splitbrain.checkers.drawing import Figure
@@ -382,12 +382,16 @@ class _Check:
         allowed = [name for name in self.findings.examples if name not in ruled_out]
         names = " and ".join(self.models)
         notes = [
-            f"these anomalies were found, but {by} permits them: {', '.join(found)}{legend(self.checker, found[:3])}"
+            note
             for by, found in (
                 (names, [name for name in allowed if name not in excused]),
                 ("the allow option", [name for name in allowed if name in excused]),
             )
             if found
+            for note in (
+                f"these anomalies were found, but {by} permits them: {', '.join(found)}",
+                *(f"definition of {entry}" for entry in definitions(self.checker, found[:3])),
+            )
         ]
         keys = len(self.versions.columns.keys)
         common: dict[str, Any] = {

@@ -41,7 +41,10 @@ def told(
     if len(members) > _MEMBERS_MAX:
         lines[0] = f"cycle {_arrows(main[:_MEMBERS_MAX], names).rpartition(' ')[0]} ... ({len(main)} steps)"
     if len(proof) > 1:
-        lines[0] += " (for one order of the writes; every other order also creates a cycle, as shown below)"
+        lines[0] += (
+            " (the history does not show the order of some writes. This cycle assumes one order. "
+            "Every other order also creates a cycle, as shown below)"
+        )
     lines += [f"{names[place]} = {shown(everyone[place])}" for place in members[:_MEMBERS_MAX]]
     known: set[Edge] = set()
     for edge in main[:_MEMBERS_MAX]:
@@ -96,8 +99,8 @@ def _settled(
     later, earlier = (names[place] for place in step.choice)
     lines = [
         (
-            f"{earlier} must have written key {key} before {later} did. Otherwise {earlier} would follow "
-            f"{later} and every reader of {later}'s write, which creates the cycle {_arrows(step.circle, names)}"
+            f"{earlier} must have written key {key} before {later} did. "
+            f"The opposite order would create the cycle {_arrows(step.circle, names)}"
         )
     ]
     for edge in step.circle:

@@ -18,7 +18,9 @@ _CHARS = 40
 
 #: What the counts of a valid history mean, by their names in Jepsen. Each follows "1 element was" or "2 elements were".
 HARMLESS = {
-    "recovered": "returned to a client although the add or enqueue was not acknowledged (recovered)",
+    "recovered": (
+        'returned to a client although the add or enqueue was not acknowledged (Jepsen calls this "recovered")'
+    ),
     "stable": "added and never lost (stable)",
     "never-read": "not checked, because no read began after the element was known to be present (never-read)",
     "failed": "not added, because the add operation failed",
@@ -35,11 +37,13 @@ class Findings:
         counts: how often each was found, harmless things too.
         wrong: for what is wrong, examples: (line, sentence).
         at: lines at which something wrong shows.
+        units: the plural noun for what each count measures, where it is not "cases".
     """
 
     counts: dict[str, int] = field(default_factory=dict)
     wrong: dict[str, list[tuple[int, str]]] = field(default_factory=dict)
     at: list[int] = field(default_factory=list)
+    units: dict[str, str] = field(default_factory=dict)
 
     def count(self, name: str, number: int) -> None:
         """Something that is not wrong."""
@@ -57,6 +61,7 @@ class Findings:
         """Report elements of one key that share an anomaly; `what` completes "the values were ..."."""
         if elements:
             self.count(name, len(elements) - 1)
+            self.units[name] = "values"
             of = f" in key {some([key])}" if key is not None else ""
             subject = f"value {some(elements)}{of} was"
             if len(elements) > 1:
@@ -81,7 +86,7 @@ class Findings:
     ) -> Verdict:
         """Invalid for what is wrong; unknown where there is a cause for that; valid otherwise."""
         lines = [
-            f"{name} ({self.counts[name]}{' in total' * (len(found) > 1)}): {sentence}"
+            f"{name} ({self._total(name)}): {sentence}"
             for name, found in self.wrong.items()
             for _, sentence in sorted(found)[:EXAMPLES_MAX]
         ]
@@ -98,6 +103,12 @@ class Findings:
             anomalies={name: self.counts[name] for name in sorted(self.wrong)},
             notes=(*([counts] if counts else []), *notes),
         )
+
+    def _total(self, name: str) -> str:
+        """Format the count of an anomaly, with its unit if the count covers more than one example."""
+        if len(self.wrong[name]) == 1:
+            return str(self.counts[name])
+        return f"{self.counts[name]} {self.units.get(name, 'cases')} in total"
 
 
 def _harmless(name: str, count: int) -> str:

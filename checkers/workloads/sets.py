@@ -164,14 +164,9 @@ def _follow(
         stable_ms += one.stable_ms
         lost_ms += one.lost_ms
     return [
-        f"{meaning}, in ms: " + "  ".join(f"p{q} {_quantile(found, q):.1f}" for q in (50, 95, 100))
-        for meaning, found in (
-            ("how long reads still missed an element after it was known to be present", stable_ms),
-            (
-                "time from when a lost element was known to be present to the last read that missed it",
-                lost_ms,
-            ),
-        )
+        f"for {elements}, the time between an element's first acknowledgment or read and the last read that "
+        "missed it, in ms: " + "  ".join(f"p{q} {_quantile(found, q):.1f}" for q in (50, 95, 100))
+        for elements, found in (("elements that were not lost", stable_ms), ("lost elements", lost_ms))
         if any(found) and timed
     ]
 

@@ -30,7 +30,7 @@ GROUPS: Mapping[str, Mapping[str, str]] = {
     "manage results": {
         "store": "list, prune, export and verify stored runs",
         "serve": "browse runs, failures and nightly results",
-        "failures": "use git to keep the failures from `nightly` between CI jobs",
+        "failures": "store `nightly` failures in git for later CI jobs",
     },
     "test your database": {
         "init": "create templates for an adapter, its test and a nightly CI job",

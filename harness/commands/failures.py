@@ -18,9 +18,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "action", choices=("restore", "publish"),
         help=(
-            "run `publish` after `nightly`: it pushes the saved failures to the tested branch, or to a side "
-            "branch with a pull request. Run `restore` before `nightly`: it fetches the failures that still wait "
-            "on that side branch"
+            "run `publish` after `nightly`: it pushes the saved failures to the branch that CI is testing. "
+            "If that push is rejected, it opens a pull request from a separate branch. Run `restore` before "
+            "`nightly`: it fetches the failures that still wait in that pull request"
         ),
     )  # fmt: skip
     add(

@@ -147,7 +147,7 @@ def told(outcome: HuntResult) -> str:
     if outcome.size is not None:
         ops, faults = outcome.size
         line += (
-            f"\n    after shrinking, the first failure needs {counted(ops, 'client operation')} "
+            f"\n    the first failing run still fails when shrunk to {counted(ops, 'client operation')} "
             f"and {counted(faults, 'fault')}"
         )
     return line

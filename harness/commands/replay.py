@@ -42,9 +42,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--tries", type=int, metavar="N",
-        help="replay N times, and count the failures. Without this option, replay stops when the failure recurs, "
-        f"or after {TRIES_REAL} tries on real nodes. In the simulator it makes one try for a run directory, and up to "
-        f"{TRIES_SIMULATED} for a saved failure",
+        help="replay N times, and count the failures. By default, replay stops when the failure recurs, "
+        f"or at a limit. On real nodes, the limit is {TRIES_REAL} tries. In the simulator, the limit is "
+        f"{TRIES_SIMULATED} tries for a failure that `nightly` saved, and 1 try for a run directory. "
+        "A plan.json file is tried once",
     )  # fmt: skip
     add(
         "--store", metavar="DIR",

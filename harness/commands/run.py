@@ -224,9 +224,8 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     )  # fmt: skip
     add(
         "--failover", type=durations.in_seconds, metavar="TIME", dest="failover_s",
-        help="how long the system takes to replace its leader, or 0 if it has no failover; faults, "
-        "timeouts and the length of the run are scaled to this time (default: from the adapter, or "
-        "measured)",
+        help="how long the system takes to replace its leader, or 0 if it has no failover (default: from the "
+        "adapter, or measured). Fault durations, timeouts and the length of the run are scaled to this time",
     )  # fmt: skip
     add(
         "--restart", type=durations.in_seconds, metavar="TIME", dest="restart_s",
@@ -241,7 +240,8 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
         "--require-effect", action=argparse.BooleanOptionalAction, default=None,
         help=(
             "make the verdict unknown unless each kind of fault was confirmed to take effect while operations "
-            "ran. By default, only the kinds that you name are required, and a sweep needs each in only one seed"
+            "ran. By default, this applies only to the kinds that you name. In a sweep, each kind must take "
+            "effect in at least one seed"
         ),
     )  # fmt: skip
     add(

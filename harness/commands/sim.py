@@ -104,7 +104,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--search",
         type=int,
         metavar="N",
-        help="rerun one seed with every way of delaying at most N of its timers and network reads",
+        help="rerun one seed many times. Each rerun delays a different set of at most N timers or network reads "
+        "by a few milliseconds",
     )
     add(
         "--search-time",

@@ -41,7 +41,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--workload", action="append", metavar="NAME", help="measure only this workload; repeatable")
     add(
         "--system", action="append", metavar="NAME", dest="systems",
-        help="measure this system instead of seeded bugs, repeatable",
+        help="with --measure: run the workloads on this system, and print a table of the results; repeatable "
+        "(default: raft with seeded bugs)",
     )  # fmt: skip
     add("--nodes", type=int, metavar="N", help=f"number of nodes (default {d.nodes})")
     add(

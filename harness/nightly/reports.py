@@ -119,7 +119,7 @@ def markdown(night: Night) -> str:
     lines += [
         "## Suites",
         "",
-        "| suite | overall verdict, excluding saved failures | runs | operations | faults | minutes |",
+        "| suite | verdict of new seeds (accepted failures count as valid) | runs | operations | faults | minutes |",
         "|---|---|---:|---:|---:|---:|",
     ]
     lines += [_row(campaign) for campaign in night.campaigns]
@@ -151,8 +151,8 @@ def _headline(night: Night) -> str:
 def _told(finding: Finding) -> list[str]:
     """A finding with its story, and what to do next."""
     found = (
-        f"Seen in {counted(finding.count, 'run')} of suite {_code(finding.suite)}, including replays of the "
-        f"saved failure. First found on {_plain(finding.since)}."
+        f"Seen in {counted(finding.count, 'run')} of suite {_code(finding.suite)}. "
+        f"Both new seeds and replays count as runs. First found on {_plain(finding.since)}."
     )
     lines = [
         f"### {_code(finding.name)}",

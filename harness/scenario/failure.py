@@ -46,7 +46,9 @@ class Failure:
         """Return the whole explanation: the reason, the source lines, the timeline and the notes."""
         timeline = ["", *self.story] if self.story else []
         if any(re.search(rf"\b{TEST}\b", row) for row in self.story):
-            timeline.insert(1, f'in this timeline, "{TEST}" is the host that runs the test function')
+            timeline.insert(
+                1, f'in this timeline, "{TEST}" is the host that runs the scenario and its clients'
+            )
         notes = [f"note: {note}" for note in self.ran.notes]
         return [*self.ran.lines, *self.place, *timeline, *filter(None, [self.note]), *notes]
 

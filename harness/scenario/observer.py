@@ -12,7 +12,7 @@ from typing import Any
 
 from splitbrain.harness.scenario.payloads import readable
 from splitbrain.harness.scenario.variables import VariableRecorder, WatchList
-from splitbrain.harness.sim.world import World
+from splitbrain.harness.sim.world import TEST, World
 from splitbrain.harness.timeline.events import EVENTS_MAX, Event, Kind
 
 ASSERTION_FAILED = "assertion failed"  # of `splitbrain.always`
@@ -66,7 +66,8 @@ class ScenarioObserver:
         is_short = len(data) <= READ_BYTES
         text = readable(data) if is_short else repr(data[:MESSAGE_MAX])
         more = "" if is_short and len(text) <= MESSAGE_MAX else f"... ({len(data)} bytes)"
-        line = f"receives from {src}: {text[:MESSAGE_MAX]}{more}"
+        sender = f"{src} (host of this test's clients)" if src == TEST else src
+        line = f"receives from {sender}: {text[:MESSAGE_MAX]}{more}"
         self.emit(dst, line, Kind.REPEATED_MESSAGE if (dst, line) in self._seen_messages else Kind.MESSAGE)
         if more and is_short and self.events and len(self.full_texts) < FULL_TEXTS_MAX:
             self.full_texts[self.events[-1]] = text

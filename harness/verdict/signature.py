@@ -78,11 +78,16 @@ def describe(text: str) -> str:
 def describe_and_quote(text: str) -> str:
     """Describe a failure, and quote its signature for users who search for it or accept it.
 
-    >>> describe_and_quote("watch: gap (raft)")
-    'watch check failed (a watch missed changes); its signature (failed check, anomaly, system) is "watch: gap (raft)"'
+    >>> for part in describe_and_quote("watch: gap (raft)").split("; "):
+    ...     print(part)
+    watch check failed (a watch missed changes)
+    similar failures share the signature "watch: gap (raft)", which starts with the name of the check
     """
-    numbers = ", where # is any number" if "#" in text else ""
-    return f'{describe(text)}; its signature (failed check, anomaly, system) is "{text}"{numbers}'
+    numbers = " (# is any number)" if "#" in text else ""
+    return (
+        f'{describe(text)}; similar failures share the signature "{text}"{numbers}, '
+        "which starts with the name of the check"
+    )
 
 
 def by_relevance(checks: Sequence[Check]) -> list[Check]:

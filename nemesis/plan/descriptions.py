@@ -107,10 +107,12 @@ _EVENTS: Mapping[str, tuple[str, str, str]] = {
     "snapshot-receiving": ("a node receives a snapshot", "snapshot transfer", "snapshot transfers"),
     "snapshot-installed": ("a node installs a snapshot", "snapshot installed", "snapshots installed"),
     "joint": (
-        "a node enters a joint configuration", "switch of a node to joint consensus",
-        "switches of nodes to joint consensus",
+        "a node enters a joint configuration", "time a node entered joint consensus",
+        "times a node entered joint consensus",
     ),
-    "configured": ("a node adopts a configuration", "membership update on a node", "membership updates on nodes"),
+    "configured": (
+        "a node adopts a configuration", "time a node adopted a member list", "times a node adopted a member list",
+    ),
 }  # fmt: skip
 
 _PROOFS: Mapping[str, str] = {
@@ -137,7 +139,7 @@ _EVIDENCE: _Rules = (
     (r"\bstalled (\d+)", r"stalled disk calls: \1"),
     (r"\blying_sync (\d+)", r"skipped fsyncs: \1"),
     (r"\bmisdirect (\d+)", r"misdirected writes: \1"),
-    (r"\bslow (\d+)", r"times the process was held up: \1"),
+    (r"\bslow (\d+)", r"number of delays imposed on the process: \1"),
     (r"^(\S+): (?=[a-z ]+: \d)", r"on \1, "),
 )
 
@@ -184,7 +186,7 @@ def describe_proof(proof: str, evidence: Sequence[str]) -> str:
     >>> describe_proof("proved", ["n1->n5: 2 of 20 probes were not answered"])
     'the fault was confirmed (2 of 20 probes from n1 to n5 were not answered)'
     >>> describe_proof("proved", ["n1: sync_delay_ms 11, slow 233"])
-    'the fault was confirmed (on n1, delayed fsyncs: 11, times the process was held up: 233)'
+    'the fault was confirmed (on n1, delayed fsyncs: 11, number of delays imposed on the process: 233)'
     """
     verdict = _PROOFS.get(proof, proof)
     return f"{verdict} ({_rewrite(evidence[0], _EVIDENCE)})" if evidence else verdict

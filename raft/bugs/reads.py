@@ -147,8 +147,8 @@ READS = (
     Bug(
         name="read-round-of-earlier-term",
         summary=(
-            "a follower rejects a message from an earlier term, and the re-elected sender takes that reply as "
-            "confirmation of its leadership for a read"
+            "a leader is re-elected, and a follower then rejects a message from that leader's earlier term; "
+            "the leader counts the rejection as confirmation of its leadership for a read"
         ),
         breaks=("SR",),
         needs=("D", "P"),

@@ -329,7 +329,7 @@ REPLICATION = (
         summary="a follower's reply to a heartbeat acknowledges entries that are not yet synced",
         breaks=("LW",),
         needs=("C",),
-        reference="c5#263",
+        reference="cloud-software-foundation/c5#263",
         core=HeartbeatAcksUnsynced,
         node=SyncsNowAndThen,
     ),

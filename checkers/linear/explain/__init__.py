@@ -460,10 +460,10 @@ def _start(window: _Window, shown: Sequence[Operation], model: Model) -> list[st
     index, start = window.after.complete_index, window.after.ret
     assert start is not None, "a window starts at a completion"
     has_earlier = any(operation.ret is not None and operation.ret <= start for operation in shown)
-    context = f" (those that completed by index {index} are only context)" if has_earlier else ""
+    included = f" (that {noun} already includes the effect of those that completed by index {index})"
     return [
         f"the history is linearizable up to index {index}, where the {noun} is {starts} in every valid order",
-        f"from that starting {noun}, no valid order exists for these operations{context}:",
+        f"from that starting {noun}, no valid order exists for these operations{included if has_earlier else ''}:",
     ]
 
 
@@ -566,7 +566,9 @@ def _dead_ends(
     has_unlisted = any(
         step.invoke_index not in shown for path in paths.values() for step in path[:_STEPS_SHOWN]
     )
-    unlisted = ", even if operations that are not listed above take effect too" if has_unlisted else ""
+    unlisted = (
+        ". Some operations are not shown above, but they cannot make it possible" if has_unlisted else ""
+    )
     lines = [f"operation {what} is impossible in any order of these operations{unlisted}:"]
     lines += [
         _dead_end(f"[{failing.invoke_index}] {reason}", path)
@@ -618,7 +620,7 @@ def _dead_end(reason: str, path: Sequence[Operation]) -> str:
     """A line, with as much of the path as there is room for."""
     line = f"  {reason}"
     for count in range(1, min(len(path), _STEPS_SHOWN) + 1):
-        more = "an order that ends with " if count < len(path) else ""
+        more = "other operations and then " if count < len(path) else ""
         steps = ", ".join(f"[{step.invoke_index}] {call_text(step)}" for step in reversed(path[:count]))
         longer = f"  after {more}{steps}: {reason}"
         if len(longer) > _LINE_CHARS:

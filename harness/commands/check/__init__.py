@@ -107,9 +107,9 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         action="append",
         metavar="ROLE=FIELD[:WORD=MEANING,...]",
         help="read a part of each operation (ROLE) from the file's FIELD; repeatable. For example, key=register "
-        'reads keys from the field "register". WORD=MEANING translates a value of the field, as in outcome=rc:0=ok. '
-        f"The roles are {', '.join((*LAYOUT_ROLES, *EXTRA_ROLES))}. To skip a field, pass ignore=FIELD. "
-        "See docs/history-format.md",
+        'reads keys from the field "register". WORD=MEANING translates a value: outcome=status:0=ok '
+        'reads outcomes from the field "status", where 0 means ok. To skip a field, pass ignore=FIELD. '
+        f"docs/history-format.md defines the roles: {', '.join((*LAYOUT_ROLES, *EXTRA_ROLES))}",
     )
     add(
         "--order",

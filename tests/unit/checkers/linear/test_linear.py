@@ -162,7 +162,7 @@ def test_a_budget_that_runs_out_is_unknown_and_says_how_far():
     assert verdict.valid == "unknown"
     assert verdict.to_json()["valid"] == "unknown"
     assert "limit of 1 step. It stopped at history index 3," in verdict.cause
-    assert "It had ordered 1 of the 6 operations that must take effect" in verdict.cause
+    assert "and found no violation before that index. The cost grows" in verdict.cause
     with pytest.raises(ValueError, match="budget seconds is 0"):
         Budget(seconds=0)
 

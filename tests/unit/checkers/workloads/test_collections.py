@@ -67,7 +67,7 @@ def test_set_full_says_when_an_element_was_stale_and_for_how_long():
     assert list(verdict.anomalies) == ["stale"]
     assert "present at 0.020 s" in verdict.evidence[0]
     assert "which began at 0.030 s" in verdict.evidence[0]
-    assert any("how long reads still missed an element" in note for note in verdict.notes)
+    assert any("for elements that were not lost, the time between" in note for note in verdict.notes)
     loose = check("set-full", *rows, linearizable=False)
     assert loose.valid == "valid"
 
@@ -243,7 +243,10 @@ def test_an_enqueue_of_unknown_outcome_may_come_out_or_not():
     rows = [*PUT, (2, 10, 20, "enqueue", "c", "info")]
     assert check("total-queue", *rows, drain("a", "b")).valid == "valid"
     assert check("total-queue", *rows, drain("a", "b", "c")).notes == (
-        "1 element was returned to a client although the add or enqueue was not acknowledged (recovered)",
+        (
+            "1 element was returned to a client although the add or enqueue was not acknowledged "
+            '(Jepsen calls this "recovered")'
+        ),
     )
     assert (
         check("total-queue", *PUT, (2, 10, 20, "enqueue", "c", "fail"), drain("a", "b", "c")).valid
