@@ -44,8 +44,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--tries", type=int, metavar="N",
         help="replay N times, and count the failures. By default, replay stops when the failure recurs, "
         f"or at a limit. On real nodes, the limit is {TRIES_REAL} tries. In the simulator, the limit is "
-        f"{TRIES_SIMULATED} tries for a failure that `nightly` saved, and 1 try for a run directory. "
-        "A plan.json file is tried once",
+        f"{TRIES_SIMULATED} tries for a failure that `nightly` saved, and 1 try otherwise. "
+        "A run or plan with no recorded failure is replayed once",
     )  # fmt: skip
     add(
         "--store", metavar="DIR",
