@@ -186,7 +186,7 @@ def test_a_node_that_calls_a_real_server_waits_for_it_and_the_report_says_so(nod
             node(HEAD, connect, READY, ask), tmp_path, "--availability", 1, nodes=1, seconds=0.5, rate=10
         )
     assert found.valid == "valid", found
-    assert "n0 connected to a socket" in node_time(results(found)["facts"])[1]
+    assert "n0 connected to a socket" in "\n".join(node_time(results(found)["facts"]))
 
 
 def test_without_a_tracer_a_run_uses_real_time_and_says_so(node, tmp_path, monkeypatch):
@@ -215,7 +215,7 @@ def test_drifting_timers_withhold_the_message_rate(node, tmp_path, monkeypatch, 
     program = node(HEAD, READY, TICKER.format(wait=WAITS["sleep"]), computing, "\n")
     facts = results(run(program, tmp_path, "--clock", "real", seconds=0.3, rate=100))["facts"]
     assert facts["messages_per_op"] is None
-    assert "message counts and latencies are unreliable" in node_time(facts)[1]
+    assert "message counts and latencies are unreliable" in node_time(facts)[-1]
 
 
 @BOTH_CLOCKS
