@@ -126,7 +126,7 @@ class ClusterTimeline:
         operations = sum(op.type == "invoke" and isinstance(op.process, int) for op in self.ops)
         bug = f" with the seeded bug {config.bug}" if config.bug else ""
         nodes, faults = counted(len(plan.nodes), "node"), counted(len(plan.faults), "fault")
-        size = f"{counted(operations, 'operation')}, {faults}, {config.time_limit_s:g} s"
+        size = f"{counted(operations, 'operation')}, {faults}, time limit {config.time_limit_s:g} s"
         lines = [f"{short(config.system)}{bug} on {nodes}, seed {plan.seed}: {size}"]
         if config.bug and config.bug in system.bugs:
             lines += _wrap(f"the seeded bug: {system.bugs[config.bug].summary}")

@@ -139,7 +139,7 @@ _EVIDENCE: _Rules = (
     (r"\bstalled (\d+)", r"stalled disk calls: \1"),
     (r"\blying_sync (\d+)", r"skipped fsyncs: \1"),
     (r"\bmisdirect (\d+)", r"misdirected writes: \1"),
-    (r"\bslow (\d+)", r"number of delays imposed on the process: \1"),
+    (r"\bslow (\d+)", r"short pauses injected into the process: \1"),
     (r"^(\S+): (?=[a-z ]+: \d)", r"on \1, "),
 )
 
@@ -186,7 +186,7 @@ def describe_proof(proof: str, evidence: Sequence[str]) -> str:
     >>> describe_proof("proved", ["n1->n5: 2 of 20 probes were not answered"])
     'the fault was confirmed (2 of 20 probes from n1 to n5 were not answered)'
     >>> describe_proof("proved", ["n1: sync_delay_ms 11, slow 233"])
-    'the fault was confirmed (on n1, delayed fsyncs: 11, number of delays imposed on the process: 233)'
+    'the fault was confirmed (on n1, delayed fsyncs: 11, short pauses injected into the process: 233)'
     """
     verdict = _PROOFS.get(proof, proof)
     return f"{verdict} ({_rewrite(evidence[0], _EVIDENCE)})" if evidence else verdict
