@@ -97,8 +97,8 @@ def test_a_file_that_does_not_say_how_long_resumes_and_ends(tmp_path):
 def test_commands_that_are_printed_work_as_they_are(tmp_path):
     args = ("--seeds", "12", "--bug", "stale-read", "--time-limit", "6", "--jobs", "2", "--store", "my store")
     result = splitbrain("sweep", *args, cwd=tmp_path)
-    line = next(line for line in result.stdout.splitlines() if "replay: " in line)
-    _, *replay = shlex.split(line.partition("replay: ")[2])
+    line = next(line for line in result.stdout.splitlines() if "to replay the stored run: " in line)
+    _, *replay = shlex.split(line.partition("to replay the stored run: ")[2])
     assert splitbrain(*replay, cwd=tmp_path).returncode == 1
 
 
