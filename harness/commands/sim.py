@@ -111,7 +111,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--search-time",
         type=durations.in_seconds,
         metavar="TIME",
-        help="CPU time limit for --search; if it runs out, the verdict is unknown (default 60)",
+        help="CPU time limit for --search; if it runs out, the verdict is unknown (default 60s)",
     )
     add(
         "--late",
@@ -138,7 +138,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=durations.in_seconds,
         default=SHRINK_S,
         metavar="TIME",
-        help=f"CPU time to shrink the faults of a failing seed (default {SHRINK_S:g})",
+        help=f"CPU time to shrink the faults of a failing seed (default {SHRINK_S:g}s)",
     )
     add(
         "--store",
