@@ -165,7 +165,7 @@ class ComposeCluster(RealCluster):
         self._project = Project(Path(file)) if file else None
         self._deployed: Deployed | None = None
         self._scratch = scratch.make(self.kind)
-        self._starts_begun = self._starts_done = 0
+        self._changes_begun = self._changes_done = 0  # kills and starts of containers
         self._keys = f"sb{uuid.uuid4().hex[:8]}-"
 
     @property
@@ -316,14 +316,16 @@ class ComposeCluster(RealCluster):
 
     async def _kill(self, node: str) -> None:
         assert self._network is not None, "the cluster is open"
+        self._changes_begun += 1
         await self._network.leave(node)  # its rules go with it
         await self._call(f"{node} was not killed", lambda: self._there.kill(node))
+        self._changes_done += 1
 
     async def _start(self, node: str) -> None:
         if self._there.is_running(node):
             return
         before = self._there.addresses[node]
-        self._starts_begun += 1
+        self._changes_begun += 1
         await self._call(f"{node} was not started", lambda: self._there.start(node))
         # Its network is a new one: it does nothing until the rules are there again.
         await self._signal(node, signal.SIGSTOP)
@@ -336,14 +338,14 @@ class ComposeCluster(RealCluster):
             async with self._writing:
                 await self._network.refresh(node, after)
         await self._signal(node, signal.SIGCONT)
-        self._starts_done += 1
+        self._changes_done += 1
 
     async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
-        """Connections between two containers; while one is started its network says nothing of the rules."""
-        done = self._starts_done
+        """Probe a link. A container answers without its network rules while it is being killed or started."""
+        done = self._changes_done
         found = await super().probe_link(src, dst, count)
-        if self._starts_begun != done:
-            raise NetworkError("a container was started meanwhile")
+        if self._changes_begun != done:
+            raise NetworkError("a container was killed or started during the probe")
         return found
 
     async def _signal(self, node: str, number: signal.Signals) -> None:
