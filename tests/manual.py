@@ -84,6 +84,19 @@ def files(page):
     return found
 
 
+def two_versions_of_etcd(cwd):
+    """Install this machine's etcd in `old/bin` and `new/bin`; the old copy reports another patch version."""
+    program = Path(shutil.which("etcd"))
+    printed = subprocess.run([program, "--version"], capture_output=True, check=True).stdout
+    version = re.search(rb"Version: (\S+)", printed)[1]
+    other = version[:-1] + (b"1" if version.endswith(b"0") else b"0")
+    for folder, reported in (("old", other), ("new", version)):
+        copy = cwd / folder / "bin" / "etcd"
+        copy.parent.mkdir(parents=True)
+        copy.write_bytes(program.read_bytes().replace(version, reported))
+        copy.chmod(0o755)
+
+
 @contextlib.contextmanager
 def servers(page, cwd, scripts):
     """Provide the servers that the page assumes its reader has; yield the values of the page's placeholders."""
@@ -95,9 +108,7 @@ def servers(page, cwd, scripts):
             with dask_cluster(cwd, workers=1, threads=1, python=scripts / "python") as (address, _):
                 yield {"tcp://scheduler:8786": address}
         case "nemesis":
-            for version in ("old", "new"):
-                (cwd / version / "bin").mkdir(parents=True)
-                shutil.copy(shutil.which("etcd"), cwd / version / "bin")
+            two_versions_of_etcd(cwd)
             yield {}
         case _:
             yield {"MODULE:FUNCTION": "test_values:test_a_value_survives"}
