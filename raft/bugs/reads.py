@@ -147,8 +147,8 @@ READS = (
     Bug(
         name="read-round-of-earlier-term",
         summary=(
-            "a leader is re-elected, and a follower then rejects a message from that leader's earlier term; "
-            "the leader counts the rejection as confirmation of its leadership for a read"
+            "before a read, a leader must get replies to a new round of heartbeats; this leader also counts "
+            "a late reply to a heartbeat from its previous term"
         ),
         breaks=("SR",),
         needs=("D", "P"),
