@@ -41,8 +41,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--workload", action="append", metavar="NAME", help="measure only this workload; repeatable")
     add(
         "--system", action="append", metavar="NAME", dest="systems",
-        help="with --measure: run the workloads on this system, and print a table of the results; repeatable "
-        "(default: raft with seeded bugs)",
+        help="with --measure: test this system instead of the seeded bugs, and show which workloads "
+        "found an anomaly; repeatable",
     )  # fmt: skip
     add("--nodes", type=int, metavar="N", help=f"number of nodes (default {d.nodes})")
     add(

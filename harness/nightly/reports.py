@@ -151,8 +151,8 @@ def _headline(night: Night) -> str:
 def _told(finding: Finding) -> list[str]:
     """A finding with its story, and what to do next."""
     found = (
-        f"Seen in {counted(finding.count, 'run')} of suite {_code(finding.suite)}. "
-        f"Both new seeds and replays count as runs. First found on {_plain(finding.since)}."
+        f"Seen in {counted(finding.count, 'run')} of suite {_code(finding.suite)} "
+        f"(a run is one seed or one replay). First found on {_plain(finding.since)}."
     )
     lines = [
         f"### {_code(finding.name)}",
