@@ -240,8 +240,8 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
         "--require-effect", action=argparse.BooleanOptionalAction, default=None,
         help=(
             "make the verdict unknown unless each kind of fault was confirmed to take effect while operations "
-            "ran. By default, this applies only to the kinds that you name. In a sweep, each kind must take "
-            "effect in at least one seed"
+            "ran. Without this option, only the kinds given with --fault must take effect, and in a sweep only in "
+            "one of its seeds"
         ),
     )  # fmt: skip
     add(
