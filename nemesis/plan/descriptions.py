@@ -187,9 +187,12 @@ def describe_proof(proof: str, evidence: Sequence[str]) -> str:
     'the fault was confirmed (2 of 20 probes from n1 to n5 were not answered)'
     >>> describe_proof("proved", ["n1: sync_delay_ms 11, slow 233"])
     'the fault was confirmed (on n1, delayed fsyncs: 11, short pauses injected into the process: 233)'
+    >>> describe_proof("proved", ["n3 is down", "n1 is down"])
+    'the fault was confirmed (for example, n3 is down)'
     """
     verdict = _PROOFS.get(proof, proof)
-    return f"{verdict} ({_rewrite(evidence[0], _EVIDENCE)})" if evidence else verdict
+    example = "for example, " if len(evidence) > 1 else ""
+    return f"{verdict} ({example}{_rewrite(evidence[0], _EVIDENCE)})" if evidence else verdict
 
 
 def _rewrite(text: str, rules: _Rules) -> str:
