@@ -85,7 +85,9 @@ def _list(args: argparse.Namespace) -> int:
     _print(f"{'state':<10} {'run':<{wide}} {'operations':>10} {'faults':>6} {'size':>7}  finding")
     for row in shown:
         figures = f"{row.ops:>10} {row.faults:>6} {listing.shown_size(row.size):>7}"
-        finding = describe(row.signature) if row.state == "invalid" else row.signature
+        finding = row.signature
+        if row.state == "invalid":
+            finding = f'{describe(row.signature)}; signature "{row.signature}"'
         _print(f"{row.state:<10} {row.name:<{wide}} {figures}  {finding or row.why}".rstrip())
     size = listing.shown_size(sum(row.size for row in found))
     more = f" ({len(shown)} shown; --limit 0 shows all)" if len(shown) < len(found) else ""
