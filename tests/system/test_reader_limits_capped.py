@@ -51,7 +51,7 @@ def test_a_file_one_byte_beyond_its_limit_is_rejected_unread(tmp_path, command, 
     with (tmp_path / "plan.json").open("wb") as file:
         file.truncate(limit + 1)
     code, message = splitbrain(*command, file.name, megabytes=400)
-    assert (code, f"longer than {text}" in message) == (254, True), message
+    assert (code, f" {text}; " in message) == (254, True), message
 
 
 @pytest.mark.long

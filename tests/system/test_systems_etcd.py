@@ -124,7 +124,7 @@ def test_members_are_compared_by_what_they_hold(tmp_path, is_well):
             "does not support the workload log: it has no send",
         ),
         (("--cluster", "local", "--fault", "membership"), "its adapter cannot change the membership"),
-        (("--cluster", "local", "--via", "lb"), "without a load balancer"),
+        (("--cluster", "local", "--via", "lb"), "does not support a load balancer"),
     ],
 )
 def test_what_cannot_be_tested_is_refused_before_anything_starts(tmp_path, options, says):
