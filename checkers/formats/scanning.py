@@ -31,9 +31,8 @@ from splitbrain.checkers.formats.times import column_of
 from splitbrain.checkers.formats.unpack import LINE_BYTES_MAX
 from splitbrain.checkers.history import Op
 
-BUFFER_BYTES = (
-    1 << 16
-)  # glibc maps larger blocks anew each time, and their page faults cost a tenth of a check
+#: Larger blocks cause page faults on every read: 256 KiB caused half as many again on a million operations.
+BUFFER_BYTES = 1 << 16
 #: JSON lines go to the general reader, which is then faster, once so many and more than a quarter were not scanned.
 _UNSCANNED_MAX = 1000
 _EDN_MAP = re.compile(rb"(?:#[A-Za-z][\w./]*+\s*+)?\{")
