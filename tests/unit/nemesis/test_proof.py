@@ -100,6 +100,15 @@ def test_a_partition_proves_no_other_fault_of_its_links(fault, partition_stop_ms
     assert (records["cut"].verdict, records["fault-1"].verdict) == ("proved", verdict), records
 
 
+def test_a_probe_whose_reply_a_partition_blocks_is_no_proof_of_loss():
+    cut = event(
+        Partition(topology="custom", grudge={"n2": ("n1", "n3")}), start_ms=200, stop_ms=2000, name="cut"
+    )
+    records = records_of(planned(cut, event(Loss(**ONE, probability=1e-9, direction="out"))))
+    (loss,) = (record for record in records if record.event.id == "fault-1")
+    assert not any("not answered" in line for line in loss.evidence.lines), loss.evidence
+
+
 def test_the_delay_of_another_fault_is_no_proof_of_loss():
     delay = event(Latency(**ONE, delay_ms=20), start_ms=200, stop_ms=2000, name="delay")
     records = records_of(planned(delay, event(Loss(**ONE, probability=1e-9))))
