@@ -82,7 +82,10 @@ def test_a_workload_finds_a_bug_of_its_kind_and_explains_it(tmp_path, workload, 
     told = [
         check for check in bad if check.name != "revisions" or len(bad) == 1
     ]  # which only confirms the others
-    assert all(2 <= sum("definition of " not in line for line in check.lines) <= 24 for check in told)
+    for check in told:
+        definitions = sum("definition of " in line for line in check.lines)
+        assert definitions <= 6
+        assert 2 <= len(check.lines) - definitions <= 24
 
 
 SURVIVABLE = tuple(name for name, kind in FAULTS.items() if kind.survivable)

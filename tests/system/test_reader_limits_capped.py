@@ -42,16 +42,20 @@ def test_a_decompression_bomb_is_rejected_and_a_smaller_file_runs_out_of_memory(
 @pytest.mark.parametrize(
     ("command", "limit", "text"),
     [
-        (["check"], unpack.TEXT_BYTES_MAX, "4 GiB"),
-        (["replay"], documents.PLAN_BYTES_MAX, "1 GiB"),
-        (["run", "--time-limit", "1", "--fault-plan"], documents.FAULT_PLAN_BYTES_MAX, "64 MiB"),
+        (["check"], unpack.TEXT_BYTES_MAX, "is larger than 4 GiB"),
+        (["replay"], documents.PLAN_BYTES_MAX, "exceeds the size limit of 1 GiB"),
+        (
+            ["run", "--time-limit", "1", "--fault-plan"],
+            documents.FAULT_PLAN_BYTES_MAX,
+            "exceeds the size limit of 64 MiB",
+        ),
     ],
 )
 def test_a_file_one_byte_beyond_its_limit_is_rejected_unread(tmp_path, command, limit, text):
     with (tmp_path / "plan.json").open("wb") as file:
         file.truncate(limit + 1)
     code, message = splitbrain(*command, file.name, megabytes=400)
-    assert (code, f" {text}; " in message) == (254, True), message
+    assert (code, text in message) == (254, True), message
 
 
 @pytest.mark.long

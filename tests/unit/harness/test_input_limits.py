@@ -138,7 +138,7 @@ def test_the_sizes_of_documents(file, stored_plan, stored, monkeypatch):
         (documents.read_faults, f"[{KILL}]", 1 << 10, "1 KiB"),
     ):
         assert read(file(stored(text.encode().ljust(size))))
-        with pytest.raises(ConfigError, match=f"(longer than|exceeds the size limit of) {limit}"):
+        with pytest.raises(ConfigError, match=f"exceeds the size limit of {limit}"):
             read(file(stored(text.encode().ljust(size + 1))))
 
 
