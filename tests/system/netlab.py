@@ -19,7 +19,7 @@ GIVE_UP_S = 0.7
 # to arrive is given this time to do so all the same.
 PATIENCE_S = 20.0
 LISTEN_S = 0.3
-SAMPLES_MAX = 4
+PAUSES_BETWEEN_SAMPLES_S = (0, 2, 5, 15, 30)
 
 # Runs on each node: echoes over TCP, counts datagrams by sender, and answers commands, a line of JSON each.
 PROBE = r"""
@@ -266,11 +266,14 @@ def undisturbed(draw, is_as_asked):
     """A sample that is as asked, or the last of several.
 
     Others who use the machine spoil a sample now and then, and chance does so very seldom; a wrong rule spoils each.
+    The pauses grow, so that one busy period of the machine does not cover all samples.
     """
-    for _ in range(SAMPLES_MAX):
-        sample = draw()
+    sample = draw()
+    for pause_s in PAUSES_BETWEEN_SAMPLES_S:
         if is_as_asked(sample):
             break
+        time.sleep(pause_s)
+        sample = draw()
     return sample
 
 

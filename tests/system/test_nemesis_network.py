@@ -90,7 +90,8 @@ def test_one_direction_only_and_what_met_it_is_counted(lab, backend):
 def test_a_rule_leaves_nothing_of_the_one_before_it(lab, backend, before):
     async def script(network):
         await network.apply(Ruleset({("n1", "n2"): before}))
-        assert lab.lost("n1", "n2", 20) > 0
+        lab.sent("n1", "n2", 20)
+        assert len(lab.heard_until_quiet("n1", "n2")) < 20
         await network.apply(Ruleset({("n1", "n2"): LinkRule(delay_ms=1)}))
         assert lab.lost("n1", "n2", 20) == 0
 
@@ -145,31 +146,13 @@ def test_latency_is_what_was_asked_for_and_only_there(lab, backend):
     run(lab, backend, script)
 
 
-def test_jitter_is_extra_and_spread(lab, backend):
-    async def script(network):
-        lab["n1"].connect("slow", lab.address("n2"), 5)
-        await network.apply(Ruleset({("n1", "n2"): LinkRule(delay_ms=20, jitter_ms=20)}))
-        slow = undisturbed(
-            lambda: lab.pings_ms("n1", "slow", 80),
-            lambda slow: slow[0] < 27 and 25 < statistics.median(slow) < 40,
-        )
-        print(
-            f"20 to 40 ms asked for: {slow[0]:.1f} to {slow[-1]:.1f}, median {statistics.median(slow):.1f} ms"
-        )
-        assert 20 <= slow[0] < 27
-        assert slow[-1] > 30
-        assert 25 < statistics.median(slow) < 40
-
-    run(lab, backend, script)
-
-
 # Median and distance of the quartiles in ms, of 20 ms and a jitter of 20 ms, by the tables of netem.
-SHAPES = {"normal": (30.0, 6.7), "pareto": (28.4, 3.2), "paretonormal": (28.8, 4.1)}
+SHAPES = {"uniform": (30.0, 10.0), "normal": (30.0, 6.7), "pareto": (28.4, 3.2), "paretonormal": (28.8, 4.1)}
 
 
 @pytest.mark.parametrize("distribution", SHAPES)
 def test_jitter_has_the_distribution_that_was_asked_for(lab, backend, distribution):
-    """Mean half the jitter, deviation a quarter of it.
+    """The mean is half the jitter. The deviation is a quarter of it, except in the uniform distribution.
 
     Below, the tolerances are over five deviations of such a sample; above, they are for what a busy machine adds.
     """
@@ -187,6 +170,8 @@ def test_jitter_has_the_distribution_that_was_asked_for(lab, backend, distributi
         delays = undisturbed(lambda: sorted(lab.delays_ms("n1", "n2", 1_000)), is_as_asked)
         assert len(delays) == 1_000
         assert is_as_asked(delays)
+        if distribution == "uniform":
+            assert 20 <= delays[0] < 27, "jitter only adds to the delay"
         if distribution == "pareto":
             assert delays[-6] > 42, "its tail is heavy: 28 of 1,000 are expected there"
             assert delays[0] > 25, "and it has none on the other side"

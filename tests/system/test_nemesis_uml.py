@@ -65,12 +65,20 @@ def run_in_guest(guest, directory, *arguments, timeout_s=1000):
     return done.stdout + done.stderr
 
 
+def failures_in(console):
+    """Return the tracebacks that pytest printed in the guest, or the end of the console if it printed none."""
+    found = re.search(
+        r"^=+ (?:ERRORS|FAILURES) =+$.*?(?=^=+ (?:PASSES|short test))", console, re.MULTILINE | re.DOTALL
+    )
+    return found[0] if found else console[-3000:]
+
+
 def test_netem_does_what_the_rules_say(guest, tmp_path):
     console = run_in_guest(
         guest, tmp_path, "tests/system/test_nemesis_network.py", "-k", "netem", "--color=no"
     )
     print(console)
-    assert "guest pytest exit code 0" in console, console[-3000:]
+    assert "guest pytest exit code 0" in console, failures_in(console)
     passed = re.search(r"(\d+) passed", console)
     assert passed
     assert int(passed[1]) >= 12, "the guest must have netem, or it proves nothing"
