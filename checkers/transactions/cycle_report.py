@@ -49,9 +49,9 @@ def told(
     known: set[Edge] = set()
     for edge in main[:_MEMBERS_MAX]:
         known.add(edge)
-        lines.append(
-            f"{names[edge.first]} precedes {names[edge.second]}: {_why(edge, names, everyone, reason)}"
-        )
+        condition = " (in the assumed order of writes)" if len(proof) > 1 and edge.kind in (WW, RW) else ""
+        why = _why(edge, names, everyone, reason)
+        lines.append(f"{names[edge.first]} precedes {names[edge.second]}: {why}{condition}")
     settled = [step for step in proof[:-1] if step.choice is not None]
     for step in settled[::-1][:_OTHERS_MAX]:
         lines += _settled(step, names, known, everyone, reason, key=_contested_key(step, everyone, keys))

@@ -42,10 +42,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--tries", type=int, metavar="N",
-        help="replay N times, and count the failures. By default, replay stops when the failure recurs, "
-        f"or at a limit. On real nodes, the limit is {TRIES_REAL} tries. In the simulator, the limit is "
-        f"{TRIES_SIMULATED} tries for a failure that `nightly` saved, and 1 try otherwise. "
-        "A run or plan with no recorded failure is replayed once",
+        help="replay exactly N times, and count the failures. Without this option, replay retries until the "
+        f"failure recurs: up to {TRIES_REAL} times on real nodes, and up to {TRIES_SIMULATED} times for a "
+        "simulated failure that `nightly` saved. Anything else is replayed once",
     )  # fmt: skip
     add(
         "--store", metavar="DIR",

@@ -81,13 +81,10 @@ def describe_and_quote(text: str) -> str:
     >>> for part in describe_and_quote("watch: gap (raft)").split("; "):
     ...     print(part)
     watch check failed (a watch missed changes)
-    similar failures share the signature "watch: gap (raft)", which starts with the name of the check
+    similar failures share the signature (check, anomaly and system) "watch: gap (raft)"
     """
     numbers = " (# is any number)" if "#" in text else ""
-    return (
-        f'{describe(text)}; similar failures share the signature "{text}"{numbers}, '
-        "which starts with the name of the check"
-    )
+    return f'{describe(text)}; similar failures share the signature (check, anomaly and system) "{text}"{numbers}'
 
 
 def by_relevance(checks: Sequence[Check]) -> list[Check]:

@@ -620,9 +620,9 @@ def _dead_end(reason: str, path: Sequence[Operation]) -> str:
     """A line, with as much of the path as there is room for."""
     line = f"  {reason}"
     for count in range(1, min(len(path), _STEPS_SHOWN) + 1):
-        more = "other operations and then " if count < len(path) else ""
+        more = " (and earlier operations)" if count < len(path) else ""
         steps = ", ".join(f"[{step.invoke_index}] {call_text(step)}" for step in reversed(path[:count]))
-        longer = f"  after {more}{steps}: {reason}"
+        longer = f"  if placed after {steps}{more}: {reason}"
         if len(longer) > _LINE_CHARS:
             break
         line = longer
