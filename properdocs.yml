@@ -62,3 +62,4 @@ nav:
       - adr/0003-http-on-a-protocol-of-our-own.md
       - adr/0004-no-guided-search.md
       - adr/0005-kernels-compiled-at-installation.md
+      - adr/0006-passes-of-the-shrinker.md
