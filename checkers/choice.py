@@ -19,9 +19,9 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.calls import hashable
 from splitbrain.checkers.events import Events
-from splitbrain.checkers.formats.records import READS
 from splitbrain.checkers.formats.stored_test import StoredTest, stored_test
 from splitbrain.checkers.history import (
+    READS,
     CheckerCall,
     History,
     HistoryError,

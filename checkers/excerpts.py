@@ -16,7 +16,7 @@ from splitbrain.checkers.compiled.events import FAIL
 from splitbrain.checkers.compiled.pairing import Pairs, is_scalar
 from splitbrain.checkers.compiled.writers import WriterSearch
 from splitbrain.checkers.events import pairs_of, part_of, places_with_keys
-from splitbrain.checkers.history import History, is_transaction
+from splitbrain.checkers.history import READS, History, is_transaction
 from splitbrain.checkers.verdict import Verdict
 
 #: Invalid keys with up to so many events are examined whole.
@@ -24,7 +24,6 @@ WHOLE_EVENTS = 50_000
 #: So are those with up to so many, if their counterexample cannot be cut out.
 EVENTS_MAX = 200_000
 _FINDINGS_MAX = 20
-READS = frozenset({"read", "get"})
 
 
 class Excerpt(NamedTuple):

@@ -14,8 +14,8 @@ from typing import Any
 from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.choice import transaction_checker
 from splitbrain.checkers.compiled.writers import WRITERS_MAX
-from splitbrain.checkers.excerpts import EVENTS_MAX, READS, excerpt_of, values_seen, values_written
-from splitbrain.checkers.history import History, is_mismatch, is_transaction
+from splitbrain.checkers.excerpts import EVENTS_MAX, excerpt_of, values_seen, values_written
+from splitbrain.checkers.history import READS, History, is_mismatch, is_transaction
 from splitbrain.checkers.linear import Budget, check_linearizable
 from splitbrain.checkers.models import Model, model_by_name, register_code
 from splitbrain.checkers.values import show

@@ -50,6 +50,8 @@ from splitbrain.checkers.values import freeze, show
 OpType = Literal["invoke", "ok", "fail", "info"]
 Status = Literal["ok", "info", "mismatch"]
 
+READS = frozenset({"read", "get"})  # the names of an operation that reads a register
+WRITES = frozenset({"write", "put"})
 _TYPES = ("invoke", "ok", "fail", "info")
 
 

@@ -6,8 +6,7 @@ from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.formats.records import READS
-from splitbrain.checkers.history import History
+from splitbrain.checkers.history import READS, History
 
 #: Names that mean the same to every model.
 SPELLINGS: Mapping[str, str] = {

@@ -31,17 +31,15 @@ from splitbrain.checkers.formats.field_table import (
 )
 from splitbrain.checkers.formats.fields import EXTRA_ROLES, MEANINGS, RESERVED, FieldMapping, Source, word
 from splitbrain.checkers.formats.positions import Where
-from splitbrain.checkers.formats.records import READS
 from splitbrain.checkers.formats.unused_fields import UnusedFields
 from splitbrain.checkers.formats.vocabulary import (
     ACKNOWLEDGED,
     OPERATIONS,
     REFUSABLE,
-    WRITES,
     leaf,
     outcome_of,
 )
-from splitbrain.checkers.history import HistoryError, Op, Unused
+from splitbrain.checkers.history import READS, WRITES, HistoryError, Op, Unused
 from splitbrain.checkers.usage import EITHER, VALID, field_options
 from splitbrain.checkers.values import freeze, show
 

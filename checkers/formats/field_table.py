@@ -7,11 +7,11 @@ from typing import Any
 
 from splitbrain.checkers.formats import vocabulary
 from splitbrain.checkers.formats.positions import Where
-from splitbrain.checkers.formats.records import READS, is_client
+from splitbrain.checkers.formats.records import is_client
 from splitbrain.checkers.formats.vocabulary import (
     outcome_of,
 )
-from splitbrain.checkers.history import Op
+from splitbrain.checkers.history import READS, Op
 from splitbrain.checkers.values import freeze, show
 
 #: For each field, its value on each line; None where the line has none.

@@ -30,7 +30,6 @@ from splitbrain.checkers.formats.positions import Where, json_offsets, line_of_r
 from splitbrain.checkers.formats.reading import Metadata, Reading
 from splitbrain.checkers.formats.records import (
     FIELDS,
-    READS,
     field_of,
     operation,
     plain,
@@ -40,6 +39,7 @@ from splitbrain.checkers.formats.records import (
 from splitbrain.checkers.formats.times import column_of, columns_in
 from splitbrain.checkers.formats.unpack import not_utf8, text_of
 from splitbrain.checkers.history import (
+    READS,
     CheckerCall,
     HistoryError,
     NoHistoryError,

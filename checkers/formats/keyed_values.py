@@ -13,12 +13,11 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.history import Op
+from splitbrain.checkers.history import READS, Op
 
 KEYED = (
     "every value is a [key, value] pair, as in Jepsen's independent tests, so each key is checked separately"
 )
-_READS = frozenset({"read", "get"})
 _WITHOUT_ARGUMENT = frozenset({"acquire", "release", "lock", "unlock", "dequeue", "pop", "drain", "generate"})
 
 
@@ -46,7 +45,7 @@ def _tells(op: Op) -> bool | None:
         return True
     if not _is_list(value, 2):
         return None
-    if op.f in _READS:
+    if op.f in READS:
         return True if value[1] is None else None
     if op.f == "cas":
         return True if _is_list(value[1], 2) else None

@@ -17,7 +17,16 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.formats.positions import Position
-from splitbrain.checkers.history import History, HistoryError, NoHistoryError, Op, OpType, is_transaction
+from splitbrain.checkers.history import (
+    READS,
+    WRITES,
+    History,
+    HistoryError,
+    NoHistoryError,
+    Op,
+    OpType,
+    is_transaction,
+)
 from splitbrain.checkers.values import freeze, show
 
 TYPES: dict[str, OpType] = {"invoke": "invoke", "ok": "ok", "fail": "fail", "info": "info"}
@@ -80,7 +89,6 @@ ALONE = (
 )
 
 TRANSACTIONS_ALONE = f"{ALONE}; transactions are checked with that limitation"
-READS, _WRITES = frozenset({"read", "get"}), frozenset({"write", "put"})
 _SINGLE = frozenset({"r", "read", "w", "write", "append"})
 
 #: Operations that put a value somewhere.
@@ -276,7 +284,7 @@ def _invoked(lines: Sequence[Op]) -> list[Op]:
             else:
                 first.append(place)
             last[op.process] = place
-    keyed = all(_is_pair(op.value) for op in own if type(op.process) is int and op.f in READS | _WRITES)
+    keyed = all(_is_pair(op.value) for op in own if type(op.process) is int and op.f in READS | WRITES)
     made = [_asked(own[place], own[0].time_ns, keyed=keyed) for place in first]
     for place, op in enumerate(own):
         made.append(op)

@@ -26,7 +26,7 @@ from splitbrain.checkers.formats.reading import Reading
 from splitbrain.checkers.formats.records import FIELDS, OUTCOMES, TYPES, Record, field_of, process_of
 from splitbrain.checkers.formats.times import NoTimeError, column_of, end_of, moments
 from splitbrain.checkers.formats.vocabulary import ACKNOWLEDGED, leaf, outcome_of
-from splitbrain.checkers.history import HistoryError, Op, OpType
+from splitbrain.checkers.history import READS, HistoryError, Op, OpType
 from splitbrain.checkers.usage import field_options
 from splitbrain.checkers.values import freeze, show
 
@@ -38,7 +38,6 @@ _ERRORS = ("error", "err", "unknown", "timeout")
 _STATES = ("status", "outcome", "success", "type")
 _WORDS = {"set": "write"}
 _NUMBERS = ("get", "put", "append")
-_READS = frozenset({"get", "read"})
 _KNOWN = FIELDS.union(
     ("input", "result"), _CLIENTS, _ASKED, _WRITTEN, _ANSWERED, _ERRORS, _STATES,
     ("old", "from", "expected", "new", "to"),
@@ -166,7 +165,7 @@ def _extras(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Columns:
         others = _RESPONSES if op.type == "invoke" else _REQUESTS
         for name, value in rests[op.index].items():
             group, _, inner = name.partition(".")
-            is_answer = group in _RESPONSES and op.f not in ACKNOWLEDGED and op.f not in _READS
+            is_answer = group in _RESPONSES and op.f not in ACKNOWLEDGED and op.f not in READS
             is_zero = value == "" or (type(value) is int and value == 0 and not is_answer)
             is_filler = is_zero and (inner or group) in _KNOWN  # Go writes every field of a struct
             if not (inner and group in others) and not is_filler:
@@ -181,7 +180,7 @@ def _take(fields: dict[str, Any], paths: Sequence[str]) -> Any:
 
 def _is_read(fields: Mapping[str, Any]) -> bool:
     f = _first(fields, _ASKED_PATHS)
-    return f == 0 or field_of(f) in _READS
+    return f == 0 or field_of(f) in READS
 
 
 def _times(
@@ -241,7 +240,7 @@ def _span(fields: dict[str, Any], written: set[str], where: Position, notes: dic
     )
     is_refused = fields.get("success") is False
     kind, error = _ending(fields, where)
-    if f in _READS:
+    if f in READS:
         answers = [path for path in _ANSWER_PATHS if not _is_outcome(path, fields.get(path), written)]
         result = _take(fields, answers)
         if outcome_of(error) == "absent":

@@ -16,10 +16,9 @@ from splitbrain.checkers.formats.clients import may_be_client
 from splitbrain.checkers.formats.extras import EXTRA_FIELDS_MAX
 from splitbrain.checkers.formats.fields import FieldMapping, leaves
 from splitbrain.checkers.formats.jsonl import decode_line, extra_fields
-from splitbrain.checkers.formats.records import READS
 from splitbrain.checkers.formats.times import NoTimeError, column_of, moments
 from splitbrain.checkers.formats.unused_fields import could_matter
-from splitbrain.checkers.history import HistoryError, Op
+from splitbrain.checkers.history import READS, HistoryError, Op
 from splitbrain.checkers.usage import AmbiguousHistoryError, field_options
 from splitbrain.checkers.values import freeze, show
 

@@ -9,10 +9,10 @@ from typing import Any
 from splitbrain.checkers.calls import hashable
 from splitbrain.checkers.formats import vocabulary
 from splitbrain.checkers.formats.fields import RESERVED, leaves, word
-from splitbrain.checkers.formats.records import OUTCOMES, READS, TAKE_VALUES, TYPES, Record
+from splitbrain.checkers.formats.records import OUTCOMES, TAKE_VALUES, TYPES, Record
 from splitbrain.checkers.formats.spans import is_known, is_span
 from splitbrain.checkers.formats.times import end_of
-from splitbrain.checkers.history import Op
+from splitbrain.checkers.history import READS, Op
 
 _SAMPLE = 2000
 _INVOCATIONS = frozenset({"invoke", "invocation", "call", "begin", "start", "request", "req", "send"})

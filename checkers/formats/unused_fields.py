@@ -22,14 +22,12 @@ from splitbrain.checkers.formats.field_table import (
     outcome_of_flag,
 )
 from splitbrain.checkers.formats.fields import word
-from splitbrain.checkers.formats.records import READS
 from splitbrain.checkers.formats.vocabulary import (
-    WRITES,
     is_status_name,
     leaf,
     suggests_failure,
 )
-from splitbrain.checkers.history import Op, Unused
+from splitbrain.checkers.history import READS, WRITES, Op, Unused
 from splitbrain.checkers.usage import EITHER, field_options
 
 _CODES = 8

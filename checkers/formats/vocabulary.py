@@ -6,9 +6,9 @@ import re
 from functools import lru_cache
 from typing import Any
 
-from splitbrain.checkers.formats.records import OUTCOMES, READS, field_of
+from splitbrain.checkers.formats.records import OUTCOMES, field_of
+from splitbrain.checkers.history import READS, WRITES
 
-WRITES = frozenset({"write", "put"})
 #: Operations whose answer only says whether they took effect.
 ACKNOWLEDGED = WRITES | {"cas", "enqueue", "push", "release", "unlock"}
 #: Operations for which the answer ``false`` means that they did not take effect.

@@ -47,6 +47,8 @@ from splitbrain.checkers.formats import is_cut, split_header
 from splitbrain.checkers.formats.fields import NO_MAPPING
 from splitbrain.checkers.formats.stream import LineReader
 from splitbrain.checkers.history import (
+    READS,
+    WRITES,
     History,
     HistoryError,
     Op,
@@ -63,7 +65,6 @@ from splitbrain.checkers.usage import NOTHING_ANSWERED, notes_on
 from splitbrain.checkers.values import freeze, show
 from splitbrain.checkers.verdict import Verdict
 
-_READS, _WRITES = frozenset({"read", "get"}), frozenset({"write", "put"})
 _SHOWN = 48
 #: So many lines at time 0 are a history without times.
 _HELD_MAX = 1_000
@@ -162,7 +163,7 @@ class Online:
 
     def _invoke(self, op: Op, process: int, moment: int) -> None:
         name = freeze(op.key)
-        if op.f not in _READS | _WRITES:
+        if op.f not in READS | WRITES:
             self.unfit = f"index {op.index}: online checking supports only reads and writes, not {op.f!r}"
             return
         if process in self._open:
@@ -172,7 +173,7 @@ class Online:
             return
         self.operations += 1
         self._open[process] = (moment, op, name)
-        if op.f in _WRITES:
+        if op.f in WRITES:
             value = freeze(op.value)
             blocks = self._key(name).blocks
             if value in blocks:
@@ -207,12 +208,12 @@ class Online:
         blocks = self._key(ended.name).blocks
         if op.type == "ok":
             self.answers += 1
-            silent = asked.f in _READS and op.value is None and self.silent_nil
+            silent = asked.f in READS and op.value is None and self.silent_nil
             if not silent:
                 self._extend(
-                    op, blocks, freeze(op.value if asked.f in _READS else asked.value), call, ended.moment + 1
+                    op, blocks, freeze(op.value if asked.f in READS else asked.value), call, ended.moment + 1
                 )
-        elif op.type == "fail" and asked.f in _WRITES:
+        elif op.type == "fail" and asked.f in WRITES:
             block = blocks.pop(freeze(asked.value), None)
             if block is not None and block.first_ret < NEVER:
                 self.evidence = (
@@ -225,7 +226,7 @@ class Online:
     def _extend(self, op: Op, blocks: dict[Hashable, _Block], value: Hashable, call: int, ret: int) -> None:
         block = blocks.get(value)
         if block is None:
-            if op.f in _READS:
+            if op.f in READS:
                 self.evidence = (
                     f"the {op.f} at index {op.index} returned {show(value, _SHOWN)}, a value that was "
                     f"either never written or overwritten before the {op.f} was called"
@@ -242,7 +243,7 @@ class Online:
                     f"results, the value {show(value, _SHOWN)} would have to be written both before "
                     f"and after the value {show(other.value, _SHOWN)}"
                 )
-                self._anomaly = "stale read" if op.f in _READS else ""
+                self._anomaly = "stale read" if op.f in READS else ""
                 return
 
 

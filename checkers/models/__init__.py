@@ -39,7 +39,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 from splitbrain._lazily import found_at
-from splitbrain.checkers.history import Operation
+from splitbrain.checkers.history import READS, WRITES, Operation
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
 from splitbrain.checkers.models.locks import LOCKS
 from splitbrain.checkers.models.objects import OBJECTS
@@ -131,9 +131,7 @@ def _unknown_f(model: str, operation: Operation, known: str) -> str:
 _MISFIT = Inconsistent("is not an operation of this model")
 
 
-_READS = frozenset({"read", "get"})
-_WRITES = frozenset({"write", "put"})
-_READS_AND_WRITES = {**dict.fromkeys(_READS, Use.RESULT), **dict.fromkeys(_WRITES, Use.ARGUMENT)}
+_READS_AND_WRITES = {**dict.fromkeys(READS, Use.RESULT), **dict.fromkeys(WRITES, Use.ARGUMENT)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,19 +174,19 @@ class Register:
 
     def effect(self, operation: Operation) -> Effect:
         """See `Effect`."""
-        if operation.f in _READS:
+        if operation.f in READS:
             return Effect.PURE
-        if operation.f in _WRITES or (self.delete and operation.f == "delete"):
+        if operation.f in WRITES or (self.delete and operation.f == "delete"):
             return Effect.OVERWRITE
         return Effect.GENERAL
 
     def register_code(self, operation: Operation) -> RegisterCode | None:
         """The operation in the words of `RegisterCode`; ``("read",)`` is a read that says nothing."""
         f, argument = operation.f, operation.argument
-        if f in _READS:
+        if f in READS:
             silent = operation.result is None and not self.strict_nil
             return ("read",) if silent else ("read", operation.result)
-        if f in _WRITES:
+        if f in WRITES:
             return ("write", argument)
         if f == "cas" and self.cas and isinstance(argument, tuple) and len(argument) == 2:
             return ("differs", argument[0]) if operation.status == "mismatch" else ("cas", *argument)
@@ -264,14 +262,14 @@ class StringKv:
 
     def effect(self, operation: Operation) -> Effect:
         """See `Effect`."""
-        if operation.f in _READS:
+        if operation.f in READS:
             return Effect.PURE
-        return Effect.OVERWRITE if operation.f in _WRITES else Effect.BLIND
+        return Effect.OVERWRITE if operation.f in WRITES else Effect.BLIND
 
     def step(self, state: str, operation: Operation, /) -> State | Inconsistent:
         """See `Model.step`."""
         f, argument = operation.f, operation.argument
-        if f in _READS:
+        if f in READS:
             result = "" if operation.result is None else operation.result
             if result == state:
                 return state
@@ -281,20 +279,20 @@ class StringKv:
             return Inconsistent(f"got {got} while the value was {held}")
         if not isinstance(argument, str):
             return _MISFIT
-        return argument if f in _WRITES else state + argument
+        return argument if f in WRITES else state + argument
 
     def reaches(self, state: str, operation: Operation) -> bool:
         """A string grows at its end until something is put in its place."""
-        if operation.f not in _READS:
+        if operation.f not in READS:
             return True
         result = "" if operation.result is None else operation.result
         return isinstance(result, str) and result.startswith(state)
 
     def misfit(self, operation: Operation) -> str | None:
         """See the function `misfit`."""
-        if operation.f in _READS:
+        if operation.f in READS:
             return None
-        if operation.f not in _WRITES and operation.f != "append":
+        if operation.f not in WRITES and operation.f != "append":
             return _unknown_f(self.name, operation, "get, put, append")
         if isinstance(operation.argument, str):
             return None

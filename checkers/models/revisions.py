@@ -13,11 +13,10 @@ from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass
 from typing import Any, cast
 
-from splitbrain.checkers.history import Operation
+from splitbrain.checkers.history import READS, WRITES, Operation
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
 from splitbrain.checkers.values import Map, freeze, show
 
-_READS, _WRITES = frozenset({"read", "get"}), frozenset({"write", "put"})
 _SHOWN = 48
 
 #: Value, revision of the last change that is known, and how many changes of unknown revision came after it.
@@ -45,14 +44,14 @@ class RevisionRegister:
     def effect(self, operation: Operation) -> Effect:
         """A read that tells its revision may settle which one a lost write made."""
         silent = operation.revision is None or operation.status == "info"
-        return Effect.PURE if operation.f in _READS and silent else Effect.GENERAL
+        return Effect.PURE if operation.f in READS and silent else Effect.GENERAL
 
     def code(self, operation: Operation) -> tuple[Hashable, ...] | None:
         """The operation in the words of `checkers.models.RegisterCode`."""
         f, argument = operation.f, operation.argument
-        if f in _READS:
+        if f in READS:
             return ("read", operation.result)
-        if f in _WRITES:
+        if f in WRITES:
             return ("write", argument)
         if f == "cas" and isinstance(argument, tuple) and len(argument) == 2:
             return ("differs", argument[0]) if operation.status == "mismatch" else ("cas", *argument)
@@ -153,7 +152,7 @@ class RevisionKv:
 
     def effect(self, operation: Operation) -> Effect:
         """See `Effect`."""
-        return Effect.PURE if operation.f in _READS else Effect.GENERAL
+        return Effect.PURE if operation.f in READS else Effect.GENERAL
 
     def misfit(self, operation: Operation) -> str | None:
         """See `checkers.models.misfit`."""
@@ -162,7 +161,7 @@ class RevisionKv:
             return f"cas needs the pair [old, new], not {show(argument)}"
         if f == "txn":
             return _bad_txn(argument)
-        if f in _READS | _WRITES or f in {"cas", "delete"}:
+        if f in READS | WRITES or f in {"cas", "delete"}:
             return None
         return (
             f"model {self.name} does not support the operation {f!r} (it supports get, put, delete, cas, txn)"

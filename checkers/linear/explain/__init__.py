@@ -34,7 +34,7 @@ from typing import Any, cast
 
 from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.drawing import START, Arrow, Box, Figure
-from splitbrain.checkers.history import Operation
+from splitbrain.checkers.history import READS, Operation
 from splitbrain.checkers.linear.explain.clashing_writes import clashing
 from splitbrain.checkers.linear.explain.weakening import between, first_impossible, give_up
 from splitbrain.checkers.linear.problem import (
@@ -60,7 +60,6 @@ _SEARCHED_MAX = 4_000
 _STATES_MAX = 6
 #: A history of fewer completions is told from its start.
 _SHORT_LEVELS = 12
-_READS = frozenset({"read", "get"})
 _LOCKS = frozenset({"acquire", "release", "lock", "unlock"})  # for these, null is no result
 _WINDOWS = (1, 2, 3, 4, 6, 8, 12, 16, 24, 32, 48, 64, 96, 128, 192, 255)
 _OPERATIONS_SHOWN, _OPERATIONS_MIN = 9, 5
@@ -205,7 +204,7 @@ def _summary(
         and forced[0].after in operations
     ):
         late, new = operations[forced[0].before], operations[forced[0].after]
-        if late.f in _READS and new.ret is not None and new.ret < late.call:
+        if late.f in READS and new.ret is not None and new.ret < late.call:
             return stale_summary(late, new)
     return "each of these operations must come before the next one, in a cycle: no order satisfies them all"
 
@@ -223,7 +222,7 @@ def stale_summary(seen: Operation, shown: Operation | None) -> str:
     who = f"process {seen.process} saw {value}"
     if shown is None:
         return f"{who}, which no client had written"
-    did = "seen" if shown.f in _READS else "written"
+    did = "seen" if shown.f in READS else "written"
     return (
         f"{who}, although process {shown.process} had already {did} {_value_after(shown)} and no client wrote "
         f"{value} again"
@@ -232,7 +231,7 @@ def stale_summary(seen: Operation, shown: Operation | None) -> str:
 
 def _value_after(operation: Operation) -> str:
     """What a register holds when the operation has taken effect, as text."""
-    if operation.f in _READS:
+    if operation.f in READS:
         return show(operation.result, _VALUE_CHARS)
     argument = operation.argument
     return show(
@@ -362,7 +361,7 @@ def stale_words(seen: Operation, writer: Operation | None, shown: Operation | No
     else:
         last = f"[{writer.invoke_index}]"
         lines.append(f"  {last} was the most recent write of {what}, and returned before {other} was called")
-    did = "saw" if shown.f in _READS else "wrote"
+    did = "saw" if shown.f in READS else "wrote"
     return [*lines, f"  {other} {did} {_value_after(shown)}, and returned before {name} was called"]
 
 
@@ -419,7 +418,7 @@ def _that_write_what_they_saw(
 ) -> list[Operation]:
     """Other operations that write a value which the firm ones saw: all in the core, few from before it."""
     assert failing.ret is not None, "a search fails at a completion"
-    saw = {o.result for o in firm if o.f in _READS or effect_of(model, o) is Effect.PURE}
+    saw = {o.result for o in firm if o.f in READS or effect_of(model, o) is Effect.PURE}
     saw |= {
         cast("tuple[Hashable, Hashable]", operation.argument)[0] for operation in firm if _is_cas(operation)
     }

@@ -103,7 +103,8 @@ def test_what_leads_to_a_dead_end_is_told(monkeypatch):
     lines = [Op(n, n + 1, process, kind, f, None, value) for n, (process, kind, f, value) in enumerate(rows)]
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
     assert (
-        "  if placed after [1] push 1 (and earlier operations): [2] returned 8 while the model expected 1" in evidence
+        "  if placed after [1] push 1 (and earlier operations): [2] returned 8 while the model expected 1"
+        in evidence
     )
     monkeypatch.setattr(explain, "_LINE_CHARS", 40)
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
