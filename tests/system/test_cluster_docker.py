@@ -75,6 +75,7 @@ def results_of(summary):
     return json.loads((Path(summary["run_dir"]) / "results.json").read_text())
 
 
+@pytest.mark.long
 def test_faults_bite_and_the_verdict_is_valid(engine, tmp_path):
     options = [*one_after_another(tmp_path), "--json"]
 
@@ -161,6 +162,7 @@ def test_a_correct_store_elects_one_leader_per_term_under_the_double_vote_schedu
     assert (checks["invariants"]["valid"], checks["linearizable"]["valid"]) == (True, True), done.stderr
 
 
+@pytest.mark.long
 def test_votes_that_are_forgotten_are_found_by_what_nodes_say_of_themselves(engine, tmp_path):
     """Clients seldom see two leaders of one term, but each says that it leads.
 

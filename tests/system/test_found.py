@@ -47,6 +47,7 @@ def test_raftos_forgets_the_order_of_its_writes(tmp_path):
     assert "faults is enough for this failure" in found
 
 
+@pytest.mark.long
 def test_saq_aborts_a_healthy_job_and_the_timeline_shows_the_sweep(tmp_path):
     install(tmp_path / "site-packages", "saq[redis]==0.26.4")
     found = run_example(tmp_path, "saq_swept.py")

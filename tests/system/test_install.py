@@ -88,6 +88,7 @@ def test_a_checkout_without_links_can_be_used(clone):
     assert told == "True splitbrain.checkers\n"
 
 
+@pytest.mark.long
 def test_a_wheel_holds_one_package_whatever_it_is_built_from(clone, tmp_path):
     """Without a C compiler, the build still succeeds."""
     wheel = build_wheel(clone, tmp_path, CC="false")

@@ -46,6 +46,14 @@ def backend(request, lab):
     return backend_of(request.param, lab.abilities)
 
 
+# For tests of shaping alone: the queue shapes in the same way, whichever tool blocks links.
+shaping_backends = pytest.mark.parametrize(
+    "backend",
+    ["tc and netem", "tc and nfqueue", pytest.param("iptables and nfqueue", marks=pytest.mark.long)],
+    indirect=True,
+)
+
+
 def test_a_partition_stops_new_and_open_connections_and_nothing_else(lab, backend):
     async def script(network):
         lab["n1"].connect("open", lab.address("n2"), 5)
@@ -151,6 +159,7 @@ SHAPES = {"uniform": (30.0, 10.0), "normal": (30.0, 6.7), "pareto": (28.4, 3.2),
 
 
 @pytest.mark.parametrize("distribution", SHAPES)
+@shaping_backends
 def test_jitter_has_the_distribution_that_was_asked_for(lab, backend, distribution):
     """The mean is half the jitter. The deviation is a quarter of it, except in the uniform distribution.
 
@@ -179,6 +188,7 @@ def test_jitter_has_the_distribution_that_was_asked_for(lab, backend, distributi
     run(lab, backend, script)
 
 
+@shaping_backends
 def test_correlated_jitter_follows_the_one_before(lab, backend):
     """By the queue, also where there is netem: what netem calls so does nothing."""
     if backend.resets is None:
@@ -208,6 +218,7 @@ def correlation_of_ranks(values):
     )
 
 
+@shaping_backends
 def test_losses_in_bursts_keep_their_share(lab, backend):
     def share_and_bursts():
         lab.sent("n1", "n2", 2_000, 0.0005)
@@ -258,6 +269,7 @@ def test_loss_is_a_probability(lab, backend):
     run(lab, backend, script)
 
 
+@shaping_backends
 def test_duplicates_arrive_twice_and_streams_stay_whole(lab, backend):
     async def script(network):
         lab["n1"].connect("bulk", lab.address("n2"), 5)
@@ -269,6 +281,7 @@ def test_duplicates_arrive_twice_and_streams_stay_whole(lab, backend):
     run(lab, backend, script)
 
 
+@shaping_backends
 def test_reordered_messages_all_arrive(lab, backend):
     async def script(network):
         await network.apply(Ruleset({("n1", "n2"): LinkRule(delay_ms=20, reorder=0.3)}))
@@ -280,6 +293,7 @@ def test_reordered_messages_all_arrive(lab, backend):
     run(lab, backend, script)
 
 
+@shaping_backends
 def test_corrupt_messages_do_not_pass_as_good_ones(lab, backend):
     async def script(network):
         await network.apply(Ruleset({("n1", "n2"): LinkRule(corrupt=0.5)}))
@@ -291,6 +305,7 @@ def test_corrupt_messages_do_not_pass_as_good_ones(lab, backend):
     run(lab, backend, script)
 
 
+@shaping_backends
 def test_a_rate_limits_a_stream(lab, backend):
     if backend.rate is None:
         pytest.skip(lab.abilities.why_not("htb", "u32"))
@@ -305,6 +320,7 @@ def test_a_rate_limits_a_stream(lab, backend):
     run(lab, backend, script)
 
 
+@shaping_backends
 def test_bulk_over_a_slow_link_is_not_throttled_to_a_crawl(lab, backend):
     async def script(network):
         lab["n1"].connect("bulk", lab.address("n2"), 5)

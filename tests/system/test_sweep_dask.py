@@ -58,6 +58,7 @@ def wait_for_results(cwd, count, process):
     pytest.fail(f"the sweep came to no {count} results")
 
 
+@pytest.mark.long
 def test_a_sweep_is_complete_although_one_of_two_workers_is_killed_in_the_middle(tmp_path, cluster):
     address, workers = cluster
     command = [
