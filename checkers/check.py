@@ -278,10 +278,9 @@ def _by_named_model(history: History, model: Any, request: _Request) -> Judgemen
             if fuller.verdicts[0].valid != "valid":
                 raise refusal(
                     history,
-                    f"model {judged.model.name} ignores "
-                    f"{' and '.join(part.subject for part in parts)}, but the verdict depends on them. "
-                    f"With {option_of(choice.target)}, which checks them, the verdict is "
-                    f"{fuller.verdicts[0].valid}. Use that option, or ignore them with --field "
+                    f"the verdict depends on {' and '.join(part.subject for part in parts)}, which model "
+                    f"{judged.model.name} does not check. To check them, use {option_of(choice.target)} (the "
+                    f"verdict is then {fuller.verdicts[0].valid}). To discard them, use --field "
                     f"ignore={','.join(part.part for part in parts)}",
                 )
     return judged.noting(_note_on(parts))
@@ -404,8 +403,8 @@ def _note_on_rivals(history: History, rivals: Sequence[Rival], request: _Request
         if validity == "unknown":
             notes = notes or [
                 (
-                    f"a second check with {option_of(rival.target)} was inconclusive; use that option "
-                    f"{rival.meaning}"
+                    f"{option_of(rival.target)} applies {rival.meaning}; a quick check of this history with that "
+                    "option was inconclusive"
                 )
             ]
         elif validity not in {rival.against, None}:

@@ -424,7 +424,8 @@ def _validate_source(config: Config) -> None:
     for name in ("binaries", "upgrade_to"):
         if getattr(config, name) is not None and config.cluster in ("sim", "compose"):
             raise ConfigError(
-                f"{name} is set, but cluster {config.cluster!r} starts no programs from a directory; remove it",
+                f"--{name.replace('_', '-')} names a directory of server programs, which --cluster "
+                f"{config.cluster} cannot run; remove the option, or use --cluster local",
                 setting=name,
             )
 

@@ -61,7 +61,7 @@ _ENDS = (True, False)  # whether it is the call
 _NEVER = (1 << 63) - 1
 NUMBERED = (
     "the numeric Op codes 0, 1 and 2 were read as get, put and append, as in Porcupine's key-value model; "
-    "to avoid this guess, replace the codes in the file with these names"
+    "if they mean something else, put operation names in the file in place of the codes"
 )
 
 

@@ -389,8 +389,8 @@ class _Check:
             )
             if found
             for note in (
-                f"these anomalies were found, but {by} permits them: {', '.join(found)}",
-                *(f"definition of {entry}" for entry in definitions(self.checker, found[:3])),
+                f"anomalies that were found, but are permitted by {by}: {_quoted(found)}",
+                *(f"definition of the anomaly {entry}" for entry in definitions(self.checker, found[:3])),
             )
         ]
         keys = len(self.versions.columns.keys)
@@ -477,7 +477,7 @@ def _evidence(
     figure = None
     totals = ", ".join(f"{name} ({counts[name]})" for name in sorted(bad))
     models = "model that they violate is" if len(weakest) == 1 else "models that they violate are"
-    lines = [f"anomalies found: {totals}; the weakest consistency {models} {', '.join(weakest)}"]
+    lines = [f"anomalies found: {totals}; the weakest consistency {models} {' and '.join(weakest)}"]
     before: dict[tuple[str, ...], str] = {}
     for name, found in sorted(bad.items(), key=lambda item: len(item[1][0].lines)):
         example = min(found, key=lambda one: (len(one.lines), one.at))
@@ -489,3 +489,7 @@ def _evidence(
             lines += new[: EVIDENCE_LINES - len(lines)]
             figure = figure or example.figure
     return tuple(lines), figure
+
+
+def _quoted(names: Sequence[str]) -> str:
+    return ", ".join(f'"{name}"' for name in names)

@@ -42,16 +42,16 @@ def told(
         lines[0] = f"cycle {_arrows(main[:_MEMBERS_MAX], names).rpartition(' ')[0]} ... ({len(main)} steps)"
     if len(proof) > 1:
         lines[0] += (
-            " (the history does not show the order of some writes. This cycle assumes one order. "
-            "Every other order also creates a cycle, as shown below)"
+            " (the order of some writes is unknown, but every possible order creates a cycle: "
+            "this is one, and the others are shown below)"
         )
     lines += [f"{names[place]} = {shown(everyone[place])}" for place in members[:_MEMBERS_MAX]]
     known: set[Edge] = set()
     for edge in main[:_MEMBERS_MAX]:
         known.add(edge)
-        condition = " (in the assumed order of writes)" if len(proof) > 1 and edge.kind in (WW, RW) else ""
+        condition = "in the assumed write order, " if len(proof) > 1 and edge.kind in (WW, RW) else ""
         why = _why(edge, names, everyone, reason)
-        lines.append(f"{names[edge.first]} precedes {names[edge.second]}: {why}{condition}")
+        lines.append(f"{names[edge.first]} precedes {names[edge.second]}: {condition}{why}")
     settled = [step for step in proof[:-1] if step.choice is not None]
     for step in settled[::-1][:_OTHERS_MAX]:
         lines += _settled(step, names, known, everyone, reason, key=_contested_key(step, everyone, keys))
@@ -99,16 +99,15 @@ def _settled(
     later, earlier = (names[place] for place in step.choice)
     lines = [
         (
-            f"{earlier} must have written key {key} before {later} did. "
-            f"The opposite order would create the cycle {_arrows(step.circle, names)}"
+            f"write order of key {key}: {earlier} must have written before {later}, because the opposite order "
+            f"would create the cycle {_arrows(step.circle, names)}"
         )
     ]
     for edge in step.circle:
         if edge not in known and edge.kind not in (WW, RW):
             known.add(edge)
-            lines.append(
-                f"{names[edge.first]} precedes {names[edge.second]}: {_why(edge, names, everyone, reason)}"
-            )
+            why = _why(edge, names, everyone, reason)
+            lines.append(f"in that cycle, {names[edge.first]} precedes {names[edge.second]}: {why}")
     return lines
 
 

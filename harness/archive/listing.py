@@ -106,7 +106,9 @@ def folder_of(directory: Path) -> Path:
         ConfigError: there is no such folder.
     """
     if not directory.is_dir():
-        raise ConfigError(f"store {directory}: no such directory; name the folder of your runs")
+        raise ConfigError(
+            f"the store directory '{directory}' does not exist; give the directory of your runs"
+        )
     runs = directory / "runs"
     return runs if runs.is_dir() and (directory / "nightly.json").is_file() else directory
 

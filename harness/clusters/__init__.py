@@ -104,8 +104,8 @@ def _check_kind(plan: Plan, system: Driver) -> None:
             if need not in can and (need not in NETWORK or kind == "sim"):
                 where = f"cluster {kind!r}" + (" at depth 'whole'" if is_whole else "")
                 raise ConfigError(
-                    f"fault {kind_of(event)!r} needs {need!r}, which {where} does not support; remove the "
-                    "fault or use another cluster"
+                    f"fault {kind_of(event)!r} needs the capability {need!r}, which {where} does not support; "
+                    "remove the fault or use another cluster"
                 )
 
 

@@ -18,9 +18,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "action", choices=("restore", "publish"),
         help=(
-            "run `publish` after `nightly`: it pushes the saved failures to the branch that CI is testing. "
-            "If that push is rejected, it opens a pull request from a separate branch. Run `restore` before "
-            "`nightly`: it fetches the failures that still wait in that pull request"
+            "publish (run after `nightly`): push the saved failures to the branch under test, or open a pull "
+            "request if the push is rejected. restore (run before `nightly`): fetch the failures from that pull "
+            "request, if it is still open"
         ),
     )  # fmt: skip
     add(

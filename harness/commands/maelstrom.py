@@ -69,7 +69,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--node-count",
         type=int,
         metavar="N",
-        help="number of nodes, named n0, n1, ... (default: five nodes, named n1 to n5)",
+        help="run N nodes, numbered from n0. Without this option, five nodes run, numbered from n1 as in Maelstrom",
     )
     add("--nodes", metavar="A,B,C", help="names of the nodes, separated by commas")
     add("--node", action="append", default=[], metavar="A", help="name of a node, repeatable")
@@ -222,7 +222,7 @@ def main(args: argparse.Namespace) -> int:
         clusters.check(plan)
         with new_run(Path(config.store), plan) as run_dir:
             console.print(
-                f"[bold]seed {seed}[/]: {counted(config.nodes, 'node')} of {escape(Path(args.bin).name)}, "
+                f"[bold]seed {seed}[/]: {counted(config.nodes, 'node')} running {escape(repr(Path(args.bin).name))}, "
                 f"workload {args.workload}",
                 highlight=False, soft_wrap=True,
             )  # fmt: skip

@@ -86,7 +86,7 @@ def _night(args: argparse.Namespace, wanted: Settings, jobs: int) -> int:
 
     seed = args.seed if args.seed is not None else fresh_seed()
     say(
-        f"seed {seed}: {counted(len(wanted.suites), 'suite')}, with a time budget of {wanted.budget_s / 60:.3g} minutes"
+        f"nightly run with root seed {seed}: {counted(len(wanted.suites), 'suite')}, time budget {wanted.budget_s:g} s"
     )
     done = night.run(wanted, seed, jobs, say, save)
     options = [word for name in args.suite for word in ("--suite", name)] + ["--shard", args.shard] * bool(

@@ -42,14 +42,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--tries", type=int, metavar="N",
-        help="replay exactly N times, and count the failures. Without this option, replay retries until the "
-        f"failure recurs: up to {TRIES_REAL} times on real nodes, and up to {TRIES_SIMULATED} times for a "
-        "simulated failure that `nightly` saved. Anything else is replayed once",
+        help="replay exactly N times, and count the failures (default: stop when the failure recurs, after at most "
+        f"{TRIES_REAL} tries on real nodes, {TRIES_SIMULATED} for a simulated failure saved by `nightly`, and 1 "
+        "for other simulated runs)",
     )  # fmt: skip
     add(
         "--store", metavar="DIR",
-        help="where the new run is stored (default: next to the original run, or the directory named in "
-        "the plan.json file)",
+        help="where the new run is stored (default: next to the original run; when replaying only a plan, the "
+        "store that the plan names)",
     )  # fmt: skip
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 

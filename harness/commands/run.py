@@ -239,9 +239,9 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--require-effect", action=argparse.BooleanOptionalAction, default=None,
         help=(
-            "make the verdict unknown unless each kind of fault was confirmed to take effect while operations "
-            "ran. Without this option, only the kinds given with --fault must take effect, and in a sweep only in "
-            "one of its seeds"
+            "--require-effect: the verdict is unknown unless every kind of fault takes effect in every run. "
+            "--no-require-effect: no fault has to take effect. Default: each kind given with --fault must take "
+            "effect in at least one run"
         ),
     )  # fmt: skip
     add(

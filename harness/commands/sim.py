@@ -84,15 +84,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--require-effect",
         action=argparse.BooleanOptionalAction,
         help=(
-            "make the verdict unknown if any seed ends before a fault is injected. By default, each kind of fault "
-            "only has to be injected in one of the seeds"
+            "--require-effect: the verdict is unknown unless at least one fault is injected in every run. "
+            "--no-require-effect: no fault has to be injected. Default: each kind must be injected in at least one run"
         ),
     )
     add(
         "--time-limit",
         type=durations.in_seconds,
         metavar="TIME",
-        help="virtual time during which faults are injected (default: fitted to the length of the test)",
+        help="how long to inject faults, in virtual time (default: derived from how long the test takes)",
     )
     add(
         "--fault-plan",
@@ -104,8 +104,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--search",
         type=int,
         metavar="N",
-        help="rerun one seed many times. Each rerun delays a different set of at most N timers or network reads "
-        "by a few milliseconds",
+        help="delay up to N timers or network reads by a few milliseconds, and rerun one seed with every "
+        "choice of them",
     )
     add(
         "--search-time",
@@ -118,7 +118,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=_numbers,
         metavar="N,N",
         help=(
-            "delay the timers and network reads with these sequence numbers; --search prints the numbers when it "
+            "the sequence numbers of the timers and network reads to delay, as printed by --search when it "
             "finds a failure"
         ),
     )
@@ -129,7 +129,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="NAME",
         help=(
             "show every value of this variable or attribute in the timeline of a failure; repeatable. "
-            "With --seed, a valid run gets a timeline too"
+            "With --seed, the timeline is also printed if the run passes"
         ),
     )
     add("--arg", metavar="TEXT", help="a value that the scenario can read as sim.arg")

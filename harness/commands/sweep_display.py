@@ -145,8 +145,8 @@ class SweepDisplay:
         ]
         if tally.reached:
             lines.append(
-                f"state coverage: {len(tally.reached)} distinct cluster situations reached (no known maximum). "
-                "Situations differ in node roles, commit lag, or the order or number of events such as elections"
+                f"state coverage: {len(tally.reached)} distinct cluster states reached (of an unknown total). "
+                "States differ in node roles, commit lag, or the order or number of events such as elections"
             )
         if tally.recovered_ms_max is not None:
             lines.append(f"slowest recovery after healing: {tally.recovered_ms_max / 1000:.2f} s")

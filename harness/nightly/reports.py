@@ -119,7 +119,7 @@ def markdown(night: Night) -> str:
     lines += [
         "## Suites",
         "",
-        "| suite | verdict of new seeds (accepted failures count as valid) | runs | operations | faults | minutes |",
+        "| suite | verdict of new seeds (ignoring failures in `[accept]`) | runs | operations | faults | minutes |",
         "|---|---|---:|---:|---:|---:|",
     ]
     lines += [_row(campaign) for campaign in night.campaigns]
@@ -144,8 +144,8 @@ def _headline(night: Night) -> str:
     if accepted := sum(one.accepted is not None and one.state in FAILING for one in night.findings):
         counts.append(f"{accepted} of them accepted")
     runs = sum(campaign.tally.seeds for campaign in night.campaigns)
-    found = f"Failures: {', '.join(counts)}." if counts else "No failure."
-    return f"{found} Tested {counted(runs, 'new random seed')}; the nightly run took {night.seconds / 60:.1f} minutes."
+    found = f"New and saved failures: {', '.join(counts)}." if counts else "No failure."
+    return f"{found} Tested {counted(runs, 'new random seed')}; the nightly run took {night.seconds:.0f} s."
 
 
 def _told(finding: Finding) -> list[str]:

@@ -66,7 +66,7 @@ class ScenarioObserver:
         is_short = len(data) <= READ_BYTES
         text = readable(data) if is_short else repr(data[:MESSAGE_MAX])
         more = "" if is_short and len(text) <= MESSAGE_MAX else f"... ({len(data)} bytes)"
-        sender = f"{src} (host of this test's clients)" if src == TEST else src
+        sender = f'client host "{src}"' if src == TEST else src
         line = f"receives from {sender}: {text[:MESSAGE_MAX]}{more}"
         self.emit(dst, line, Kind.REPEATED_MESSAGE if (dst, line) in self._seen_messages else Kind.MESSAGE)
         if more and is_short and self.events and len(self.full_texts) < FULL_TEXTS_MAX:

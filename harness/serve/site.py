@@ -113,7 +113,9 @@ class Site:
     def __init__(self, folders: Sequence[Path]) -> None:
         folders = folders or [Path(name) for name in DEFAULTS if Path(name).is_dir()]
         if not folders:
-            raise ConfigError(f"there is none of {', '.join(DEFAULTS)} here; name the folder of your runs")
+            raise ConfigError(
+                f"no directory named {' or '.join(DEFAULTS)} exists here; give the directory of your runs"
+            )
         self.folders = folders
         self.stores = [listing.folder_of(folder) for folder in folders]
         self._memories: list[listing.Memory] = [{} for _ in self.stores]

@@ -21,11 +21,16 @@ from splitbrain.harness.requirements import TEST_WAS_OVER
 NEVER_NS = 2**63
 INDEXES_MAX = 1_000
 NOT_PLANNED = "none was planned: the run is too short for it, or has too few nodes"
-#: Reasons are part of failure signatures, and must not change. These are shown in their place.
-SHOWN_REASONS = {
-    NOT_PLANNED: f"{NOT_PLANNED}, or shrinking removed it",
-    "the cluster was too slow for it": "the cluster was so slow that the fault's scheduled time had passed",
+#: Reasons are part of failure signatures, and must not change. These outcomes are shown in their place.
+_OUTCOMES = {
+    NOT_PLANNED: "was never scheduled (the run is too short, there are too few nodes, or shrinking removed it)",
+    "the cluster was too slow for it": "had no effect: the cluster was so slow that its scheduled time had passed",
 }
+
+
+def describe_missing(kind: str, reason: str) -> str:
+    """Explain to users why a kind of fault had no effect."""
+    return f"the {kind} fault {_OUTCOMES.get(reason, f'had no effect: {reason}')}"
 
 
 class Span(NamedTuple):

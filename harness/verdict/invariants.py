@@ -16,7 +16,7 @@ RULES: Mapping[str, str] = {
     "State Machine Safety": "all nodes commit the same entry at the same index",
     "Monotonic Term": "a node's term never decreases",
     "Monotonic Vote": "a node votes at most once in a term",
-    "Monotonic Commit": "a committed entry stays committed",
+    "Monotonic Commit": "a committed entry stays committed, and a restart commits no other entry",
     "Membership": "a node uses the latest configuration in its log",
     "Equal States": "nodes that applied the same entries hold the same data",
     "Whole Snapshots": "a snapshot holds the node's whole state",

@@ -36,7 +36,7 @@ _PURPOSES = {
     "stats": "every kind of operation succeeds at least once",
     "harness": "the test itself runs as planned",
     "availability": "outages do not take up most of the run",
-    "exercised": "faults that hit the leader cause a failover",
+    "exercised": "a failover follows at least one of the faults on the leader",
     "faults": "every kind of fault has an effect",
     "invariants": "the nodes keep the invariants of their protocol",
     "revisions": "the database gives each write a unique revision number, and these numbers never decrease",
@@ -145,16 +145,17 @@ def told(check: Check) -> list[str]:
 
 
 def told_in_run(check: Check, verdict: Valid) -> list[str]:
-    """Like `told`, but in an invalid run a check with another verdict is introduced by its name.
+    """Like `told`, but in an invalid run a check with another verdict is set apart from the run's verdict.
 
     >>> told_in_run(Check("counter", "valid", ("valid: counter check passed, 5 operations",)), "invalid")
-    ['also ran the counter check (verdict valid): counter check passed, 5 operations']
+    ['another check of this run: counter check passed, 5 operations']
     >>> told_in_run(Check("counter", "valid", ("valid: counter check passed, 5 operations",)), "valid")
     ['valid: counter check passed, 5 operations']
     """
     lines, prefix = told(check), f"{check.valid}: "
     if verdict == "invalid" != check.valid and lines and lines[0].startswith(prefix):
-        lines[0] = f"also ran the {check.name} check (verdict {check.valid}): {lines[0].removeprefix(prefix)}"
+        outcome = "" if check.valid == "valid" else f" ({check.name}, verdict {check.valid})"
+        lines[0] = f"another check of this run{outcome}: {lines[0].removeprefix(prefix)}"
     return lines
 
 
@@ -252,11 +253,11 @@ def text(result: dict[str, Any], checks: Sequence[Check]) -> str:
         if check.lines:
             is_note = check.valid == "valid" and not check.lines[0].startswith("valid: ")
             shown = (f"{'note: ' * is_note}{line}" for one in check.lines for line in _steps(one))
-            lines += [f"check {check.name}: {check.valid}", *(f"  {line}" for line in shown), ""]
+            lines += [f'check "{check.name}": {check.valid}', *(f"  {line}" for line in shown), ""]
         else:
-            purpose = f" (it requires that {_PURPOSES[check.name]})" if check.name in _PURPOSES else ""
+            purpose = f" (the rule: {_PURPOSES[check.name]})" if check.name in _PURPOSES else ""
             omitted = "; its details are in results.json" if check.valid != "valid" else ""
-            lines.append(f"check {check.name}: {check.valid}{purpose}{omitted}")
+            lines.append(f'check "{check.name}": {check.valid}{purpose}{omitted}')
     lines += ["", *_figures(result), *coverage(result, checks), "", *_fault_lines(result["fault_events"])]
     lines += [
         "",
@@ -294,8 +295,8 @@ def _figures(result: dict[str, Any]) -> list[str]:
                 f"recovery: whenever all faults were healed, a response came within {recovery_s:.2f} s"
             )
     lines.append(
-        f"time: the cluster ran for {result['sim_seconds']:g} s on its own clock; running and checking "
-        f"took {result['wall_seconds']:g} s of wall time"
+        f"time: the run lasted {result['sim_seconds']:g} s of cluster time (virtual time in the simulator); with the "
+        f"checks, it took {result['wall_seconds']:g} s of wall time"
     )
     lines.append(f"history sha256: {result['history_sha256']}")
     return lines
@@ -326,7 +327,7 @@ def _fault_lines(events: Sequence[dict[str, Any]]) -> list[str]:
         ]
         if event["caused"]:
             lines.append(
-                f"    cluster events during the fault and shortly after it: {describe_events(event['caused'])}"
+                f"    cluster events during and shortly after the fault: {describe_events(event['caused'])}"
             )
     if len(events) > FAULTS_LISTED:
         lines.append(f"  and {len(events) - FAULTS_LISTED} more faults, which results.json lists")

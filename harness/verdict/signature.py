@@ -57,7 +57,7 @@ def describe(text: str) -> str:
     >>> describe("linearizable: stale read (raft)"), describe("watch: gap (raft)")
     ('not linearizable (stale read)', 'watch check failed (a watch missed changes)')
     >>> describe("invariants: Election Safety (raft)")
-    'Raft invariant "Election Safety" violated (it requires that a term has at most one leader)'
+    'Raft invariant "Election Safety" violated (the rule: a term has at most one leader)'
     >>> describe("harness: crash: KeyError(#) in apply (kv)")
     'a node crashed (KeyError(N) in apply)'
     """
@@ -66,7 +66,7 @@ def describe(text: str) -> str:
         return text
     check, anomaly = parts[1], parts[2].replace("#", "N")
     if check == "invariants" and anomaly in RULES:
-        return f'Raft invariant "{anomaly}" violated (it requires that {RULES[anomaly]})'
+        return f'Raft invariant "{anomaly}" violated (the rule: {RULES[anomaly]})'
     if check == "liveness" and anomaly.startswith("no progress"):
         anomaly = "a healthy majority made no progress"
     if check == "harness" and anomaly.startswith("crash: "):
@@ -81,10 +81,12 @@ def describe_and_quote(text: str) -> str:
     >>> for part in describe_and_quote("watch: gap (raft)").split("; "):
     ...     print(part)
     watch check failed (a watch missed changes)
-    similar failures share the signature (check, anomaly and system) "watch: gap (raft)"
+    signature: "watch: gap (raft)" (failures are grouped by check, anomaly and system)
     """
-    numbers = " (# is any number)" if "#" in text else ""
-    return f'{describe(text)}; similar failures share the signature (check, anomaly and system) "{text}"{numbers}'
+    numbers = "# is any number; " if "#" in text else ""
+    return (
+        f'{describe(text)}; signature: "{text}" ({numbers}failures are grouped by check, anomaly and system)'
+    )
 
 
 def by_relevance(checks: Sequence[Check]) -> list[Check]:

@@ -25,7 +25,7 @@ from splitbrain.harness.workloads.planning import Keys, finals, forever, planned
 
 _REDELIVERY = Option(
     default=False,
-    help="allow at-least-once delivery, in which elements may repeat and therefore arrive out of order",
+    help="if true, allow at-least-once delivery, in which elements may repeat and therefore arrive out of order",
 )
 
 

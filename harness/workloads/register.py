@@ -39,7 +39,9 @@ class RegisterWorkload:
     model = "etcd-register"
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
-        "cas": Option(default=True, help="use compare-and-set operations; if false, writes replace them"),
+        "cas": Option(
+            default=True, help="use compare-and-set operations; if false, use plain writes instead"
+        ),
         "reads": Option(50, "percentage of operations that are reads", 0, 100),
         "readers": Option(0, "percentage of clients that only read", 0, 100),
     }

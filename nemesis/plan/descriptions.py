@@ -68,7 +68,10 @@ _PHRASES: Mapping[str, tuple[str, str]] = {
         "{nodes} {are} removed from the cluster, and wiped",
         "{nodes} {are} added back, with an empty disk",
     ),
-    "membership transfer": ("{nodes} {are} asked to take over as leader", "the transfer request ends"),
+    "membership transfer": (
+        "{nodes} {are} asked to take over as leader",
+        "the leadership transfer fault ends",
+    ),
 }
 #: For what follows the nodes in a description.
 _AMOUNTS: _Rules = (
@@ -107,11 +110,11 @@ _EVENTS: Mapping[str, tuple[str, str, str]] = {
     "snapshot-receiving": ("a node receives a snapshot", "snapshot transfer", "snapshot transfers"),
     "snapshot-installed": ("a node installs a snapshot", "snapshot installed", "snapshots installed"),
     "joint": (
-        "a node enters a joint configuration", "time a node entered joint consensus",
-        "times a node entered joint consensus",
+        "a node enters a joint configuration", "entry into joint consensus",
+        "entries into joint consensus",
     ),
     "configured": (
-        "a node adopts a configuration", "time a node adopted a member list", "times a node adopted a member list",
+        "a node adopts a configuration", "membership update", "membership updates",
     ),
 }  # fmt: skip
 
@@ -125,7 +128,10 @@ _EVIDENCE: _Rules = (
     (r"^(\S+)->(\S+): a probe was", r"a probe from \1 to \2 was"),
     (r"^(\S+)->(\S+): (\d+ of \d+ probes)", r"\3 from \1 to \2"),
     (r"^(\S+)->(\S+): a round trip takes", r"a round trip between \1 and \2 took"),
-    (r"^(\S+)->(\S+): the network changed while it", r"the network changed while the link from \1 to \2"),
+    (
+        r"^(\S+)->(\S+): the network changed while it",
+        r"a fault began or ended while the link from \1 to \2",
+    ),
     (r"^(\S+)->(\S+) should be blocked", r"the link from \1 to \2 should be blocked"),
     (r"^(\d+) packets met it$", r"it affected \1 packets"),
     (r"is ahead by -", "is behind by "),
@@ -141,6 +147,12 @@ _EVIDENCE: _Rules = (
     (r"\bmisdirect (\d+)", r"misdirected writes: \1"),
     (r"\bslow (\d+)", r"short pauses injected into the process: \1"),
     (r"^(\S+): (?=[a-z ]+: \d)", r"on \1, "),
+)
+#: Also for the evidence of a fault that was not confirmed.
+_MISSING_EVIDENCE: _Rules = (
+    (r"^the leader is \S+$", r"\g<0>, not the requested node"),
+    (r"^(\S+): nobody leads$", r"the request for \1 failed, because there was no leader"),
+    (r"^\S+: leadership cannot go to (\S+)$", r"the leader rejected the transfer to \1"),
 )
 
 
@@ -161,11 +173,11 @@ def describe_trigger(description: str, count: int) -> str:
     """Describe a fault that cluster events trigger.
 
     >>> describe_trigger("kill-new-leader on leader", 2)
-    'fault kill-new-leader, which is injected when a node becomes leader, was triggered 2 times'
+    'the kill-new-leader fault was triggered 2 times (it is injected when a node becomes leader)'
     """
     kind, _, event = description.partition(" on ")
-    when = f", which is injected when {_EVENTS[event][0]}," if event in _EVENTS else ""
-    return f"fault {kind if when else description}{when} was triggered {count} time{'s' * (count != 1)}"
+    when = f" (it is injected when {_EVENTS[event][0]})" if event in _EVENTS else ""
+    return f"the {kind if when else description} fault was triggered {count} time{'s' * (count != 1)}{when}"
 
 
 def describe_events(counts: Mapping[str, int]) -> str:
@@ -189,10 +201,18 @@ def describe_proof(proof: str, evidence: Sequence[str]) -> str:
     'the fault was confirmed (on n1, delayed fsyncs: 11, short pauses injected into the process: 233)'
     >>> describe_proof("proved", ["n3 is down", "n1 is down"])
     'the fault was confirmed (for example, n3 is down)'
+    >>> describe_proof("unproved", ["n3 leads"])
+    'the fault could not be confirmed (the leader is n3, not the requested node)'
+    >>> describe_proof("unproved", ["n2: nobody leads", "n3 leads"])
+    'the fault could not be confirmed (one reason: the request for n2 failed, because there was no leader)'
     """
     verdict = _PROOFS.get(proof, proof)
-    example = "for example, " if len(evidence) > 1 else ""
-    return f"{verdict} ({example}{_rewrite(evidence[0], _EVIDENCE)})" if evidence else verdict
+    if not evidence:
+        return verdict
+    is_proved = proof == "proved"
+    example = "" if len(evidence) == 1 else "for example, " if is_proved else "one reason: "
+    rules = _EVIDENCE if is_proved else (*_EVIDENCE, *_MISSING_EVIDENCE)
+    return f"{verdict} ({example}{_rewrite(evidence[0], rules)})"
 
 
 def _rewrite(text: str, rules: _Rules) -> str:

@@ -290,7 +290,7 @@ _MIXED: tuple[FaultKind, ...] = (
     FaultKind("rate", "link bandwidth is limited to between 32 and 4000 kbit/s", draw_rates, nodes_min=2),
     FaultKind(
         "clock",
-        "wall clocks jump by 10 ms to 5 min, forwards or backwards, and back again",
+        "wall clocks jump forward or backward, by between 10 ms and 5 min, and are later restored",
         draw_clocks,
         category="clock",
     ),
@@ -360,7 +360,7 @@ _LINKS: tuple[FaultKind, ...] = (
     FaultKind("loss-bursts", "5 to 40 % of messages are lost, in bursts", draw_bursts, nodes_min=2),
     FaultKind(
         "delay-then-cut",
-        "the leader's messages are delayed by 10 to 250 ms; meanwhile a one-way partition cuts the leader off",
+        "the leader's messages are delayed by 10 to 250 ms; while they are, a partition (usually one-way) cuts it off",
         draw_two_steps,
         storm=Storm(draw_two_steps, STEPS),
         nodes_min=2,
@@ -513,7 +513,7 @@ _REACTIVE: tuple[FaultKind, ...] = (
         draw_trigger=_triggers("snapshot-receiving", (1, 3), (50, 2_000)),
     ),
     FaultKind(
-        "partition-in-joint", "the network splits during a membership change",
+        "partition-in-joint", "the network splits into random groups during the joint consensus of a membership change",
         draw_partitions(("leader-in-minority", "leader-in-minority", "halves", "leader-in-majority", "one")),
         nodes_min=3, draw_trigger=_triggers("joint", (1, 3), (400, 2_000), delays=0.2),
         only_with="membership",
@@ -532,7 +532,7 @@ _SUCCESSIONS: tuple[FaultKind, ...] = (
     ),
     _succession(
         "succession-restart", (
-            "each new leader is cut off; usually all other nodes restart at the same time as the cut"
+            "each new leader is cut off; at that moment, all other nodes are usually restarted"
         ),
         succession.restarts, "process",
     ),

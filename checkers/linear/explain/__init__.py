@@ -66,7 +66,7 @@ _OPERATIONS_SHOWN, _OPERATIONS_MIN = 9, 5
 _EARLIER_SHOWN = 2
 _VALUES_SHOWN = 4
 _REASONS_SHOWN, _STEPS_SHOWN, _LINE_CHARS = 6, 3, 180
-_NOT_FIRST = " cannot take effect just before "
+_NOT_FIRST = " cannot explain the result of "
 _VALUE_CHARS = 48
 
 
@@ -459,10 +459,10 @@ def _start(window: _Window, shown: Sequence[Operation], model: Model) -> list[st
     index, start = window.after.complete_index, window.after.ret
     assert start is not None, "a window starts at a completion"
     has_earlier = any(operation.ret is not None and operation.ret <= start for operation in shown)
-    included = f" (that {noun} already includes the effect of those that completed by index {index})"
+    included = f" (any that completed by index {index} have already been applied)"
     return [
         f"the history is linearizable up to index {index}, where the {noun} is {starts} in every valid order",
-        f"from that starting {noun}, no valid order exists for these operations{included if has_earlier else ''}:",
+        f"starting from that {noun}, no valid order exists for the operations below{included if has_earlier else ''}:",
     ]
 
 
@@ -487,7 +487,11 @@ def _reasons(
     if len(window.starts) == 1:
         from splitbrain.checkers.linear.explain.order_graph import contradiction  # noqa: PLC0415 - imports networkx
 
-        value = "the initial value" if window.after is None else "the starting value"
+        value = (
+            "the initial value"
+            if window.after is None
+            else f"the value at index {window.after.complete_index}"
+        )
         told = contradiction(core, shown, _From(model, window.starts[0]), value)
         if told.lines:
             known = {START, *(operation.invoke_index for operation in shown)}
@@ -552,7 +556,7 @@ def _dead_ends(
             return []
         returning = searcher.levels.rets[outcome.level]
         failing = problem.operations[returning]
-        what = what or f"[{failing.invoke_index}] {call_text(failing)}"
+        what = what or f"[{failing.invoke_index}] ({call_text(failing)})"
         try:
             ends = searcher.reachable(outcome.frontier, outcome.level)
         except Exhausted:
@@ -565,9 +569,7 @@ def _dead_ends(
     has_unlisted = any(
         step.invoke_index not in shown for path in paths.values() for step in path[:_STEPS_SHOWN]
     )
-    unlisted = (
-        ". Some operations are not shown above, but they cannot make it possible" if has_unlisted else ""
-    )
+    unlisted = ", even with others that are not listed above" if has_unlisted else ""
     lines = [f"operation {what} is impossible in any order of these operations{unlisted}:"]
     lines += [
         _dead_end(f"[{failing.invoke_index}] {reason}", path)
@@ -581,7 +583,7 @@ def _dead_ends(
     return [
         *lines,
         *(
-            f"  {other}{_NOT_FIRST}[{failing.invoke_index}], because it {reason}"
+            f"  {other}{_NOT_FIRST}[{failing.invoke_index}]: if ordered just before, it {reason}"
             for other, reason in always[:_REASONS_SHOWN]
         ),
     ]
@@ -619,9 +621,9 @@ def _dead_end(reason: str, path: Sequence[Operation]) -> str:
     """A line, with as much of the path as there is room for."""
     line = f"  {reason}"
     for count in range(1, min(len(path), _STEPS_SHOWN) + 1):
-        more = " (and earlier operations)" if count < len(path) else ""
+        order = "an order that ends with" if count < len(path) else "the order"
         steps = ", ".join(f"[{step.invoke_index}] {call_text(step)}" for step in reversed(path[:count]))
-        longer = f"  if placed after {steps}{more}: {reason}"
+        longer = f"  tried {order} {steps}; then {reason}"
         if len(longer) > _LINE_CHARS:
             break
         line = longer

@@ -135,7 +135,7 @@ def _facts(nodes: Sequence[Operation], codes: dict[int, RegisterCode], model: Mo
     _real_time(facts, firm, [operation for operation in nodes if operation.invoke_index in certain])
     facts.writers = [index for index in sorted(certain - {INITIAL}) if _new_value(codes[index])]
     for index in facts.writers:
-        facts.edge(INITIAL, index, "start", f"{_INITIAL_NAME} was in place before [{index}] wrote")
+        facts.edge(INITIAL, index, "start", f"[{index}] is a write, so it must come after {_INITIAL_NAME}")
     for reader, writer in facts.saw:
         order = "" if writer == INITIAL else f"[{writer}] must come before [{reader}]: "
         facts.edge(writer, reader, "saw", f"{order}[{reader}] saw {_value_of(writer)}")

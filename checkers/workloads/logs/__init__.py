@@ -90,8 +90,8 @@ def check_log(history: History, *, whole: bool = False) -> Verdict:
         else "no message was polled, and no send returned an offset: there is nothing to check"
     ) or unread
     early = (
-        f"{counted(book.early, 'message')} seemed to be polled before being sent; check whether the "
-        "clients' clocks differ"
+        f"the poll of {counted(book.early, 'message')} is recorded earlier than the send; check for clock skew "
+        "between clients"
     )
     notes = [early] if book.early else []
     return findings.verdict(NAME, len(turns), len(book.logs), cause, notes)

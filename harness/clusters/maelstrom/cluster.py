@@ -253,9 +253,9 @@ class MaelstromCluster(SimulatedCluster[Any]):
         life = machine.process
         said = f"it wrote {shown(life.last)}" if life.last else "it wrote nothing"
         raise SetupError(
-            f'{machine.name} did not answer "init" within {INIT_S:g} s: {said}; answer with '
-            '{"src": your node_id, "dest": the src of the request, "body": {"type": "init_ok", "in_reply_to": its '
-            f"msg_id}}}} and flush standard output; {life.last_words()}"
+            f'{machine.name} did not answer "init" within {INIT_S:g} s. The node must print '
+            '{"src": NODE_ID, "dest": REQUEST_SRC, "body": {"type": "init_ok", "in_reply_to": REQUEST_MSG_ID}} '
+            f"and flush standard output. Instead, {said}; {life.last_words()}"
         )
 
     def _end(self, machine: Machine) -> None:

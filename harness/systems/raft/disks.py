@@ -81,11 +81,11 @@ def _difference(core: Core, again: Core) -> str:
     ):
         if now != then:
             found, held = ("no node" if value is None else value for value in (then, now))
-            return f"{invariant}: after a restart {core.name} would {what} {found}, not {held}"
+            return f"{invariant}: if it restarted now, {core.name} would {what} {found}, not {held}"
     if again.commit_index > core.commit_index:
         return (
-            f"Monotonic Commit: after a restart {core.name} would treat entry {again.commit_index} as "
-            f"committed, but its commit index is only {core.commit_index}"
+            f"Monotonic Commit: if it restarted now, {core.name} would treat entry {again.commit_index} as "
+            f"committed, although it has committed only up to entry {core.commit_index}"
         )
     return ""
 
