@@ -256,7 +256,7 @@ def test_a_value_that_an_operation_cannot_have_is_the_plans_mistake(capsys, tmp_
         (
             ["run", "--cluster", "docker", "--fault", "timer-drift"],
             254,
-            "fault 'timer-drift' needs 'clock-timers', which cluster 'docker' does not support",
+            "fault 'timer-drift' needs the capability 'clock-timers', which cluster 'docker' does not support",
         ),
         (["run", "--cluster", "ssh", *["--node", "a@host"] * 3], 254, "node 'a@host' is listed twice"),
         (["run", "--cluster", "ssh", *TWO_PORTS, "--node", "a@d=10.0.0.1"], 254, "is listed twice"),

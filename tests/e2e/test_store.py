@@ -204,7 +204,7 @@ def test_a_run_is_named_by_its_path_wherever_one_is(made, tmp_path, monkeypatch,
     [
         ("a b", "run 'a b': the directory holds no run; name a run inside it"),
         ("a b/gone", "run 'a b/gone': no such directory; `splitbrain store list` names"),
-        ("gone", "store store: no such directory; name the folder of your runs"),
+        ("gone", "the store directory 'store' does not exist; give the directory of your runs"),
     ],
 )
 def test_a_path_without_a_run_is_told_as_it_was_given(tmp_path, monkeypatch, capsys, run, told):
@@ -221,7 +221,7 @@ def test_a_path_without_a_run_is_told_as_it_was_given(tmp_path, monkeypatch, cap
         (["prune", "--passes", "-1"], "--passes is -1"),
         (["show", "good"], "5 runs match that name"),
         (["show", "seed9"], "there is no such run"),
-        (["list", "--store", "nowhere"], "no such directory"),
+        (["list", "--store", "nowhere"], "the store directory 'nowhere' does not exist"),
     ],
 )
 def test_what_cannot_be_done(store, capsys, args, told):

@@ -134,7 +134,7 @@ def test_meanings_that_disagree_are_refused_with_both_options(text, holds, fails
 
 def test_a_named_model_that_drops_results_or_owners_is_refused_if_they_matter():
     twice = edn((0, "add", 1, 1), (1, "add", 1, 2), (0, "add", 1, 2))
-    with pytest.raises(HistoryError, match=r"ignores the results of add .* --model add-and-get"):
+    with pytest.raises(HistoryError, match=r"depends on the results of add .* --model add-and-get"):
         judged(twice, "counter")
     assert check(parse_history(twice.encode(), fields=["ignore=results"]), "counter").valid == "valid"
     _, verdict = judged(edn((0, "add", 1, 1), (1, "add", 1, 2)), "counter")

@@ -34,6 +34,6 @@ def test_the_modules_in_the_table_have_no_other_public_limit():
 
 
 def test_the_numbers_in_the_text():
-    assert f"and {limits.KEY_OVERHEAD_BYTES} bytes" in PAGE
+    assert f"plus {limits.KEY_OVERHEAD_BYTES} bytes" in PAGE
     assert f"replies above {sessions.SMALL_REPLY_BYTES >> 10} KiB" in PAGE
     assert (memory.MEMORY_PER_STATE_BYTE, "a twelfth" in PAGE) == (12, True)

@@ -98,7 +98,7 @@ def test_every_choice_is_on_the_page():
     """Topologies, those with a direction, aims, moments, distributions, points of a crash, changes, damage."""
     topologies = words("".join(name for name, _ in cells(PLANS, "topology | result")))
     assert sorted(topologies) == sorted(get_args(Topology))
-    one_way = PLANS.partition("side of the partition. With")[2].partition("can be one-way")[0]
+    one_way = " ".join(PLANS.split()).partition("One-way partitions work with")[2].partition(".")[0]
     assert words(one_way) == list(GROUP_TOPOLOGIES)
     aims = re.search(r"^\| `aim` \| (.*)", PLANS, re.MULTILINE)
     assert sorted(words(aims[1])) == sorted(get_args(Aim))

@@ -39,19 +39,19 @@ def node(now=WRITTEN, later=(), is_damaged=False):
     ("later", "says"),
     [
         ((), ""),
-        ((SaveHardState(2, "b"),), "Monotonic Term: after a restart a would be in term 2, not 3"),
+        ((SaveHardState(2, "b"),), "Monotonic Term: if it restarted now, a would be in term 2, not 3"),
         (
             (SaveHardState(3, None),),
-            "Monotonic Vote: after a restart a would have voted in term 3 for no node, not b",
+            "Monotonic Vote: if it restarted now, a would have voted in term 3 for no node, not b",
         ),
         (
             (TruncateFrom(2),),
-            "Acknowledgement: after a restart a would have a log that ends at entry 1, not 2",
+            "Acknowledgement: if it restarted now, a would have a log that ends at entry 1, not 2",
         ),
         (
             (TruncateFrom(2), SaveEntries((Entry(2, 3, EntryKind.NOOP),))),
             (
-                "Acknowledgement: after a restart a would have log entries, starting at index 0, with the terms "
+                "Acknowledgement: if it restarted now, a would have log entries, starting at index 0, with the terms "
                 "[0, 2, 3], not [0, 2, 2]"
             ),
         ),
@@ -81,8 +81,8 @@ def test_a_node_is_looked_at_when_its_term_or_its_snapshot_is_new():
 @pytest.mark.parametrize(
     ("bug", "says"),
     [
-        ("last-entry-cut-at-restart", "Acknowledgement: after a restart n"),
-        ("term-not-persisted", "Monotonic Term: after a restart n"),
+        ("last-entry-cut-at-restart", "Acknowledgement: if it restarted now, n"),
+        ("term-not-persisted", "Monotonic Term: if it restarted now, n"),
     ],
 )
 def test_nodes_that_nobody_restarts_show_what_a_restart_would_break(bug, says):

@@ -121,7 +121,7 @@ LOST_UPDATE = [["r", "z", None], ["w", "z", 1]], [["r", "z", None], ["w", "z", 2
 def test_an_allowed_anomaly_hides_no_other(transactions, option, valid):
     verdict = check(overlapping(*transactions), checkers=f"rw-register:{option}")
     assert verdict.valid == valid
-    assert valid != "valid" or "the allow option permits them" in str(verdict.notes)
+    assert valid != "valid" or "are permitted by the allow option" in str(verdict.notes)
 
 
 def test_a_name_that_is_no_anomaly():

@@ -136,7 +136,7 @@ def test_report_and_page_list_the_faults_that_struck(tmp_path):
     injected = json.loads((run_dir / "results.json").read_text())["faults"]
     armed = [line for line in (run_dir / "report.txt").read_text().splitlines() if "triggered" in line]
     assert armed == [
-        f"  fault succession, which is injected when a node becomes leader, was triggered {injected} times"
+        f"  the succession fault was triggered {injected} times (it is injected when a node becomes leader)"
     ]
     events = json.loads((run_dir / "results.json").read_text())["fault_events"]
     never_triggered = sum(event.get("set_off") == 0 for event in events)
