@@ -403,8 +403,8 @@ def _note_on_rivals(history: History, rivals: Sequence[Rival], request: _Request
         if validity == "unknown":
             notes = notes or [
                 (
-                    f"{option_of(rival.target)} applies {rival.meaning}; a quick check of this history with that "
-                    "option was inconclusive"
+                    f"use {option_of(rival.target)} {rival.meaning}; splitbrain also tried that option briefly, "
+                    "but reached no verdict"
                 )
             ]
         elif validity not in {rival.against, None}:

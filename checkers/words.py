@@ -54,7 +54,7 @@ _MEANINGS = {
     "wrong-total": "the balances do not add up to the bank's total",
     "negative-value": "a balance is negative",
     "wrong-sum": "a counter does not equal the sum of the additions",
-    "out-of-bounds": "a counter has a value that the additions cannot explain",
+    "out-of-bounds": "a counter's value is inconsistent with the add operations",
     "alive-after-drop": "a lease was still held after its release",
     "expired-early": "a lease ended before its time",
     "altered": "a reply differs from its request",
@@ -71,8 +71,8 @@ _MEANINGS = {
     "int-nonmonotonic-send": "a later message of one transaction got an earlier offset",
 }
 _ORDERS = {
-    "-process": ". The suffix -process means that the anomaly uses the order of each client's transactions",
-    "-realtime": ". The suffix -realtime means that the anomaly uses real-time order",
+    "-process": ". The suffix -process means that the cycle includes the order of one client's transactions",
+    "-realtime": ". The suffix -realtime means that the cycle includes real-time order",
 }
 _SPAN = re.compile(r"\[(\d+)\.\.(\d+)\]")
 _OPEN_SPAN = re.compile(r"\[(\d+)\.\.\]")
@@ -100,7 +100,7 @@ def meaning(checker: str, anomaly: str) -> str:
     >>> meaning("list-append", "G1a"), meaning("linearizable", "stale read")
     ('a read of an aborted write', '')
     >>> meaning("list-append", "G0-realtime")
-    'a cycle of writes that overwrite each other. The suffix -realtime means that the anomaly uses real-time order'
+    'a cycle of writes that overwrite each other. The suffix -realtime means that the cycle includes real-time order'
     """
     order = next((suffix for suffix in _ORDERS if anomaly.endswith(suffix)), "")
     text = _MEANINGS.get(f"{checker} {anomaly}") or _MEANINGS.get(anomaly.removesuffix(order))

@@ -199,7 +199,7 @@ def seed_range(text: str) -> tuple[int, int]:
     first, last = (int(match[1] or 0), int(match[2])) if match else (0, 0)
     if not first < last <= MAX_SEED:
         raise ConfigError(
-            f"seeds are {text!r}; "
+            f"{text!r} is not a valid choice of seeds; "
             "give a count such as 100, or an ascending range such as 0:100 (seeds 0 to 99)"
         )
     return first, last

@@ -331,7 +331,7 @@ class _Fields(FieldTable):
             apply(self.columns.pop(name))
             if is_noted:
                 self.notes.append(
-                    f'the field "{name}" was taken as {_ROLE_NAMES.get(role, role)}, as if you had given '
+                    f'the field "{name}" was taken as {_ROLE_NAMES.get(role, role)}, which is equivalent to '
                     f"{field_options([f'{role}={name}'])}"
                 )
 
@@ -424,7 +424,7 @@ class _Fields(FieldTable):
             del self.columns[name]
             if any(outcome != "ok" for outcome in outcomes.values()):
                 self.notes.append(
-                    f'the field "{name}" was taken as each operation\'s outcome, as if you had given '
+                    f'the field "{name}" was taken as each operation\'s outcome, which is equivalent to '
                     f"{field_options([f'outcome={name}'])}"
                 )
 

@@ -276,7 +276,7 @@ class StringKv:
             got, held = show_apart(result, state)
             if operation.result is None:
                 got = "null (an absent key)"
-            return Inconsistent(f"got {got} while the value was {held}")
+            return Inconsistent(f"returned {got} while the value was {held}")
         if not isinstance(argument, str):
             return _MISFIT
         return argument if f in WRITES else state + argument

@@ -64,7 +64,7 @@ class VersionedKv:
             if (value == state[0] or is_absent) and version in (None, state[1]):
                 return state
             return Inconsistent(
-                f"got {show(pair, _CHARS)} while the value and version were {show(state, _CHARS)}"
+                f"returned {show(pair, _CHARS)} while the value and version were {show(state, _CHARS)}"
             )
         if operation.result is FALSE:
             return (

@@ -49,9 +49,11 @@ def told(
     known: set[Edge] = set()
     for edge in main[:_MEMBERS_MAX]:
         known.add(edge)
-        condition = "in the assumed write order, " if len(proof) > 1 and edge.kind in (WW, RW) else ""
+        condition = (
+            " (if the writes happened in this order)" if len(proof) > 1 and edge.kind in (WW, RW) else ""
+        )
         why = _why(edge, names, everyone, reason)
-        lines.append(f"{names[edge.first]} precedes {names[edge.second]}: {condition}{why}")
+        lines.append(f"{names[edge.first]} precedes {names[edge.second]}: {why}{condition}")
     settled = [step for step in proof[:-1] if step.choice is not None]
     for step in settled[::-1][:_OTHERS_MAX]:
         lines += _settled(step, names, known, everyone, reason, key=_contested_key(step, everyone, keys))
@@ -99,7 +101,7 @@ def _settled(
     later, earlier = (names[place] for place in step.choice)
     lines = [
         (
-            f"write order of key {key}: {earlier} must have written before {later}, because the opposite order "
+            f"the cycle above assumes that {earlier} wrote key {key} before {later}; the opposite order "
             f"would create the cycle {_arrows(step.circle, names)}"
         )
     ]
@@ -107,7 +109,7 @@ def _settled(
         if edge not in known and edge.kind not in (WW, RW):
             known.add(edge)
             why = _why(edge, names, everyone, reason)
-            lines.append(f"in that cycle, {names[edge.first]} precedes {names[edge.second]}: {why}")
+            lines.append(f"in this second cycle, {names[edge.first]} precedes {names[edge.second]}: {why}")
     return lines
 
 

@@ -52,7 +52,7 @@ def check_bank(
         sums = Counter(found for call in reads if (found := _sum(call.result)) is not None)
         total = USUAL_TOTAL if USUAL_TOTAL in sums or not sums else sums.most_common(1)[0][0]
         notes.append(
-            f"no total balance was given, so {total} was assumed; set it with --checker bank:total=N"
+            f"no expected total was given, so reads were compared with {total}; set it with --checker bank:total=N"
         )
         if total != USUAL_TOTAL:
             cause = (

@@ -143,7 +143,7 @@ def check_set_full(history: History, *, linearizable: bool = True) -> Verdict:
     groups = _by_key(calls)
     notes = _follow(groups, findings, linearizable=linearizable, timed=history.timed)
     judged = findings.counts.get("stable", 0) + findings.counts.get("lost", 0)
-    cause = "" if judged else "no element was read after it was known to be added: there is nothing to check"
+    cause = "" if judged else "no read began after a known add, so there is nothing to check"
     return findings.verdict(SET_FULL, sum(map(len, groups.values())), len(groups), cause, notes)
 
 

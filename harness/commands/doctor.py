@@ -64,7 +64,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--heal",
         action="store_true",
-        help="remove the processes, containers and directories that killed runs left behind",
+        help="remove the processes, containers and directories left behind by runs that were killed",
     )
     add(
         "--cluster", action="append", metavar="KIND", dest="clusters",

@@ -69,7 +69,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--node-count",
         type=int,
         metavar="N",
-        help="the number of nodes (default 5). As in Maelstrom, this option also makes their names start at n0 instead of n1",
+        help="the number of nodes (default 5). As in Maelstrom, this option also makes their "
+        "names start at n0 instead of n1",
     )
     add("--nodes", metavar="A,B,C", help="names of the nodes, separated by commas")
     add("--node", action="append", default=[], metavar="A", help="name of a node, repeatable")

@@ -48,8 +48,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     add(
         "--store", metavar="DIR",
-        help="where the new run is stored (default: next to the original run; when replaying only a plan, the "
-        "store that the plan names)",
+        help="where the new run is stored (default: next to the original run; if FOLDER is not a run, the "
+        "directory given in its plan.json)",
     )  # fmt: skip
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 

@@ -104,8 +104,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--search",
         type=int,
         metavar="N",
-        help="delay up to N timers or network reads by a few milliseconds, and rerun one seed with every "
-        "choice of them",
+        help="rerun one seed once for every combination of up to N timers or network reads, and delay those by a "
+        "few milliseconds",
     )
     add(
         "--search-time",

@@ -80,7 +80,7 @@ class SweepDisplay:
             label = "seed" if group.count == 1 else "seeds"
             lines.append(f"{first.valid} in {counted(group.count, 'run')}: {finding}; {label} {seeds}")
             if first.valid == "unknown":
-                lines.append(f"    reason in seed {first.seed}: {one_line(first.reason)}")
+                lines.append(f"    why seed {first.seed} is unknown: {one_line(first.reason)}")
             if first.command:
                 lines.append(f"    to rerun this seed: {first.command}")
             if group.run_dir is not None:
@@ -145,8 +145,8 @@ class SweepDisplay:
         ]
         if tally.reached:
             lines.append(
-                f"state coverage: {len(tally.reached)} distinct cluster states reached (of an unknown total). "
-                "States differ in node roles, commit lag, or the order or number of events such as elections"
+                f"state coverage: {len(tally.reached)} distinct cluster states reached (the total is unknown). "
+                "A state consists of the nodes' roles, their commit lag, and the sequence of events such as elections"
             )
         if tally.recovered_ms_max is not None:
             lines.append(f"slowest recovery after healing: {tally.recovered_ms_max / 1000:.2f} s")
@@ -156,7 +156,7 @@ class SweepDisplay:
         tally = self.tally
         of = f" of {self._total}" if self._total is not None else ""
         return (
-            f"{tally.seeds}{of} seeds run ({self._per_minute():.0f} per minute); seeds that did not pass: "
+            f"{tally.seeds}{of} seeds run ({self._per_minute():.0f} per minute), of which "
             f"{tally.by_verdict['invalid']} invalid, {tally.by_verdict['unknown']} unknown"
         )
 

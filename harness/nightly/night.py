@@ -393,7 +393,7 @@ class _NightRunner:
         if night.seconds - self._logged_s >= max(PROGRESS_EVERY_S, self._settings.budget_s * PROGRESS_SHARE):
             self._logged_s = night.seconds
             runs = sum(campaign.tally.seeds for campaign in night.campaigns)
-            self._log(f"after {night.seconds / 60:.1f} minutes: {counted(runs, 'run')} of new seeds")
+            self._log(f"{counted(runs, 'new seed')} tested in {night.seconds:.0f} s")
 
     def _write_evidence(self) -> None:
         for recheck in self._rechecks:

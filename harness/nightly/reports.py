@@ -119,7 +119,7 @@ def markdown(night: Night) -> str:
     lines += [
         "## Suites",
         "",
-        "| suite | verdict of new seeds (ignoring failures in `[accept]`) | runs | operations | faults | minutes |",
+        "| suite | verdict of new runs (known, accepted failures excluded) | runs | operations | faults | minutes |",
         "|---|---|---:|---:|---:|---:|",
     ]
     lines += [_row(campaign) for campaign in night.campaigns]
@@ -137,22 +137,23 @@ def _headline(night: Night) -> str:
         "new": "new",
         "back": "failing again",
         "known": "known",
-        "not-reproduced": "not reproduced",
+        "not-reproduced": "saved earlier and not reproduced",
         "fixed": "fixed",
     }
     counts = [f"{states.count(state)} {word}" for state, word in words.items() if state in states]
     if accepted := sum(one.accepted is not None and one.state in FAILING for one in night.findings):
         counts.append(f"{accepted} of them accepted")
     runs = sum(campaign.tally.seeds for campaign in night.campaigns)
-    found = f"New and saved failures: {', '.join(counts)}." if counts else "No failure."
+    found = f"Failures: {', '.join(counts)}." if counts else "No failure."
     return f"{found} Tested {counted(runs, 'new random seed')}; the nightly run took {night.seconds:.0f} s."
 
 
 def _told(finding: Finding) -> list[str]:
+    numbers = ", where # is any number" if "#" in finding.signature else ""
     """A finding with its story, and what to do next."""
     found = (
-        f"Seen in {counted(finding.count, 'run')} of suite {_code(finding.suite)} "
-        f"(a run is one seed or one replay). First found on {_plain(finding.since)}."
+        f"Seen in {counted(finding.count, 'run')} of suite {_code(finding.suite)}, "
+        f"including replays. First found on {_plain(finding.since)}."
     )
     lines = [
         f"### {_code(finding.name)}",
@@ -160,7 +161,7 @@ def _told(finding: Finding) -> list[str]:
         found,
         "",
         f"Failure: {_plain(describe(finding.signature))}. Status: {_status(finding)}.",
-        f"Failures of this kind have the signature {_code(finding.signature)}.",
+        f"Failures of this kind have the signature {_code(finding.signature)}{numbers}.",
     ]
     lines += ["", *_fenced(story)] if (story := _story(finding)) else []
     lines += [part for command, does in _next(finding) for part in ("", f"{_code(command)} {does}")]

@@ -47,7 +47,7 @@ class PlainProgress:
         faults = "; ".join(map(describe_injection, faults_in_force[:FAULTS_SHOWN])) or "none"
         self._console.print(
             (
-                f"{now_s:7.1f} s (load ends at {self._plan.config.time_limit_s:g} s)  {_counts(recorder)}  "
+                f"at {now_s:6.1f} s (load ends at {self._plan.config.time_limit_s:g} s)  {_counts(recorder)}  "
                 "active faults: "
                 f"{faults}"
             ),
@@ -99,6 +99,6 @@ class LiveProgress:
 
 def _counts(recorder: Recorder) -> str:
     return (
-        f"{len(recorder.ops)} history events: {recorder.count('ok')} ok, {recorder.count('fail')} fail, "
+        f"{len(recorder.ops)} history events; outcomes: {recorder.count('ok')} ok, {recorder.count('fail')} fail, "
         f"{recorder.count('info')} info"
     )

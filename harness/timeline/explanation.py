@@ -160,7 +160,7 @@ def explain(
 def _no_progress(record: LivenessRecord) -> str:
     kinds = sorted(set(record.silent.values())) or ["request"]
     return (
-        f"After the load, the majority {' '.join(record.plan.core)} was healthy and connected for "
+        f"After the workload ended, a majority ({', '.join(record.plan.core)}) was healthy and connected for "
         f"{record.plan.bound_ms / 1000:g} s. That is enough to elect a leader and commit a write, yet some "
         f"clients got no response to any {' or any '.join(kinds)}."
     )

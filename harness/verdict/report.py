@@ -34,9 +34,9 @@ _SHAPERS = {"netem": "tc netem", "nfqueue": "NFQUEUE (this kernel has no netem)"
 #: What a check requires, if its name does not say.
 _PURPOSES = {
     "stats": "every kind of operation succeeds at least once",
-    "harness": "the test itself runs as planned",
+    "harness": "faults are injected as planned, no node crashes, and the run completes",
     "availability": "outages do not take up most of the run",
-    "exercised": "a failover follows at least one of the faults on the leader",
+    "exercised": "if faults hit the leader, another node takes over at least once",
     "faults": "every kind of fault has an effect",
     "invariants": "the nodes keep the invariants of their protocol",
     "revisions": "the database gives each write a unique revision number, and these numbers never decrease",
@@ -148,14 +148,14 @@ def told_in_run(check: Check, verdict: Valid) -> list[str]:
     """Like `told`, but in an invalid run a check with another verdict is set apart from the run's verdict.
 
     >>> told_in_run(Check("counter", "valid", ("valid: counter check passed, 5 operations",)), "invalid")
-    ['another check of this run: counter check passed, 5 operations']
+    ['a separate check: counter check passed, 5 operations']
     >>> told_in_run(Check("counter", "valid", ("valid: counter check passed, 5 operations",)), "valid")
     ['valid: counter check passed, 5 operations']
     """
     lines, prefix = told(check), f"{check.valid}: "
     if verdict == "invalid" != check.valid and lines and lines[0].startswith(prefix):
         outcome = "" if check.valid == "valid" else f" ({check.name}, verdict {check.valid})"
-        lines[0] = f"another check of this run{outcome}: {lines[0].removeprefix(prefix)}"
+        lines[0] = f"a separate check{outcome}: {lines[0].removeprefix(prefix)}"
     return lines
 
 

@@ -184,7 +184,9 @@ class MultiRegisterWorkload:
     summary = "reads and writes of several registers at once; finds transactions that are only partly visible"
     model = ""
     faults: tuple[str, ...] = ()
-    options: Mapping[str, Option] = {"registers": Option(3, "number of registers in each group", 2, 20)}
+    options: Mapping[str, Option] = {
+        "registers": Option(3, "number of registers that a transaction can access", 2, 20)
+    }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
         """Linearizable group by group."""

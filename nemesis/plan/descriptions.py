@@ -110,8 +110,8 @@ _EVENTS: Mapping[str, tuple[str, str, str]] = {
     "snapshot-receiving": ("a node receives a snapshot", "snapshot transfer", "snapshot transfers"),
     "snapshot-installed": ("a node installs a snapshot", "snapshot installed", "snapshots installed"),
     "joint": (
-        "a node enters a joint configuration", "entry into joint consensus",
-        "entries into joint consensus",
+        "a node enters a joint configuration", "transition to joint consensus",
+        "transitions to joint consensus",
     ),
     "configured": (
         "a node adopts a configuration", "membership update", "membership updates",
@@ -145,13 +145,15 @@ _EVIDENCE: _Rules = (
     (r"\bstalled (\d+)", r"stalled disk calls: \1"),
     (r"\blying_sync (\d+)", r"skipped fsyncs: \1"),
     (r"\bmisdirect (\d+)", r"misdirected writes: \1"),
-    (r"\bslow (\d+)", r"short pauses injected into the process: \1"),
+    (r"\bslow (\d+)", r"short pauses: \1"),
     (r"^(\S+): (?=[a-z ]+: \d)", r"on \1, "),
+    (r"(?<=, )([a-z][a-z ]+): (\d+)(?=,|$)", r"\2 \1"),
+    (r"\b1 ([a-z ]+)s(?=,|$)", r"1 \1"),
 )
 #: Also for the evidence of a fault that was not confirmed.
 _MISSING_EVIDENCE: _Rules = (
     (r"^the leader is \S+$", r"\g<0>, not the requested node"),
-    (r"^(\S+): nobody leads$", r"the request for \1 failed, because there was no leader"),
+    (r"^(\S+): nobody leads$", r"the transfer to \1 failed, because there was no leader"),
     (r"^\S+: leadership cannot go to (\S+)$", r"the leader rejected the transfer to \1"),
 )
 
@@ -198,19 +200,19 @@ def describe_proof(proof: str, evidence: Sequence[str]) -> str:
     >>> describe_proof("proved", ["n1->n5: 2 of 20 probes were not answered"])
     'the fault was confirmed (2 of 20 probes from n1 to n5 were not answered)'
     >>> describe_proof("proved", ["n1: sync_delay_ms 11, slow 233"])
-    'the fault was confirmed (on n1, delayed fsyncs: 11, short pauses injected into the process: 233)'
+    'the fault was confirmed (on n1, 11 delayed fsyncs, 233 short pauses)'
     >>> describe_proof("proved", ["n3 is down", "n1 is down"])
     'the fault was confirmed (for example, n3 is down)'
     >>> describe_proof("unproved", ["n3 leads"])
     'the fault could not be confirmed (the leader is n3, not the requested node)'
     >>> describe_proof("unproved", ["n2: nobody leads", "n3 leads"])
-    'the fault could not be confirmed (one reason: the request for n2 failed, because there was no leader)'
+    'the fault could not be confirmed (first reason: the transfer to n2 failed, because there was no leader)'
     """
     verdict = _PROOFS.get(proof, proof)
     if not evidence:
         return verdict
     is_proved = proof == "proved"
-    example = "" if len(evidence) == 1 else "for example, " if is_proved else "one reason: "
+    example = "" if len(evidence) == 1 else "for example, " if is_proved else "first reason: "
     rules = _EVIDENCE if is_proved else (*_EVIDENCE, *_MISSING_EVIDENCE)
     return f"{verdict} ({example}{_rewrite(evidence[0], rules)})"
 

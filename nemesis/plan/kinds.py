@@ -353,7 +353,7 @@ _PARTITIONS: tuple[FaultKind, ...] = (
 _LINKS: tuple[FaultKind, ...] = (
     FaultKind(
         "jitter",
-        "messages take 1 to 50 ms longer, with random jitter of 1 to 4 times that delay",
+        "messages get a fixed delay of 1 to 50 ms, plus random jitter that is up to 4 times as large",
         draw_jitters,
         nodes_min=2,
     ),
@@ -532,7 +532,7 @@ _SUCCESSIONS: tuple[FaultKind, ...] = (
     ),
     _succession(
         "succession-restart", (
-            "each new leader is cut off; at that moment, all other nodes are usually restarted"
+            "each new leader is cut off; in most cases, all other nodes are restarted too"
         ),
         succession.restarts, "process",
     ),

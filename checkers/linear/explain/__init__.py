@@ -459,7 +459,7 @@ def _start(window: _Window, shown: Sequence[Operation], model: Model) -> list[st
     index, start = window.after.complete_index, window.after.ret
     assert start is not None, "a window starts at a completion"
     has_earlier = any(operation.ret is not None and operation.ret <= start for operation in shown)
-    included = f" (any that completed by index {index} have already been applied)"
+    included = f" (any that completed by index {index} are already reflected in it)"
     return [
         f"the history is linearizable up to index {index}, where the {noun} is {starts} in every valid order",
         f"starting from that {noun}, no valid order exists for the operations below{included if has_earlier else ''}:",
@@ -569,7 +569,7 @@ def _dead_ends(
     has_unlisted = any(
         step.invoke_index not in shown for path in paths.values() for step in path[:_STEPS_SHOWN]
     )
-    unlisted = ", even with others that are not listed above" if has_unlisted else ""
+    unlisted = " (adding the unlisted operations does not help)" if has_unlisted else ""
     lines = [f"operation {what} is impossible in any order of these operations{unlisted}:"]
     lines += [
         _dead_end(f"[{failing.invoke_index}] {reason}", path)
@@ -583,7 +583,7 @@ def _dead_ends(
     return [
         *lines,
         *(
-            f"  {other}{_NOT_FIRST}[{failing.invoke_index}]: if ordered just before, it {reason}"
+            f"  {other}{_NOT_FIRST}[{failing.invoke_index}], because at that point it {reason}"
             for other, reason in always[:_REASONS_SHOWN]
         ),
     ]
@@ -604,7 +604,7 @@ def _misfits(
             continue
         after = model.step(problem.states[end.state], operation)
         if isinstance(after, Inconsistent):
-            found[f"[{operation.invoke_index}] {call_text(operation)}"] = after.reason
+            found[f"[{operation.invoke_index}] ({call_text(operation)})"] = after.reason
     return found
 
 
@@ -622,8 +622,8 @@ def _dead_end(reason: str, path: Sequence[Operation]) -> str:
     line = f"  {reason}"
     for count in range(1, min(len(path), _STEPS_SHOWN) + 1):
         order = "an order that ends with" if count < len(path) else "the order"
-        steps = ", ".join(f"[{step.invoke_index}] {call_text(step)}" for step in reversed(path[:count]))
-        longer = f"  tried {order} {steps}; then {reason}"
+        steps = ", ".join(f"[{step.invoke_index}] ({call_text(step)})" for step in reversed(path[:count]))
+        longer = f"  {order} {steps} fails, because then {reason}"
         if len(longer) > _LINE_CHARS:
             break
         line = longer

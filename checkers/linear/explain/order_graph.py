@@ -135,7 +135,12 @@ def _facts(nodes: Sequence[Operation], codes: dict[int, RegisterCode], model: Mo
     _real_time(facts, firm, [operation for operation in nodes if operation.invoke_index in certain])
     facts.writers = [index for index in sorted(certain - {INITIAL}) if _new_value(codes[index])]
     for index in facts.writers:
-        facts.edge(INITIAL, index, "start", f"[{index}] is a write, so it must come after {_INITIAL_NAME}")
+        facts.edge(
+            INITIAL,
+            index,
+            "start",
+            f"[{index}] is a write, so it replaces {_INITIAL_NAME} and cannot precede it",
+        )
     for reader, writer in facts.saw:
         order = "" if writer == INITIAL else f"[{writer}] must come before [{reader}]: "
         facts.edge(writer, reader, "saw", f"{order}[{reader}] saw {_value_of(writer)}")
@@ -176,7 +181,7 @@ def _saturate(facts: _Facts) -> bool:
     for reader, writer, other in [] if found else pairs:
         if reader in reach.get(other, ()):
             text = (
-                f"[{other}] must come before {_name(writer)}: [{reader}] follows both, "
+                f"[{other}] must come before {_name(writer)}: [{reader}] comes after both writes, "
                 f"and saw {_value_of(writer)}"
             )
             found |= facts.edge(other, writer, "forced", text, facts.path(other, reader))

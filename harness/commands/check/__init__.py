@@ -106,8 +106,8 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         "--field",
         action="append",
         metavar="ROLE=FIELD[:WORD=MEANING,...]",
-        help="read a part of each operation (ROLE) from the file's FIELD; repeatable. For example, key=register "
-        'reads keys from the field "register". To translate the field\'s values, list them after a colon: '
+        help="take an attribute of each operation (ROLE) from the file's FIELD; repeatable. For example, key=path "
+        'reads keys from the field "path". To translate the field\'s values, list them after a colon: '
         'outcome=status:0=ok reads outcomes from the field "status", and treats 0 as ok. '
         "To skip a field, pass ignore=FIELD. "
         f"docs/history-format.md defines the roles: {', '.join((*LAYOUT_ROLES, *EXTRA_ROLES))}",

@@ -94,8 +94,8 @@ def test_what_leads_to_a_dead_end_is_told(monkeypatch):
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
     assert evidence[-3:] == (
         "  [2] returned 8 while the collection was empty",
-        "  tried the order [0] push 0; then [2] returned 8 while the model expected 0",
-        "  tried the order [1] push 1; then [2] returned 8 while the model expected 1",
+        "  the order [0] (push 0) fails, because then [2] returned 8 while the model expected 0",
+        "  the order [1] (push 1) fails, because then [2] returned 8 while the model expected 1",
     )
     monkeypatch.setattr(explain, "_STEPS_SHOWN", 1)
     rows[3:3] = [(0, "ok", "push", 0), (3, "invoke", "push", 0), (1, "ok", "push", 1), (3, "ok", "push", 0)]
@@ -103,7 +103,7 @@ def test_what_leads_to_a_dead_end_is_told(monkeypatch):
     lines = [Op(n, n + 1, process, kind, f, None, value) for n, (process, kind, f, value) in enumerate(rows)]
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
     assert (
-        "  tried an order that ends with [1] push 1; then [2] returned 8 while the model expected 1"
+        "  an order that ends with [1] (push 1) fails, because then [2] returned 8 while the model expected 1"
         in evidence
     )
     monkeypatch.setattr(explain, "_LINE_CHARS", 40)

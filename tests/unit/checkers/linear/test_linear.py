@@ -338,6 +338,6 @@ def test_who_cannot_rescue_a_stuck_operation_is_told_with_the_reason():
     told = "\n".join(verdict.lines())
     assert verdict.figure.summary.startswith("process 2 read 7 while the value was 17, whatever")
     assert (
-        "[4] cas 15 to 7 cannot explain the result of [5]: if ordered just before, it expected 15 while the value was 17"
-        in told
+        "[4] (cas 15 to 7) cannot explain the result of [5], because at that point it expected 15 while "
+        "the value was 17" in told
     )
