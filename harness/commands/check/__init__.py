@@ -86,8 +86,8 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         "--model",
         metavar="NAME",
         help=f"the specification to check against: {', '.join(sorted(MODELS))}, an isolation level such as "
-        "snapshot-isolation, or your own as FILE.py:CLASS (default: the model that the file's first line "
-        "names, else the one that a stored Jepsen test used, else one that fits the operations); see docs/models.md",
+        "snapshot-isolation, or your own as FILE.py:CLASS (default, in order of preference: the model in the "
+        "file's header, the model of the stored Jepsen test, a model that fits the operations); see docs/models.md",
     )
     add(
         "--checker",
