@@ -113,7 +113,7 @@ def _module(option: str, place: str, where: str, forms: str) -> ModuleType:
         ends = (Path(*path.parts[start:]) for start in range(1, len(path.parts)))
         path = next((end for end in ends if end.is_file()), path)
     if is_file and not path.is_file():
-        raise OwnCodeError(f"{option} {place}: there is no such file as {path}; {forms}")
+        raise OwnCodeError(f"{option} {place}: there is no file {path}; {forms}")
     _find_neighbours(str(path.absolute().parent if is_file else Path.cwd()))
     try:
         return _from_file(path.resolve()) if is_file else importlib.import_module(where)

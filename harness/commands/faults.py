@@ -44,7 +44,7 @@ def main(args: argparse.Namespace) -> int:
 
 def _describe(kind: FaultKind) -> str:
     notes = {
-        "default": kind.name in DEFAULT_MIX,
+        "injected by default": kind.name in DEFAULT_MIX,
         f"needs at least {kind.nodes_min} nodes": kind.nodes_min > 2,
         f"needs --fault {kind.only_with}": kind.only_with is not None,
         "even a correct Raft implementation may lose data": not kind.survivable,

@@ -362,10 +362,10 @@ def test_an_exception_in_a_connection_handler_fails_the_run(tmp_path):
         ((f"{EXAMPLE}:scenario", "--time-limit", "inf"), "time limit is inf"),
         (("nowhere:scenario",), "No module named 'nowhere'"),
         (("nowhere",), "give FILE.py:FUNCTION or MODULE:FUNCTION"),
-        (("nowhere.py:x",), "no such file"),
+        (("nowhere.py:x",), "there is no file"),
         ((f"{EXAMPLE}:nothing",), "has no nothing"),
         ((f"{EXAMPLE}:scenario", "--fault", "meteor"), "unknown fault 'meteor'"),
-        ((f"{EXAMPLE}:scenario", "--seeds", "x"), "seeds are 'x'"),
+        ((f"{EXAMPLE}:scenario", "--seeds", "x"), "'x' is not a valid choice of seeds"),
     ],
 )
 def test_what_a_user_can_get_wrong_is_said_in_one_sentence(tmp_path, args, says):

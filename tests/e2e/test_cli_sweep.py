@@ -113,7 +113,7 @@ def test_what_seeds_draw_is_no_reason_to_refuse(tmp_path, args):
 @pytest.mark.parametrize(
     ("args", "says"),
     [
-        (("--seeds", "9:3"), "seeds are '9:3'"),
+        (("--seeds", "9:3"), "'9:3' is not a valid choice of seeds"),
         (("--until", "soon"), "--until is 'soon'"),
         (("--jobs", "0"), "jobs is 0"),
         (("--seed", "3"), "--seed 3 is for one run"),

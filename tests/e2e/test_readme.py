@@ -32,7 +32,7 @@ def test_how_many_there_are():
 def test_the_headline_figures_are_those_of_the_measurements():
     """A million operations, in the table of the first page; a simulated minute, on the second."""
     checked, run = re.search(
-        r"million reads and writes is checked in ([\d.]+) CPU s.*? takes ([\d.]+) s", README
+        r"million reads and writes takes ([\d.]+) CPU s.*? takes ([\d.]+) s", README
     ).groups()
     table = (ROOT / "docs" / "measurements.md").read_text().partition("| values written once |")[2]
     assert f"{float(re.search(r'1,000,000 . ([0-9.]+)', table)[1]):.1f}" == checked

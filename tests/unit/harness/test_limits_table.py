@@ -36,4 +36,4 @@ def test_the_modules_in_the_table_have_no_other_public_limit():
 def test_the_numbers_in_the_text():
     assert f"plus {limits.KEY_OVERHEAD_BYTES} bytes" in PAGE
     assert f"replies above {sessions.SMALL_REPLY_BYTES >> 10} KiB" in PAGE
-    assert (memory.MEMORY_PER_STATE_BYTE, "a twelfth" in PAGE) == (12, True)
+    assert (memory.MEMORY_PER_STATE_BYTE, "a twelfth" in " ".join(PAGE.split())) == (12, True)

@@ -79,7 +79,7 @@ def test_the_fields_of_faults_are_those_of_the_code():
         one.__struct_config__.tag: list(fields(one, shared if issubclass(one, Aimed) else ()))
         for one in FAULT_TYPES
     }
-    links = re.search(r"^Link faults \(`(\w+)` to `(\w+)`", PLANS, re.MULTILINE)
+    links = re.search(r"^Link faults \(the table rows from `(\w+)` through `(\w+)`", PLANS, re.MULTILINE)
     names = list(told)
     assert names[names.index(links[1]) : names.index(links[2]) + 1] == [
         one.__struct_config__.tag for one in FAULT_TYPES if issubclass(one, Degrading)
