@@ -119,10 +119,12 @@ def markdown(night: Night) -> str:
     lines += [
         "## Suites",
         "",
-        "| suite | verdict of new runs (known, accepted failures excluded) | runs | operations | faults | minutes |",
+        "| suite | verdict of new seeds | runs | operations | faults | minutes |",
         "|---|---|---:|---:|---:|---:|",
     ]
     lines += [_row(campaign) for campaign in night.campaigns]
+    if any(finding.accepted is not None for finding in night.findings):
+        lines += ["", "Failures that the configuration lists under `[accept]` do not affect these verdicts."]
     lines += ["", *(line for campaign in night.campaigns for line in _coverage(campaign))]
     lines += [line for campaign in night.campaigns for line in _unclear(campaign)]
     again = shell_command("splitbrain", "nightly", *night.arguments, "--seed", str(night.seed))

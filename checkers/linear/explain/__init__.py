@@ -459,7 +459,7 @@ def _start(window: _Window, shown: Sequence[Operation], model: Model) -> list[st
     index, start = window.after.complete_index, window.after.ret
     assert start is not None, "a window starts at a completion"
     has_earlier = any(operation.ret is not None and operation.ret <= start for operation in shown)
-    included = f" (any that completed by index {index} are already reflected in it)"
+    included = f" (those that completed by index {index} are shown only for context)"
     return [
         f"the history is linearizable up to index {index}, where the {noun} is {starts} in every valid order",
         f"starting from that {noun}, no valid order exists for the operations below{included if has_earlier else ''}:",
