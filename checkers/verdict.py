@@ -215,13 +215,14 @@ class Verdict:
         if self.parts:
             return subject
         operations = counted(self.operations, "operation")
+        checked = " checked" * (self.valid == "invalid")  # a bare count reads as the number of violations
         if not self.model:
             if self.valid == "valid":
                 subject += " check passed"
             elif self.valid == "unknown" and self._has_reason and " " not in subject:  # a name, not a phrase
                 subject += " check was inconclusive"
             # A verdict that the run reported, or of a history that could not be read, counts none.
-            return f"{subject}, {operations}" if self.operations or not self.cause else subject
+            return f"{subject}, {operations}{checked}" if self.operations or not self.cause else subject
         means = f"checker {self.checker}" if self._is_isolation_violation else f"model {self.model}"
         if self.valid != "invalid" and self.algorithm == "dependency graph":
             subject, means = f"satisfies {self.model}", f"checker {self.checker}"
@@ -229,7 +230,7 @@ class Verdict:
             name = self.model if self.algorithm == "dependency graph" else self.checker
             subject = f"{'linearizability' if name == 'linearizable' else name} check was inconclusive"
         keys = f" on {self.keys} keys" if self.keys > 1 else ""
-        return f"{subject} with {means}: {operations}{keys}"
+        return f"{subject} with {means}: {operations}{keys}{checked}"
 
     def _lines(self) -> list[str]:
         names = self._named_anomalies[:_ANOMALIES_SHOWN]

@@ -107,13 +107,13 @@ def meaning(checker: str, anomaly: str) -> str:
     return text + _ORDERS.get(order, "") if text else ""
 
 
-def definitions(checker: str, anomalies: Iterable[str]) -> list[str]:
+def definitions(checker: str, anomalies: Iterable[str], quote: str = "") -> list[str]:
     """Define each anomaly whose name does not explain itself.
 
     >>> definitions("watch", ["gap", "stale read"])
     ['gap: a watch missed changes']
     """
-    return [f"{name}: {text}" for name in anomalies if (text := meaning(checker, name))]
+    return [f"{quote}{name}{quote}: {text}" for name in anomalies if (text := meaning(checker, name))]
 
 
 def notation(evidence: Iterable[str]) -> list[str]:

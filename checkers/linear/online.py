@@ -31,7 +31,7 @@ Theory of operation
 ... ):
 ...     online.add(op)
 >>> print(*online.verdict().lines(), sep="\n")  # doctest: +ELLIPSIS
-invalid: not linearizable (stale read) with model register: 3 operations
+invalid: not linearizable (stale read) with model register: 3 operations checked
   the history stops being linearizable at index 5: to explain the results, the value 1 would have to be written ...
 """
 

@@ -390,7 +390,7 @@ class _Check:
             if found
             for note in (
                 f"anomalies that were found, but are permitted by {by}: {_quoted(found)}",
-                *(f"definition of the anomaly {entry}" for entry in definitions(self.checker, found[:3])),
+                *(f"definition of {entry}" for entry in definitions(self.checker, found[:3], quote='"')),
             )
         ]
         keys = len(self.versions.columns.keys)

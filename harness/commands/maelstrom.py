@@ -69,10 +69,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--node-count",
         type=int,
         metavar="N",
-        help="the number of nodes (default 5). As in Maelstrom, this option also makes their "
-        "names start at n0 instead of n1",
+        help="number of nodes (default 5)",
     )
-    add("--nodes", metavar="A,B,C", help="names of the nodes, separated by commas")
+    add(
+        "--nodes",
+        metavar="A,B,C",
+        help="names of the nodes, separated by commas (default: n1 to n5; if --node-count is given, "
+        "n0, n1 and so on)",
+    )
     add("--node", action="append", default=[], metavar="A", help="name of a node, repeatable")
     add(
         "--concurrency",

@@ -66,7 +66,7 @@ def test_an_allowed_anomaly_is_not_named():
 def test_a_checker_without_a_model():
     verdict = splitbrain.check(serial(("add", 1, 1), ("read", None, [])), checkers="set")
     assert verdict.lines()[:2] == [
-        "invalid: set check failed (lost), 2 operations",
+        "invalid: set check failed (lost), 2 operations checked",
         "  definition of lost: an acknowledged element disappeared",
     ]
 
