@@ -8,6 +8,7 @@ as its calls to the host's disk. Exception handlers, task factories and executor
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import itertools
 import logging
@@ -221,13 +222,15 @@ class WorldLoop(NetLoop):
         handler = process.exception_handler
         if error is not None and (handler is None or isinstance(error, AssertionError)):
             self._world.record_crash(process.host, error, is_fatal=False)
-        if handler is None:
-            self.default_exception_handler(context)
-            return
-        try:
-            process.context().run(handler, self._owner(), context)
-        except Exception as raised:  # noqa: BLE001 - like asyncio, log it and continue
-            self._world.log(f"Unhandled error in exception handler: {raised!r}")
+        # A process that was killed before its error is reported cannot use files, which logging a traceback does.
+        with contextlib.nullcontext() if process.alive else contextlib.suppress(Crashed):
+            if handler is None:
+                self.default_exception_handler(context)
+                return
+            try:
+                process.context().run(handler, self._owner(), context)
+            except Exception as raised:  # noqa: BLE001 - like asyncio, log it and continue
+                self._world.log(f"Unhandled error in exception handler: {raised!r}")
 
     def default_exception_handler(self, context: dict[str, Any]) -> None:
         """Record the error for the report, and log it if the program has set up logging."""

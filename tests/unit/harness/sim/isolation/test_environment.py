@@ -2,10 +2,12 @@
 
 import asyncio
 import atexit
+import linecache
 import logging
 import multiprocessing
 import os
 import socket
+from pathlib import Path
 
 import pytest
 
@@ -120,6 +122,32 @@ def test_a_lost_exception_is_told_with_its_host():
     world.host("n1", program)
     world.run(test)
     assert world.uncaught == [("n1", "Task exception was never retrieved: ValueError('lost')")]
+
+
+@pytest.mark.parametrize("has_handler", [False, True])
+def test_a_lost_exception_of_a_killed_node_is_reported_without_its_files(has_handler):
+    """Logging a traceback reads source files, and so may a handler; a dead process has no files."""
+    tasks = []
+
+    async def program():
+        async def fails():
+            raise AssertionError("lost")
+
+        loop = asyncio.get_running_loop()
+        if has_handler:
+            loop.set_exception_handler(lambda *_: Path("errors.txt").write_text("lost"))
+        tasks.append(loop.create_task(fails()))
+        await asyncio.sleep(100)
+
+    async def test():
+        await asyncio.sleep(1)
+        world.hosts["n1"].kill()
+
+    linecache.getline(__file__, 1)  # only cached files are checked for changes
+    world = World(1)
+    world.host("n1", program)
+    world.run(test)
+    assert [repr(crash.error) for crash in world.crashes] == ["AssertionError('lost')"]
 
 
 def test_multiprocessing_is_refused():
