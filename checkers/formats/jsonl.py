@@ -150,7 +150,7 @@ def _extras(body: bytes, count: int) -> dict[str, list[Any]] | None:
         chunk, start = body[start:end], end
         try:
             place += len(_known_names_decoder.decode_lines(chunk))
-        except msgspec.ValidationError:
+        except _UNREADABLE:  # another name, which need not be UTF-8
             try:
                 records = _any_decoder.decode_lines(chunk)
             except _UNREADABLE:

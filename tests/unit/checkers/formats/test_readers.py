@@ -612,3 +612,30 @@ def test_times_as_text():
             lines = parse_history(text.encode()).lines
             assert [op.process for op in lines] == [0, 0, 1, 1]
             assert 0 < lines[-1].time_ns - lines[0].time_ns < 100
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        (
+            b'{"index":0,"process":0,"type":"invoke","f":"write","value":"a","node":"n1"}\n'
+            b'{"index":1,"process":0,"type":"ok","f":"write","value":"a","node":"n1","other":"x"}\n'
+        ),
+        (
+            b'{"index":0,"time_ns":0,"process":0,"type":"invoke","f":"write","value":"a"}\n'
+            b'{"index":1,"time_ns":1,"process":0,"type":"ok","f":"write","value":"a"}\n'
+        ),
+        b'[{"process":0,"type":"invoke","f":"write","value":"a"},{"process":0,"type":"ok","f":"write","value":"a"}]',
+        b'{:process 0, :type :invoke, :f :write, :value "a"}\n{:process 0, :type :ok, :f :write, :value "a"}\n',
+        b"process,type,f,value\n0,invoke,write,a\n0,ok,write,a\n",
+    ],
+    ids=["extra field", "standard fields", "array", "edn", "csv"],
+)
+def test_a_byte_that_is_not_utf_8_is_read_or_rejected_wherever_it_is(text):
+    rejected = 0
+    for at in range(len(text)):
+        try:
+            parse_history(text[:at] + b"\xff" + text[at + 1 :])
+        except HistoryError:
+            rejected += 1
+    assert rejected > len(text) / 2
