@@ -170,8 +170,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--clock",
         metavar="KIND",
         help=(
-            "where the nodes' clocks and random numbers come from: the seed (`virtual`) or this machine "
-            "(`real`); the default, `auto`, is virtual if this machine supports it"
+            "virtual: simulate the nodes' time and randomness, so that a seed repeats its run. real: use this "
+            "machine's clock. auto (default): virtual if this machine supports it"
         ),
     )
     add("--log-stderr", action="store_true", help="show what nodes printed to standard error, after the run")

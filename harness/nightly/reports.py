@@ -51,7 +51,7 @@ _STATES = {
 #: Of a timeline; the second of each is in saved failures of earlier releases.
 _EVIDENCE_HEADINGS = ("Failed checks:", "Where it went wrong")
 _EXPLANATION_HEADINGS = ("Explanation:", "Why no correct system")
-_REASONS = ("no order is possible for:", "because")
+_REASONS = ("the model cannot explain the following, in any order:", "no order is possible for:", "because")
 _EVENT = re.compile(r"^\s*-?[\d.]+\s+(client|FAULT)\b|becomes leader|went wrong$|<== violation$")
 _NO_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 

@@ -67,6 +67,7 @@ _EARLIER_SHOWN = 2
 _VALUES_SHOWN = 4
 _REASONS_SHOWN, _STEPS_SHOWN, _LINE_CHARS = 6, 3, 180
 _NOT_FIRST = " cannot explain the result of "
+_NO_ORDER = "the model cannot explain the following, in any order:"
 _VALUE_CHARS = 48
 
 
@@ -317,7 +318,7 @@ def explain_part(
     explanation = explain(part, model, key, outcome, recorded=recorded, scope=scope)
     where = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
     first = f"{where}the following operations (out of {count} checked) have no valid order under model {model.name}"
-    rest = (line for line in explanation.lines[1:] if not line.startswith("no order is possible"))
+    rest = (line for line in explanation.lines[1:] if line != _NO_ORDER)
     figure = explanation.figure and replace(explanation.figure, title=first)
     return Explanation((first, *rest), figure, explanation.failing_index)
 
@@ -451,7 +452,7 @@ def _headline(count: int, failing: Operation, model: Model, key: Hashable) -> st
 def _start(window: _Window, shown: Sequence[Operation], model: Model) -> list[str]:
     """Introduce the table of operations, with the state that the window starts from."""
     if window.after is None:
-        return ["no order is possible for:"]
+        return [_NO_ORDER]
     starts = " or ".join(show(start, _VALUE_CHARS) for start in window.starts)
     if model.name == "mutex":
         starts = " or ".join("locked" if bool(start) else "unlocked" for start in window.starts)

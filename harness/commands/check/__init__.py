@@ -110,7 +110,7 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         'reads keys from the field "path". To translate the field\'s values, list them after a colon: '
         'outcome=status:0=ok reads outcomes from the field "status", and treats 0 as ok. '
         "To skip a field, pass ignore=FIELD. "
-        f"docs/history-format.md defines the roles: {', '.join((*LAYOUT_ROLES, *EXTRA_ROLES))}",
+        f"ROLE is one of {', '.join(sorted((*LAYOUT_ROLES, *EXTRA_ROLES)))}; docs/history-format.md defines each role",
     )
     add(
         "--order",

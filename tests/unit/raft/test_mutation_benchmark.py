@@ -76,7 +76,7 @@ def test_the_halves_are_disjoint_fixed_by_the_seed_and_extended_by_a_larger_samp
 def test_outcomes_are_told_apart():
     expected = {
         "core.quorum:majority:arithmetic:1": "invalid",
-        "core.replication:Replication._become_leader:delete:1": "crash",
+        "core.snapshots:Snapshots._take_chunk:always:2": "crash",
         "core.replication:Replication._replicate:delete:1": "timeout",
         "core.replication:Replication._on_append_reply:compare:2": "survived",
         "core.base:Base._truncate_from:never:1": "dormant",
