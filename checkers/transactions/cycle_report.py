@@ -42,8 +42,7 @@ def told(
         lines[0] = f"cycle {_arrows(main[:_MEMBERS_MAX], names).rpartition(' ')[0]} ... ({len(main)} steps)"
     if len(proof) > 1:
         lines[0] += (
-            " (the order of some writes is unknown, but every possible order creates a cycle; "
-            "the cycles of the other orders are shown below)"
+            " (for one possible order of the writes; every other order also creates a cycle, as shown below)"
         )
     lines += [f"{names[place]} = {shown(everyone[place])}" for place in members[:_MEMBERS_MAX]]
     known: set[Edge] = set()

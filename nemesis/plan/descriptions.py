@@ -130,7 +130,7 @@ _EVIDENCE: _Rules = (
     (r"^(\S+)->(\S+): a round trip takes", r"a round trip between \1 and \2 took"),
     (
         r"^(\S+)->(\S+): the network changed while it",
-        r"a fault began or ended while the link from \1 to \2",
+        r"the set of active faults changed while the link from \1 to \2",
     ),
     (r"^(\S+)->(\S+) should be blocked", r"the link from \1 to \2 should be blocked"),
     (r"^(\d+) packets met it$", r"it affected \1 packets"),
@@ -206,13 +206,13 @@ def describe_proof(proof: str, evidence: Sequence[str]) -> str:
     >>> describe_proof("unproved", ["n3 leads"])
     'the fault could not be confirmed (the leader is n3, not the requested node)'
     >>> describe_proof("unproved", ["n2: nobody leads", "n3 leads"])
-    'the fault could not be confirmed (first reason: the transfer to n2 failed, because there was no leader)'
+    'the fault could not be confirmed (the transfer to n2 failed, because there was no leader)'
     """
     verdict = _PROOFS.get(proof, proof)
     if not evidence:
         return verdict
     is_proved = proof == "proved"
-    example = "" if len(evidence) == 1 else "for example, " if is_proved else "first reason: "
+    example = "for example, " if is_proved and len(evidence) > 1 else ""
     rules = _EVIDENCE if is_proved else (*_EVIDENCE, *_MISSING_EVIDENCE)
     return f"{verdict} ({example}{_rewrite(evidence[0], rules)})"
 

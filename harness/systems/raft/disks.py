@@ -77,7 +77,7 @@ def _difference(core: Core, again: Core) -> str:
             _terms(core, first),
             _terms(again, first),
         ),
-        ("Membership", "have the voters", _named(core.config), _named(again.config)),
+        ("Membership", "have", _named(core.config), _named(again.config)),
     ):
         if now != then:
             found, held = ("no node" if value is None else value for value in (then, now))
@@ -102,8 +102,8 @@ def _of_another_time(core: Core) -> str:
     if not known.members or known == snapshot.config:
         return ""
     return (
-        f"Membership: the snapshot of {core.name} ends at entry {snapshot.index} and records the voters "
-        f"{_named(snapshot.config)}, but the voters at that entry are {_named(known)}"
+        f"Membership: the snapshot of {core.name} ends at entry {snapshot.index} and records "
+        f"{_named(snapshot.config)}, but at that entry the cluster had {_named(known)}"
     )
 
 
@@ -116,10 +116,10 @@ def _named(config: Config) -> str:
     """The members of a configuration.
 
     >>> _named(Config(("a", "b"), ("a", "c"), ("d",)))
-    'a, b (joint with the old voters a, c) and the learners d'
+    'a joint configuration from the voters a, c to the voters a, b, with the learners d'
     """
-    return (
-        ", ".join(config.voters)
-        + (f" (joint with the old voters {', '.join(config.outgoing)})" if config.outgoing else "")
-        + (f" and the learners {', '.join(config.learners)}" if config.learners else "")
+    joint = (
+        f"a joint configuration from the voters {', '.join(config.outgoing)} to " if config.outgoing else ""
     )
+    learners = f", with the learners {', '.join(config.learners)}" if config.learners else ""
+    return f"{joint}the voters {', '.join(config.voters)}{learners}"
