@@ -68,7 +68,8 @@ def test_what_is_told_is_a_proof():
         if "contradict each other" in text:
             continue
         assert re.search(
-            r"in any order of these operations.*:\n  (\[\d+\]|after) |form a cycle: |no operation can have changed",
+            r"in any order of these operations.*:\n  (\[\d+\]|the order|an order that ends with) "
+            r"|form a cycle: |no operation can have changed",
             text,
         ), (
             seed,
