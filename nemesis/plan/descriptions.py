@@ -123,6 +123,16 @@ _PROOFS: Mapping[str, str] = {
     "unproved": "the fault could not be confirmed",
     "refuted": "the fault did not take effect",
 }
+#: What each counter of a node counts.
+_COUNTERS: Mapping[str, str] = {
+    "sync_delay_ms": "delayed fsync",
+    "sync_error": "failed fsync",
+    "write_error": "failed write",
+    "stalled": "stalled disk call",
+    "lying_sync": "skipped fsync",
+    "misdirect": "misdirected write",
+    "slow": "short pause",
+}
 #: For the evidence of `live.proof`.
 _EVIDENCE: _Rules = (
     (r"^(\S+)->(\S+): a probe was", r"a probe from \1 to \2 was"),
@@ -133,22 +143,16 @@ _EVIDENCE: _Rules = (
         r"the set of active faults changed while the link from \1 to \2",
     ),
     (r"^(\S+)->(\S+) should be blocked", r"the link from \1 to \2 should be blocked"),
+    (r"^1 packets met it$", "it affected 1 packet"),
     (r"^(\d+) packets met it$", r"it affected \1 packets"),
     (r"is ahead by -", "is behind by "),
     (r", and should be by ", ", but its offset should be "),
     (r" ms, (\S+) ms were asked for$", r" ms, and should have gained \1 ms"),
     (r"^(\S+) leads$", r"the leader is \1"),
     (r"^the leader is nobody$", "there is no leader"),
-    (r"\bsync_delay_ms (\d+)", r"delayed fsyncs: \1"),
-    (r"\bsync_error (\d+)", r"failed fsyncs: \1"),
-    (r"\bwrite_error (\d+)", r"failed writes: \1"),
-    (r"\bstalled (\d+)", r"stalled disk calls: \1"),
-    (r"\blying_sync (\d+)", r"skipped fsyncs: \1"),
-    (r"\bmisdirect (\d+)", r"misdirected writes: \1"),
-    (r"\bslow (\d+)", r"short pauses: \1"),
-    (r"^(\S+): (?=[a-z ]+: \d)", r"on \1, "),
-    (r"(?<=, )([a-z][a-z ]+): (\d+)(?=,|$)", r"\2 \1"),
-    (r"\b1 ([a-z ]+)s(?=,|$)", r"1 \1"),
+    (rf"^(\S+): (?=(?:{'|'.join(_COUNTERS)}) \d)", r"on \1, "),
+    *((rf"\b{name} 1\b", f"1 {noun}") for name, noun in _COUNTERS.items()),
+    *((rf"\b{name} (\d+)", rf"\1 {noun}s") for name, noun in _COUNTERS.items()),
 )
 #: Also for the evidence of a fault that was not confirmed.
 _MISSING_EVIDENCE: _Rules = (
@@ -201,6 +205,10 @@ def describe_proof(proof: str, evidence: Sequence[str]) -> str:
     'the fault was confirmed (2 of 20 probes from n1 to n5 were not answered)'
     >>> describe_proof("proved", ["n1: sync_delay_ms 11, slow 233"])
     'the fault was confirmed (on n1, 11 delayed fsyncs, 233 short pauses)'
+    >>> describe_proof("proved", ["n1: sync_error 1, slow 21"])
+    'the fault was confirmed (on n1, 1 failed fsync, 21 short pauses)'
+    >>> describe_proof("proved", ["n1->n2: a round trip takes 50.1 ms"])
+    'the fault was confirmed (a round trip between n1 and n2 took 50.1 ms)'
     >>> describe_proof("proved", ["n3 is down", "n1 is down"])
     'the fault was confirmed (for example, n3 is down)'
     >>> describe_proof("unproved", ["n3 leads"])
