@@ -477,7 +477,7 @@ def _evidence(
     figure = None
     totals = ", ".join(f"{name} ({counts[name]})" for name in sorted(bad))
     models = "model that they violate is" if len(weakest) == 1 else "models that they violate are"
-    lines = [f"anomalies found: {totals}; the weakest consistency {models} {' and '.join(weakest)}"]
+    lines = [f"anomalies found: {totals}; the weakest consistency {models} {', '.join(weakest)}"]
     before: dict[tuple[str, ...], str] = {}
     for name, found in sorted(bad.items(), key=lambda item: len(item[1][0].lines)):
         example = min(found, key=lambda one: (len(one.lines), one.at))

@@ -44,7 +44,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--tries", type=int, metavar="N",
         help="replay exactly N times, and count the failures (default: stop when the failure recurs, after at most "
         f"{TRIES_REAL} tries on real nodes, {TRIES_SIMULATED} for a simulated failure saved by `nightly`, and 1 "
-        "for other simulated runs)",
+        "for other simulated runs or if no failure is recorded)",
     )  # fmt: skip
     add(
         "--store", metavar="DIR",

@@ -151,8 +151,8 @@ def _headline(night: Night) -> str:
 
 
 def _told(finding: Finding) -> list[str]:
-    numbers = ", where # is any number" if "#" in finding.signature else ""
     """A finding with its story, and what to do next."""
+    numbers = ", where # is any number" if "#" in finding.signature else ""
     found = (
         f"Seen in {counted(finding.count, 'run')} of suite {_code(finding.suite)}, "
         f"including replays. First found on {_plain(finding.since)}."
