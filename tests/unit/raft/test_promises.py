@@ -58,7 +58,9 @@ def test_a_snapshot_without_leases_is_seen_before_anybody_needs_it():
 def test_so_is_one_with_the_membership_of_another_time(bug):
     said = broken_by(bug, faults=("membership",), system_options=COMPACTED, nodes=5, time_limit_s=20.0)
     assert re.search(
-        r"^Membership: the snapshot of n\d ends at entry \d+ .*, but the voters at that entry are n", said
+        r"^Membership: the snapshot of n\d ends at entry \d+ .*, but at that entry the cluster had "
+        r"(the|a joint configuration from the) voters n",
+        said,
     )
 
 
