@@ -22,16 +22,10 @@ NEVER_NS = 2**63
 INDEXES_MAX = 1_000
 NOT_PLANNED = "none was planned: the run is too short for it, or has too few nodes"
 #: Reasons are part of failure signatures, and must not change. These are shown in their place.
-_SHOWN_REASONS = {
-    "the cluster was too slow for it": "the cluster was so slow that the fault's scheduled time had passed"
+SHOWN_REASONS = {
+    NOT_PLANNED: "it was never scheduled (the run is too short, has too few nodes, or was shrunk)",
+    "the cluster was too slow for it": "the cluster was so slow that the fault's scheduled time had passed",
 }
-
-
-def describe_missing(kind: str, reason: str) -> str:
-    """Explain to users why a kind of fault had no effect."""
-    if reason == NOT_PLANNED:
-        return f'no "{kind}" fault was scheduled (the run is too short, has too few nodes, or was shrunk)'
-    return f"fault {kind} had no effect: {_SHOWN_REASONS.get(reason, reason)}"
 
 
 class Span(NamedTuple):

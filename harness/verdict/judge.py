@@ -251,7 +251,9 @@ def check_effect(spans: Sequence[Span], config: Config, record: RunRecord) -> Ch
     )
     lines = tuple(f"fault {kind} had no effect: {why}" for kind, why in missing.items())
     valid: Valid = "unknown" if missing and config.require_effect else "valid"
-    shown = tuple(effect.describe_missing(kind, why) for kind, why in missing.items())
+    shown = tuple(
+        f"fault {kind} had no effect: {effect.SHOWN_REASONS.get(why, why)}" for kind, why in missing.items()
+    )
     return Check("faults", valid, shown, {"without_effect": missing}, signature_text="".join(lines[:1]))
 
 
