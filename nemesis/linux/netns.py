@@ -22,6 +22,7 @@ Theory of operation
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import signal
 import socket
@@ -43,6 +44,13 @@ SUBNET = "10.91.0"
 NODES_MAX = 200
 OPEN_TIMEOUT_S = 20.0
 TOOLS = ("unshare", "nsenter", "ip", "sh")
+
+_LABEL = rb"%b=([^\0]*)" % OWNER_VARIABLE.encode()
+# On a command line the label counts only where `Netns.command` puts it; `grep` or `docker run -e` may just mention it.
+_LABEL_IN = {
+    "environ": re.compile(rb"(?:^|\0)" + _LABEL),
+    "cmdline": re.compile(rb"(?:^|\0--net=[^\0]*\0--\0)env\0" + _LABEL),
+}
 
 _HOLDER = """
 set -e
@@ -267,11 +275,9 @@ def _path() -> str:
 
 def _owner(pid: int) -> str | None:
     """From its environment, or from the command line of one that was stopped before `env` had put it there."""
-    prefix = f"{OWNER_VARIABLE}=".encode()
-    for source in ("environ", "cmdline"):
-        for entry in _read(Path(f"/proc/{pid}/{source}")).split(b"\0"):
-            if entry.startswith(prefix):
-                return entry[len(prefix) :].decode(errors="replace")
+    for source, pattern in _LABEL_IN.items():
+        if label := pattern.search(_read(Path(f"/proc/{pid}/{source}"))):
+            return label[1].decode(errors="replace")
     return None
 
 

@@ -4,17 +4,20 @@ import json
 import os
 import shutil
 import subprocess
+import time
 import warnings
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.clusters import leftovers
 from splitbrain.harness.clusters.docker import containers, images
 from splitbrain.harness.errors import SetupError
 from tests.system.verdicts import Repeated, TestedTooLittle
 
 RUNS_MAX = 3
+CLEANUP_WAIT_S = 60
 UML_MODULES = Path("/usr/lib/uml/modules")
 
 
@@ -68,6 +71,25 @@ def engine():
         pytest.skip(str(error))
     with closing(client):
         yield client
+
+
+def cleanup_processes():
+    """The watchers of killed runs that are removing leftovers now; one that only waits is still a shell."""
+    found = []
+    for command_line in Path("/proc").glob("[0-9]*/cmdline"):
+        with suppress(OSError):  # it has ended meanwhile
+            if command_line.read_bytes().split(b"\0")[1:3] == [b"-m", leftovers.__name__.encode()]:
+                found.append(command_line.parent.name)
+    return found
+
+
+@pytest.fixture
+def no_other_cleanup():
+    """For a test that makes leftovers: the watcher of an earlier test's killed run would remove them first."""
+    deadline = time.monotonic() + CLEANUP_WAIT_S
+    while running := cleanup_processes():
+        assert time.monotonic() < deadline, f"processes {running} are still removing leftovers"
+        time.sleep(0.1)
 
 
 @pytest.fixture

@@ -49,6 +49,7 @@ def test_a_process_enters_its_group_and_is_limited(groups):
 
 
 @pytest.mark.skipif(scopes.is_needed(cgroups.ROOT), reason="systemd removes its scopes itself")
+@pytest.mark.usefixtures("no_other_cleanup")
 def test_what_a_killed_run_left_is_swept(groups):
     for path in ours():
         path.with_name(f"splitbrain-{2**22 + 1}-node").mkdir()

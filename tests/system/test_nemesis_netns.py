@@ -6,6 +6,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,8 @@ from splitbrain.nemesis.linux.netns import Netns, NetnsError
 from splitbrain.nemesis.plan.faults import FaultError
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
+
+DEAD_OWNER = "999999999:1"
 
 # Opens a network, starts a process in it, stops it (SIGSTOP), and waits to be killed.
 OWNER = """
@@ -39,6 +42,17 @@ def rootless(request):
     except NetnsError as error:
         pytest.skip(str(error))
     return request.param == "rootless"
+
+
+@contextmanager
+def shown_as(argv):
+    """A process that waits with this command line: `echo`, blocked on a pipe that nobody reads."""
+    more_than_a_pipe_holds = ["x" * 100_000] * 12
+    with subprocess.Popen(
+        [*argv, *more_than_a_pipe_holds], executable="echo", stdout=subprocess.PIPE
+    ) as process:
+        assert process.stdout.read(1)
+        yield process
 
 
 def interfaces():
@@ -117,6 +131,7 @@ def test_a_failed_command_names_it_and_what_it_said(rootless):
         net.run("n1", ["ip", "nonsense"])
 
 
+@pytest.mark.usefixtures("no_other_cleanup")
 def test_when_the_owner_is_killed_all_of_it_goes(rootless):
     bystander = subprocess.Popen(
         ["sleep", "300"], env=os.environ | {"SPLITBRAIN_OWNER": netns.identity(os.getpid())}
@@ -144,14 +159,26 @@ def test_when_the_owner_is_killed_all_of_it_goes(rootless):
         bystander.wait()
 
 
-def test_a_process_that_was_stopped_while_it_was_starting_is_left_as_well():
+@pytest.mark.usefixtures("no_other_cleanup")
+@pytest.mark.parametrize("program", ["nsenter", "env"])
+def test_a_process_that_was_stopped_while_it_was_starting_is_left_as_well(program, rootless, monkeypatch):
     """Its environment does not name the owner yet."""
-    program = [sys.executable, "-c", "import time; time.sleep(300)", "SPLITBRAIN_OWNER=999999999:1"]
-    with subprocess.Popen(program) as process:
-        assert any(f"killed process {process.pid}" in line for line in netns.sweep())
+    with Netns(["n1"], rootless=rootless) as net, monkeypatch.context() as patch:
+        patch.setattr(netns, "identity", lambda _pid: DEAD_OWNER)
+        argv = net.command("n1", ["true"])
+    with shown_as(argv[argv.index(program) :]) as process:
+        assert any(f"killed process {process.pid} " in line for line in netns.sweep())
         assert process.wait(10) == -signal.SIGKILL
 
 
+@pytest.mark.parametrize("before", [["grep", "-r"], ["docker", "run", "-e"], ["unshare", "--fork", "env"]])
+def test_a_process_that_only_mentions_a_label_is_not_killed(before):
+    with shown_as([*before, f"SPLITBRAIN_OWNER={DEAD_OWNER}", "more"]) as process:
+        assert f"process {process.pid} " not in "\n".join(netns.sweep())
+        assert process.poll() is None
+
+
+@pytest.mark.usefixtures("no_other_cleanup")
 def test_an_abandoned_directory_is_removed(rootless):
     abandoned = Path(tempfile.mkdtemp(prefix="sb-netns-999999999-"))
     with Netns(["n1"], rootless=rootless) as net:
@@ -197,4 +224,5 @@ def test_what_runs_in_a_container_is_none_of_ours():
         assert netns.space(int(inside)) != netns.space()
         found = "\n".join(netns.sweep())
         assert f"process {inside} " not in found
+        assert f"process {outside.pid} " not in found, "the label is only an argument of it"
         outside.communicate("\n")

@@ -70,6 +70,7 @@ def test_the_container_of_a_node_is_removed_in_the_middle(engine, tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("no_other_cleanup")
 def test_the_engine_is_gone_at_the_end(engine, tmp_path):
     proxy = EngineProxy(tmp_path)
     with start(tmp_path, "--time-limit", "4", env=os.environ | {"DOCKER_HOST": proxy.url}) as process:
