@@ -374,8 +374,8 @@ def _not_known(checker: str, entry: CheckerEntry, history: History) -> str:
     names = ", ".join(checkers_that_know(there))
     advice = f"These checkers support all operations of the history: {names}. " if names else ""
     return (
-        f"checker {checker} supports only {known}, but operation {strange.span} is {strange.f!r}. {advice}"
-        f"If {strange.f!r} does not change the state, you can skip it with --checker {ignore}"
+        f"checker {checker} supports only these operations: {known}. Operation {strange.span} is {strange.f!r}. "
+        f"{advice}If {strange.f!r} does not change the state, you can skip it with --checker {ignore}"
     )
 
 

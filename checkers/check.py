@@ -403,8 +403,8 @@ def _note_on_rivals(history: History, rivals: Sequence[Rival], request: _Request
         if validity == "unknown":
             notes = notes or [
                 (
-                    f"use {option_of(rival.target)} {rival.meaning}; splitbrain also tried that option briefly, "
-                    "but reached no verdict"
+                    f"use {option_of(rival.target)} {rival.meaning}; a short trial check with that option "
+                    "was inconclusive"
                 )
             ]
         elif validity not in {rival.against, None}:

@@ -94,7 +94,7 @@ def counted(count: int, noun: str, plural: str | None = None) -> str:
     return f"{count} {noun if count == 1 else plural or f'{noun}s'}"
 
 
-def meaning(checker: str, anomaly: str) -> str:
+def meaning(checker: str, anomaly: str, *, with_suffix: bool = True) -> str:
     """Return what the name of a checker's anomaly means, or "" if the name says it.
 
     >>> meaning("list-append", "G1a"), meaning("linearizable", "stale read")
@@ -104,7 +104,9 @@ def meaning(checker: str, anomaly: str) -> str:
     """
     order = next((suffix for suffix in _ORDERS if anomaly.endswith(suffix)), "")
     text = _MEANINGS.get(f"{checker} {anomaly}") or _MEANINGS.get(anomaly.removesuffix(order))
-    return text + _ORDERS.get(order, "") if text else ""
+    if not text:
+        return ""
+    return text + _ORDERS.get(order, "") if with_suffix else text
 
 
 def definitions(checker: str, anomalies: Iterable[str], quote: str = "") -> list[str]:

@@ -84,7 +84,7 @@ class Machine:
 
 def _saw(result: Hashable, there: Hashable) -> Inconsistent:
     got, held = show_apart(result, there, _SHOWN)
-    return Inconsistent(f"returned {got} while the model expected {held}")
+    return Inconsistent(f"returned {got} instead of {held}")
 
 
 def _not_held(result: Hashable, elements: tuple[Hashable, ...]) -> Inconsistent:

@@ -253,7 +253,7 @@ def _on_txn(store: _Store, operation: Operation) -> str | None:
     result = freeze(_run(store, _decide(store, operation.argument)))
     if operation.status == "info" or operation.result in (None, result):
         return None
-    return f"returned {show(operation.result, _SHOWN)} while the model expected {show(result, _SHOWN)}"
+    return f"returned {show(operation.result, _SHOWN)} instead of {show(result, _SHOWN)}"
 
 
 _KV_STEPS: dict[str, Callable[[_Store, Operation], str | None]] = {

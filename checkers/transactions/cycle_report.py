@@ -42,15 +42,13 @@ def told(
         lines[0] = f"cycle {_arrows(main[:_MEMBERS_MAX], names).rpartition(' ')[0]} ... ({len(main)} steps)"
     if len(proof) > 1:
         lines[0] += (
-            " (for one possible order of the writes; every other order also creates a cycle, as shown below)"
+            " (this assumes one order of the writes; the other orders also give cycles, as shown below)"
         )
     lines += [f"{names[place]} = {shown(everyone[place])}" for place in members[:_MEMBERS_MAX]]
     known: set[Edge] = set()
     for edge in main[:_MEMBERS_MAX]:
         known.add(edge)
-        condition = (
-            " (if the writes happened in this order)" if len(proof) > 1 and edge.kind in (WW, RW) else ""
-        )
+        condition = " (in the assumed order of writes)" if len(proof) > 1 and edge.kind in (WW, RW) else ""
         why = _why(edge, names, everyone, reason)
         lines.append(f"{names[edge.first]} precedes {names[edge.second]}: {why}{condition}")
     settled = [step for step in proof[:-1] if step.choice is not None]
@@ -100,15 +98,17 @@ def _settled(
     later, earlier = (names[place] for place in step.choice)
     lines = [
         (
-            f"the cycle above assumes that {earlier} wrote key {key} before {later}; the opposite order "
-            f"would create the cycle {_arrows(step.circle, names)}"
+            f"{earlier} is assumed to have written key {key} before {later}; if {later} wrote first, there is "
+            f"an alternative cycle: {_arrows(step.circle, names)}"
         )
     ]
     for edge in step.circle:
         if edge not in known and edge.kind not in (WW, RW):
             known.add(edge)
             why = _why(edge, names, everyone, reason)
-            lines.append(f"in this second cycle, {names[edge.first]} precedes {names[edge.second]}: {why}")
+            lines.append(
+                f"in the alternative cycle, {names[edge.first]} precedes {names[edge.second]}: {why}"
+            )
     return lines
 
 

@@ -248,6 +248,8 @@ class Lists:
             for element, value in writes.items()
             if element not in read
         )
+        if not read:
+            return f"{earlier} found key {key} empty, so it missed the {show_value(missing)} that {later} appended"
         return (
             f"{earlier} read key {key} as {show_value(read)}, without the {show_value(missing)} that {later} "
             "appended"

@@ -197,9 +197,8 @@ class _Causes:
             )
             if over is not None:
                 sentence = (
-                    f"{self._named(node)} returned {some([value])} from key {some([key])}, although "
-                    f"that value was overwritten by {self._named(over)}, which causally precedes the "
-                    "read"
+                    f"{self._named(node)} returned {some([value])} from key {some([key])}, but a causally "
+                    f"earlier operation had overwritten that value: {self._named(over)}"
                 )
                 self._findings.add("write-co-read", call.complete.index, sentence)
 
@@ -218,7 +217,7 @@ class _Causes:
             at = max(self.calls[node].complete.index for node in cyclic[0])
             shown = "; ".join(self._named(node) for node in writes[:4])
             self._findings.add(
-                "cyclic-cf", at, f"different reads imply opposite orders of these writes: {shown}"
+                "cyclic-cf", at, f"the reads imply contradictory orders for these writes: {shown}"
             )
 
     def _is_initial(self, value: Any) -> bool:

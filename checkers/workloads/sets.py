@@ -143,7 +143,7 @@ def check_set_full(history: History, *, linearizable: bool = True) -> Verdict:
     groups = _by_key(calls)
     notes = _follow(groups, findings, linearizable=linearizable, timed=history.timed)
     judged = findings.counts.get("stable", 0) + findings.counts.get("lost", 0)
-    cause = "" if judged else "no read began after a known add, so there is nothing to check"
+    cause = "" if judged else "no read began after an element was added, so there is nothing to check"
     return findings.verdict(SET_FULL, sum(map(len, groups.values())), len(groups), cause, notes)
 
 
@@ -164,9 +164,9 @@ def _follow(
         stable_ms += one.stable_ms
         lost_ms += one.lost_ms
     return [
-        f"for {elements}, the time between an element's first acknowledgment or read and the last read that "
-        "missed it, in ms: " + "  ".join(f"p{q} {_quantile(found, q):.1f}" for q in (50, 95, 100))
-        for elements, found in (("elements that were not lost", stable_ms), ("lost elements", lost_ms))
+        f"how long reads still missed {elements} after they were added, in ms: "
+        + "  ".join(f"p{q} {_quantile(found, q):.1f}" for q in (50, 95, 100))
+        for elements, found in (("elements", stable_ms), ("lost elements", lost_ms))
         if any(found) and timed
     ]
 

@@ -22,7 +22,7 @@ GROUPS: Mapping[str, Mapping[str, str]] = {
     },
     "check histories and investigate failures": {
         "check": "check histories, including those of Jepsen, Elle and Porcupine",
-        "replay": "run a stored run or a saved failure again",
+        "replay": "repeat a stored run, or reproduce a saved failure",
         "shrink": "reduce a failing run to a minimal one, and print its timeline",
         "report": "write the HTML report of a run or a history",
         "plot": "plot the latency, throughput and faults of a run (SVG)",
@@ -30,7 +30,7 @@ GROUPS: Mapping[str, Mapping[str, str]] = {
     "manage results": {
         "store": "list, prune, export and verify stored runs",
         "serve": "browse runs, failures and nightly results",
-        "failures": "store `nightly` failures in git for later CI jobs",
+        "failures": "keep `nightly` failures in git, so later CI jobs recheck them",
     },
     "test your database": {
         "init": "create templates for an adapter, its test and a nightly CI job",

@@ -18,7 +18,7 @@ from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress
 from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, JSON_VALID, ConfigError
-from splitbrain.harness.nightly.replay import TRIES_REAL, TRIES_SIMULATED, Replay
+from splitbrain.harness.nightly.replay import Replay
 from splitbrain.harness.paths import from_here
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store, version
@@ -42,9 +42,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--tries", type=int, metavar="N",
-        help="replay exactly N times, and count the failures (default: stop when the failure recurs, after at most "
-        f"{TRIES_REAL} tries on real nodes, {TRIES_SIMULATED} for a simulated failure saved by `nightly`, and 1 "
-        "for other simulated runs or if no failure is recorded)",
+        help="replay exactly N times, and count the failures (default: retry until the failure recurs, up to a "
+        "limit; see docs/shrinking.md)",
     )  # fmt: skip
     add(
         "--store", metavar="DIR",

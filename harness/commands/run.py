@@ -187,9 +187,9 @@ def _add_client_options(add: AddArgument, defaults: configs.Config) -> None:
         "--via",
         metavar="ROUTE",
         help=(
-            "where a client sends its requests. `nodes`: to its assigned node, following redirects; `own`: "
-            "only to its assigned node; `leader`: to the node that answered last; `lb`: to the load balancer; "
-            f"`mixed`: clients use different routes. See docs/clusters.md (default: {defaults.via})"
+            "how clients choose a node. `nodes`: each client has its own node, but follows redirects; `own`: the "
+            "same, but ignoring redirects; `leader`: the node that answered last; `lb`: through the load balancer; "
+            f"`mixed`: a mix of the first three. See docs/clusters.md (default: {defaults.via})"
         ),
     )
     add(
@@ -224,8 +224,8 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     )  # fmt: skip
     add(
         "--failover", type=durations.in_seconds, metavar="TIME", dest="failover_s",
-        help="how long the system takes to replace its leader, or 0 if it has no failover (default: from the "
-        "adapter, or measured). Fault durations, timeouts and the length of the run are scaled to this time",
+        help="how long the system takes to replace a failed leader, so that faults can be made to last longer than "
+        "that; 0 means that it has no failover (default: from the adapter, or measured)",
     )  # fmt: skip
     add(
         "--restart", type=durations.in_seconds, metavar="TIME", dest="restart_s",
@@ -239,9 +239,8 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--require-effect", action=argparse.BooleanOptionalAction, default=None,
         help=(
-            "--require-effect: the verdict is unknown unless every kind of fault takes effect in every run. "
-            "--no-require-effect: no fault has to take effect. Default: each kind given with --fault must take "
-            "effect in at least one run"
+            "whether a run's verdict is unknown if some kind of fault had no effect in it (default: unknown only if a "
+            "kind that you named with --fault never had an effect)"
         ),
     )  # fmt: skip
     add(
@@ -273,8 +272,8 @@ def _add_check_options(add: AddArgument, defaults: configs.Config) -> None:
     )  # fmt: skip
     add(
         "--liveness", action="store_true", default=None,
-        help="after the workload, heal the faults on a majority of the nodes only, and check that this "
-        "majority makes progress",
+        help="check liveness at the end of the run: heal a majority of the nodes, leave the others faulty, and "
+        "require the cluster to serve requests",
     )  # fmt: skip
     add(
         "--liveness-bound", type=durations.in_seconds, metavar="TIME", dest="liveness_bound_s",

@@ -84,8 +84,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--require-effect",
         action=argparse.BooleanOptionalAction,
         help=(
-            "--require-effect: the verdict is unknown unless at least one fault is injected in every run. "
-            "--no-require-effect: no fault has to be injected. Default: each kind must be injected in at least one run"
+            "whether a run in which no fault was injected makes the verdict unknown (default: only if some kind of "
+            "fault was never injected in any run)"
         ),
     )
     add(
@@ -104,8 +104,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--search",
         type=int,
         metavar="N",
-        help="rerun one seed once for every combination of up to N timers or network reads, and delay those by a "
-        "few milliseconds",
+        help="search one seed for race conditions: rerun it many times, each time delaying a different set of at most "
+        "N events (timers or network reads)",
     )
     add(
         "--search-time",
@@ -118,8 +118,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=_numbers,
         metavar="N,N",
         help=(
-            "the sequence numbers of the timers and network reads to delay, as printed by --search when it "
-            "finds a failure"
+            "reproduce a failure that --search found, by delaying the events with these numbers (--search prints "
+            "them)"
         ),
     )
     add(

@@ -145,8 +145,8 @@ class SweepDisplay:
         ]
         if tally.reached:
             lines.append(
-                f"state coverage: {len(tally.reached)} distinct cluster states reached (the total is unknown). "
-                "A state consists of the nodes' roles, their commit lag, and the sequence of events such as elections"
+                f"state coverage: {len(tally.reached)} distinct cluster states reached (states differ in the "
+                "nodes' roles, replication lag or recent events, such as elections)"
             )
         if tally.recovered_ms_max is not None:
             lines.append(f"slowest recovery after healing: {tally.recovered_ms_max / 1000:.2f} s")

@@ -26,6 +26,7 @@ from xml.etree import ElementTree as ET
 
 import msgspec
 
+from splitbrain.checkers.linear.explain import TABLE_HEADINGS
 from splitbrain.checkers.text import one_line, printable, shell_command
 from splitbrain.checkers.words import counted
 from splitbrain.harness.errors import JSON_VALID, SetupError, Valid
@@ -51,7 +52,7 @@ _STATES = {
 #: Of a timeline; the second of each is in saved failures of earlier releases.
 _EVIDENCE_HEADINGS = ("Failed checks:", "Where it went wrong")
 _EXPLANATION_HEADINGS = ("Explanation:", "Why no correct system")
-_REASONS = ("the model cannot explain the following, in any order:", "no order is possible for:", "because")
+_REASONS = (*TABLE_HEADINGS, "no order is possible for:", "because")
 _EVENT = re.compile(r"^\s*-?[\d.]+\s+(client|FAULT)\b|becomes leader|went wrong$|<== violation$")
 _NO_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
@@ -139,7 +140,7 @@ def _headline(night: Night) -> str:
         "new": "new",
         "back": "failing again",
         "known": "known",
-        "not-reproduced": "saved earlier and not reproduced",
+        "not-reproduced": "known but not reproduced this time",
         "fixed": "fixed",
     }
     counts = [f"{states.count(state)} {word}" for state, word in words.items() if state in states]
@@ -153,10 +154,9 @@ def _headline(night: Night) -> str:
 def _told(finding: Finding) -> list[str]:
     """A finding with its story, and what to do next."""
     numbers = ", where # is any number" if "#" in finding.signature else ""
-    found = (
-        f"Seen in {counted(finding.count, 'run')} of suite {_code(finding.suite)}, "
-        f"including replays. First found on {_plain(finding.since)}."
-    )
+    found = f"First found on {_plain(finding.since)}, in suite {_code(finding.suite)}."
+    if finding.count:
+        found += f" It occurred in {counted(finding.count, 'run')} this time, including replays."
     lines = [
         f"### {_code(finding.name)}",
         "",

@@ -198,9 +198,9 @@ def _stale_read(ops: Sequence[Op], violation: Violation) -> str:
         writes = writes_of(value) if call.f == "read" else [call]
         if value != read.result and len(writes) == 1 and writes[0].invoke_index > overwritten_after:
             return (
-                f"At {_time(ops[call.complete_index])} client {call.process}'s {call.f} of {value} completed. Later, "
-                f"at {_time(ops[read.invoke_index])}, {observation}, which was stale. A read must see every write "
-                "that was acknowledged before it began."
+                f"At {_time(ops[call.complete_index])} client {call.process}'s {call.f} of {value} completed. After "
+                f"that, at {_time(ops[read.invoke_index])}, {observation}, which was stale. A read must see every "
+                "write that was acknowledged before it began."
             )
     return ""
 
@@ -229,7 +229,7 @@ def _missed_append(ops: Sequence[Op]) -> str:
                 if ended < first and element not in (value or ()):
                     return (
                         f"At {_time(ops[ended])} client {ops[ended].process}'s append of {element} to "
-                        f"{key} completed. Later, at {_time(ops[first])}, client {op.process} read {key} "
+                        f"{key} completed. After that, at {_time(ops[first])}, client {op.process} read {key} "
                         f"and got {value or '[]'}. A transaction must see every transaction that "
                         "committed before it began."
                     )

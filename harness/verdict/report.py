@@ -286,10 +286,12 @@ def _figures(result: dict[str, Any]) -> list[str]:
         lines.append(f"latency of successful operations, in ms: {shown}")
     if shown := result["availability"]:
         recovery_s = shown["recovery_s"]
-        lines.append(
-            f"availability: {shown['share_ok']:.1%} of operations got a response; the longest outage lasted "
-            f"{shown['longest_outage_s']:.2f} s, starting at {shown['outage_from_s']:.2f} s"
-        )
+        availability = f"availability: {shown['share_ok']:.1%} of operations got a response"
+        if outage_s := round(shown["longest_outage_s"], 2):
+            availability += (
+                f"; the longest outage lasted {outage_s:.2f} s, starting at {shown['outage_from_s']:.2f} s"
+            )
+        lines.append(availability)
         if recovery_s is not None:
             lines.append(
                 f"recovery: whenever all faults were healed, a response came within {recovery_s:.2f} s"

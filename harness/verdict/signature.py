@@ -55,7 +55,7 @@ def describe(text: str) -> str:
     """Rewrite a signature as a phrase for users.
 
     >>> describe("linearizable: stale read (raft)"), describe("watch: gap (raft)")
-    ('not linearizable (stale read)', 'watch check failed (a watch missed changes)')
+    ('not linearizable (stale read)', 'watch check failed (gap: a watch missed changes)')
     >>> describe("invariants: Election Safety (raft)")
     'Raft invariant "Election Safety" violated (the rule: a term has at most one leader)'
     >>> describe("harness: crash: KeyError(#) in apply (kv)")
@@ -72,7 +72,9 @@ def describe(text: str) -> str:
     if check == "harness" and anomaly.startswith("crash: "):
         return f"a node crashed ({anomaly.removeprefix('crash: ')})"
     outcome = _OUTCOMES.get(check, f"{check} check failed")
-    return outcome if anomaly == outcome else f"{outcome} ({meaning(check, anomaly) or anomaly})"
+    if definition := meaning(check, anomaly, with_suffix=False):
+        return f"{outcome} ({anomaly}: {definition})"
+    return outcome if anomaly == outcome else f"{outcome} ({anomaly})"
 
 
 def describe_and_quote(text: str) -> str:
@@ -80,7 +82,7 @@ def describe_and_quote(text: str) -> str:
 
     >>> for part in describe_and_quote("watch: gap (raft)").split("; "):
     ...     print(part)
-    watch check failed (a watch missed changes)
+    watch check failed (gap: a watch missed changes)
     signature: "watch: gap (raft)" (failures are grouped by check, anomaly and system)
     """
     numbers = "# is any number; " if "#" in text else ""

@@ -353,7 +353,7 @@ _PARTITIONS: tuple[FaultKind, ...] = (
 _LINKS: tuple[FaultKind, ...] = (
     FaultKind(
         "jitter",
-        "messages get a fixed delay of 1 to 50 ms, plus random jitter that is up to 4 times as large",
+        "messages are delayed by 1 to 50 ms, with random jitter of up to 4 times that delay",
         draw_jitters,
         nodes_min=2,
     ),

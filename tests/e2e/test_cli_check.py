@@ -214,7 +214,7 @@ def test_a_checker_of_other_histories(capsys, tmp_path, monkeypatch):
     """It does not know these operations: no pass, and no traceback. What there is not is named."""
     file = history(tmp_path, *GOOD)
     code, out, _ = check(capsys, file, "--checker", "session")
-    assert (code, "supports only append, read, but operation [0..1] is 'write'" in out) == (2, True)
+    assert (code, "only these operations: append, read. Operation [0..1] is 'write'" in out) == (2, True)
     code, out, _ = check(capsys, file, "--checker", "list-append")
     assert (code, "so use --checker rw-register" in out) == (2, True)
     with monkeypatch.context() as patch:

@@ -48,6 +48,7 @@ from splitbrain.checkers.linear.problem import (
 from splitbrain.checkers.linear.search import Config, Outcome, Searcher, Trail, search
 from splitbrain.checkers.models import Model, Register, effect_of
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
+from splitbrain.checkers.models.versioned import PUT as VERSIONED_PUT
 from splitbrain.checkers.values import show
 from splitbrain.checkers.words import counted
 
@@ -66,8 +67,8 @@ _OPERATIONS_SHOWN, _OPERATIONS_MIN = 9, 5
 _EARLIER_SHOWN = 2
 _VALUES_SHOWN = 4
 _REASONS_SHOWN, _STEPS_SHOWN, _LINE_CHARS = 6, 3, 180
-_NOT_FIRST = " cannot explain the result of "
-_NO_ORDER = "the model cannot explain the following, in any order:"
+#: The line above a table of several operations, and above a table of one.
+TABLE_HEADINGS = ("these operations have no valid order:", "the model does not allow this operation:")
 _VALUE_CHARS = 48
 
 
@@ -84,6 +85,23 @@ class _Window:
     after: Operation | None
     starts: tuple[State, ...]
     operations: list[Operation]
+
+
+@dataclass(frozen=True, slots=True)
+class _Reasons:
+    """Why the operations of a counterexample have no order.
+
+    Attributes:
+        lines: the explanation as text.
+        arrows: the same as arrows between operations, if it is a cycle.
+        endings: the lines that stand below a figure.
+        mismatches: each different way in which the failing operation contradicts the model, if it is no cycle.
+    """
+
+    lines: Sequence[str] = ()
+    arrows: tuple[Arrow, ...] = ()
+    endings: Sequence[str] = ()
+    mismatches: Sequence[str] = ()
 
 
 class _From:
@@ -166,8 +184,9 @@ def explain(
     others = _that_write_what_they_saw(firm, core, operations, failing, model)
     shown = sorted([*firm, *others], key=lambda operation: operation.call)
     headline = [_headline(len(operations), failing, model, key), *_start(window, shown, model)]
-    reasons, arrows, endings = _reasons(window, core, shown, model)
-    summary = _summary(arrows, endings, originals, originals[failing.invoke_index])
+    why = _reasons(window, core, shown, model)
+    reasons, endings = why.lines, why.endings
+    summary = _summary(why, originals, originals[failing.invoke_index])
     if scope:  # the table has the results as recorded, and only the reasons have the reduced ones
         unreduced = {operation.invoke_index: operation for operation in recorded}
         shown = [unreduced.get(operation.invoke_index, operation) for operation in shown]
@@ -177,7 +196,7 @@ def explain(
         headline[0],
         f"held {' or '.join(show(start, _VALUE_CHARS) for start in window.starts)}",
         tuple(_box(operation) for operation in shown),
-        arrows,
+        why.arrows,
         tuple(endings),
         summary,
     )
@@ -186,17 +205,13 @@ def explain(
     return Explanation(tuple(lines[:LINES_MAX]), figure, failing.invoke_index)
 
 
-def _summary(
-    arrows: Sequence[Arrow], endings: Sequence[str], operations: Mapping[int, Operation], failing: Operation
-) -> str:
-    """In a sentence."""
-    circle = [arrow for arrow in arrows if arrow.in_circle]
+def _summary(why: _Reasons, operations: Mapping[int, Operation], failing: Operation) -> str:
+    """Summarize the reasons in one sentence."""
+    circle = [arrow for arrow in why.arrows if arrow.in_circle]
     if not circle:
-        reasons = [line.strip() for line in endings[1:] if _NOT_FIRST not in line]
-        if len(reasons) != 1:
+        if len(why.mismatches) != 1:
             return "no order of these operations explains the results"
-        did = reasons[0].partition(f"[{failing.invoke_index}] ")[2]  # without what came before
-        return f"process {failing.process} {did}, whatever the order of these operations"
+        return f"process {failing.process} {why.mismatches[0]}, whatever the order of these operations"
     forced = [arrow for arrow in circle if arrow.kind == "forced"]
     if (
         len(circle) == 2
@@ -318,7 +333,7 @@ def explain_part(
     explanation = explain(part, model, key, outcome, recorded=recorded, scope=scope)
     where = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
     first = f"{where}the following operations (out of {count} checked) have no valid order under model {model.name}"
-    rest = (line for line in explanation.lines[1:] if line != _NO_ORDER)
+    rest = (line for line in explanation.lines[1:] if line not in TABLE_HEADINGS)
     figure = explanation.figure and replace(explanation.figure, title=first)
     return Explanation((first, *rest), figure, explanation.failing_index)
 
@@ -452,7 +467,7 @@ def _headline(count: int, failing: Operation, model: Model, key: Hashable) -> st
 def _start(window: _Window, shown: Sequence[Operation], model: Model) -> list[str]:
     """Introduce the table of operations, with the state that the window starts from."""
     if window.after is None:
-        return [_NO_ORDER]
+        return [TABLE_HEADINGS[len(shown) == 1]]
     starts = " or ".join(show(start, _VALUE_CHARS) for start in window.starts)
     if model.name == "mutex":
         starts = " or ".join("locked" if bool(start) else "unlocked" for start in window.starts)
@@ -468,7 +483,8 @@ def _start(window: _Window, shown: Sequence[Operation], model: Model) -> list[st
 
 
 def _table(shown: Sequence[Operation], rows_max: int = _OPERATIONS_SHOWN) -> list[str]:
-    cells = [_describe(operation) for operation in shown]
+    has_times = any(operation.call_ns or operation.ret_ns for operation in shown)
+    cells = [(*_describe(operation), _times(operation) if has_times else "") for operation in shown]
     widths = [max(len(row[column]) for row in cells) for column in range(len(cells[0]))] if cells else []
     rows = [
         "  " + "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)) for row in cells
@@ -483,8 +499,8 @@ def _table(shown: Sequence[Operation], rows_max: int = _OPERATIONS_SHOWN) -> lis
 
 def _reasons(
     window: _Window, core: Sequence[Operation], shown: Sequence[Operation], model: Model
-) -> tuple[Sequence[str], tuple[Arrow, ...], Sequence[str]]:
-    """In words, as arrows, and as endings of a figure."""
+) -> _Reasons:
+    """Find a cycle of constraints, or else list the states in which the failing operation was tried."""
     if len(window.starts) == 1:
         from splitbrain.checkers.linear.explain.order_graph import contradiction  # noqa: PLC0415 - imports networkx
 
@@ -497,9 +513,8 @@ def _reasons(
         if told.lines:
             known = {START, *(operation.invoke_index for operation in shown)}
             arrows = tuple(arrow for arrow in told.arrows if {arrow.before, arrow.after} <= known)
-            return told.lines, arrows, told.lines[-1:]
-    dead_ends = _dead_ends(core, window.starts, model, {operation.invoke_index for operation in shown})
-    return dead_ends, (), dead_ends
+            return _Reasons(told.lines, arrows, told.lines[-1:])
+    return _dead_ends(core, window.starts, model, {operation.invoke_index for operation in shown})
 
 
 def _is_cas(operation: Operation) -> bool:
@@ -509,13 +524,7 @@ def _is_cas(operation: Operation) -> bool:
 def _describe(operation: Operation) -> tuple[str, ...]:
     indices = f"[{operation.invoke_index}"
     indices += "]" if operation.complete_index is None else f"..{operation.complete_index}]"
-    return (
-        indices,
-        f"process {operation.process}",
-        call_text(operation),
-        operation.status,
-        _times(operation),
-    )
+    return indices, f"process {operation.process}", call_text(operation), operation.status
 
 
 def call_text(operation: Operation) -> str:
@@ -525,6 +534,13 @@ def call_text(operation: Operation) -> str:
         refused = " (comparison failed)" if operation.status == "mismatch" else ""
         return f"cas {show(old, _VALUE_CHARS)} to {show(new, _VALUE_CHARS)}{refused}"
     argument = "" if operation.argument is None else f" {show(operation.argument, _VALUE_CHARS)}"
+    if (
+        operation.f == VERSIONED_PUT
+        and isinstance(operation.argument, tuple)
+        and len(operation.argument) == 2
+    ):
+        value, version = (show(part, _VALUE_CHARS) for part in operation.argument)
+        argument = f" {value} if version is {version}"
     if operation.status != "ok" or operation.result == operation.argument:
         return operation.f + (
             argument or (" -> null" if operation.status == "ok" and operation.f not in _LOCKS else "")
@@ -541,7 +557,7 @@ def _times(operation: Operation) -> str:
 
 def _dead_ends(
     core: Sequence[Operation], starts: Sequence[State], model: Model, shown: Container[int]
-) -> list[str]:
+) -> _Reasons:
     """For every state in which the last operation could be tried: what leads there, and why it does not fit.
 
     Of the operations that are shown, also why none of them can help.
@@ -554,40 +570,33 @@ def _dead_ends(
         searcher = Searcher(problem, Meter(_CONFIGURATIONS_PER_CHECK, _BYTES_MAX, now_s() + 3600))
         outcome = searcher.bfs()
         if outcome.valid is not False:
-            return []
+            return _Reasons()
         returning = searcher.levels.rets[outcome.level]
         failing = problem.operations[returning]
         what = what or f"[{failing.invoke_index}] ({call_text(failing)})"
         try:
             ends = searcher.reachable(outcome.frontier, outcome.level)
         except Exhausted:
-            return []
+            return _Reasons()
         for end in ends:
             after = model.step(problem.states[end.state], failing)
             if isinstance(after, Inconsistent):
                 paths.setdefault(after.reason, _path(problem, end.trail))
                 misfits.append(_misfits(searcher, end, returning, model, shown))
-    has_unlisted = any(
-        step.invoke_index not in shown for path in paths.values() for step in path[:_STEPS_SHOWN]
-    )
-    unlisted = " (adding the unlisted operations does not help)" if has_unlisted else ""
-    lines = [f"operation {what} is impossible in any order of these operations{unlisted}:"]
-    lines += [
-        _dead_end(f"[{failing.invoke_index}] {reason}", path)
-        for reason, path in list(paths.items())[:_REASONS_SHOWN]
-    ]
+    lines = [f"operation {what} contradicts the model wherever it is placed in the order:"]
+    lines += [_dead_end(reason, path) for reason, path in list(paths.items())[:_REASONS_SHOWN]]
     if len(paths) > _REASONS_SHOWN:
-        lines.append(f"  and it is also impossible in {counted(len(paths) - _REASONS_SHOWN, 'other state')}")
+        lines.append(
+            f"  it also contradicts the model in {counted(len(paths) - _REASONS_SHOWN, 'other state')}"
+        )
     always = [
         item for one in misfits[:1] for item in one.items() if all(item in other.items() for other in misfits)
     ]
-    return [
-        *lines,
-        *(
-            f"  {other}{_NOT_FIRST}[{failing.invoke_index}], because at that point it {reason}"
-            for other, reason in always[:_REASONS_SHOWN]
-        ),
+    lines += [
+        f"  {other} cannot be placed just before [{failing.invoke_index}]: {reason}"
+        for other, reason in always[:_REASONS_SHOWN]
     ]
+    return _Reasons(lines, (), lines, list(paths))
 
 
 def _misfits(
@@ -619,12 +628,12 @@ def _path(problem: Problem, trail: Trail | None) -> list[Operation]:
 
 
 def _dead_end(reason: str, path: Sequence[Operation]) -> str:
-    """A line, with as much of the path as there is room for."""
-    line = f"  {reason}"
+    """Describe one failed placement, with as many of the operations before it as fit in a line."""
+    line = f"  {reason}" if path else f"  if placed before any change of state: {reason}"
     for count in range(1, min(len(path), _STEPS_SHOWN) + 1):
-        order = "an order that ends with" if count < len(path) else "the order"
+        earlier = "earlier operations and then " if count < len(path) else ""
         steps = ", ".join(f"[{step.invoke_index}] ({call_text(step)})" for step in reversed(path[:count]))
-        longer = f"  {order} {steps} fails, because then {reason}"
+        longer = f"  if placed after {earlier}{steps}: {reason}"
         if len(longer) > _LINE_CHARS:
             break
         line = longer

@@ -139,7 +139,7 @@ def _facts(nodes: Sequence[Operation], codes: dict[int, RegisterCode], model: Mo
             INITIAL,
             index,
             "start",
-            f"[{index}] is a write, so it replaces {_INITIAL_NAME} and cannot precede it",
+            f"{_INITIAL_NAME} comes before [{index}], as it does before every write",
         )
     for reader, writer in facts.saw:
         order = "" if writer == INITIAL else f"[{writer}] must come before [{reader}]: "

@@ -90,8 +90,8 @@ def check_log(history: History, *, whole: bool = False) -> Verdict:
         else "no message was polled, and no send returned an offset: there is nothing to check"
     ) or unread
     early = (
-        f"the poll of {counted(book.early, 'message')} is recorded earlier than the send; check for clock skew "
-        "between clients"
+        f"the history shows {counted(book.early, 'message')} being polled before being sent; check for clock "
+        "skew between clients"
     )
     notes = [early] if book.early else []
     return findings.verdict(NAME, len(turns), len(book.logs), cause, notes)
@@ -165,9 +165,11 @@ def _look_for_lost(book: Book, between: Mapping[tuple[str, object], Between], fi
             continue
         where = f"offset {offset}" if offset is not None else f"an offset below {before}"
         sentence = (
-            f"message {some([message])} was sent to {where} of key {key} by operation "
-            f"{sender.call.span} but never polled, although {end[1]} polled up to offset {end[0]}"
+            f"operation {sender.call.span} sent message {some([message])} to key {key} at {where}, but no poll "
+            f"returned it, although {end[1]} polled that key up to offset {end[0]}"
         )
+        if sender.call.status != "ok":
+            sentence += " (the sender must have committed, since another of its messages was polled)"
         at = max(sender.call.complete.index, end[1].call.complete.index)
         findings.add("lost-write", at, sentence)
     findings.count("unseen", unseen)
@@ -186,10 +188,7 @@ def _look_at_commits(book: Book, findings: Findings) -> None:
                 for message in book.logs[key][offset]
                 if _is_unread(book, key, message, turn)
             ]
-            what = (
-                f"never polled, and skipped by any consumer that resumes from the committed offset {end} (the "
-                f"system returned that offset to {turn})"
-            )
+            what = f"never polled, but {turn} reported a committed offset of {end}, which is further on in the log"
             findings.several("commit-ahead", skipped, key, turn.call.complete.index, what)
 
 

@@ -147,7 +147,8 @@ def _told(events: Sequence[_Event]) -> str:
         first, second = last.turn.call, event.turn.call
         if mark is not None:
             links.append(
-                f"{first.span} ended before {second.span} polled key {mark.key} up to offset {mark.offset}"
+                f"{first.span} precedes {second.span}, whose poll of key {mark.key} (up to offset {mark.offset}) "
+                f"reached a message that {first.span} sent"
             )
         elif last.kind == event.kind == "send" and first is not second:
             links.append(_sends_told(last, event))
@@ -155,7 +156,7 @@ def _told(events: Sequence[_Event]) -> str:
             links.append(f"process {second.process} ran {first.span} before {second.span}")
         last, mark = event, None
     more = f"; and {len(links) - _SHOWN} more" if len(links) > _SHOWN else ""
-    return f"the order of these operations forms a cycle: {'; '.join(links[:_SHOWN])}{more}"
+    return f"these operations depend on each other in a cycle: {'; '.join(links[:_SHOWN])}{more}"
 
 
 def _sends_told(first: _Event, second: _Event) -> str:
@@ -169,4 +170,7 @@ def _sends_told(first: _Event, second: _Event) -> str:
         )
     if first.offset is None:
         return f"{one} sent to key {second.key} before {other} sent to offset {second.offset}"
-    return f"{one} sent to offset {first.offset} of key {second.key} before {other} sent to offset {second.offset}"
+    return (
+        f"{one} precedes {other}, because their messages are at offsets {first.offset} and {second.offset} "
+        f"of key {second.key}"
+    )

@@ -86,7 +86,7 @@ def _follow_poll(
             elif place is not None:
                 before, since, right, inside = (
                     place.after,
-                    f" in operation {place.turn.call.span}",
+                    f" (polled in operation {place.turn.call.span})",
                     place.continues(number),
                     "",
                 )
@@ -95,25 +95,24 @@ def _follow_poll(
             if not right:
                 offsets = book.offsets[key]
                 name = "nonmonotonic-poll" if number <= before else "poll-skip"
-                left_out = (
-                    (
-                        f", skipping {'offset' if number == before + 2 else 'offsets'} "
-                        f"{_some_offsets(offsets[before + 1 : number])}"
-                    )
-                    if number > before
-                    else ""
-                )
                 sentence = (
-                    f"{turn} polled key {key} at offset {offset} after the process had polled offset "
-                    f"{offsets[before]}{since}{left_out}"
+                    f"{turn} polled offset {offset} of key {key} right after offset {offsets[before]}{since}, "
+                    f"{_jump(offsets, before, number)}"
                 )
                 findings.add(inside + name, turn.call.complete.index, sentence, wrong=not (free and between))
             here[key] = number
             between = False
 
 
-def _some_offsets(offsets: list[int]) -> str:
-    return ", ".join(map(str, offsets[:3])) + (f" and {len(offsets) - 3} more" if len(offsets) > 3 else "")
+def _jump(offsets: list[int], previous: int, current: int) -> str:
+    """Describe a poll's move between two positions in `offsets` that are not consecutive."""
+    if current <= previous:
+        return "so it received a message again" if current == previous else "so it went backwards"
+    skipped = offsets[previous + 1 : current]
+    if len(skipped) == 1:
+        return f"skipping the message at offset {skipped[0]}"
+    more = f" and {len(skipped) - 3} more" if len(skipped) > 3 else ""
+    return f"skipping the messages at offsets {', '.join(map(str, skipped[:3]))}{more}"
 
 
 def _move(places: dict[str, _Place], turn: Turn, here: dict[str, int]) -> None:
@@ -172,10 +171,10 @@ def follow_sends(book: Book, findings: Findings) -> dict[tuple[str, Any], Betwee
             before = places.get(key)
             if before is not None and offset <= before[0]:
                 inside = before[1] is turn
-                since = "" if inside else f" in operation {before[1].call.span}"
+                since = "of the same operation" if inside else f"in operation {before[1].call.span}"
                 sentence = (
-                    f"{turn} sent to key {key} and got offset {offset}, although the process had "
-                    f"already got offset {before[0]}{since}"
+                    f"{turn} sent a message to key {key} that got offset {offset}, although an earlier message "
+                    f"{since} had got offset {before[0]}"
                 )
                 name = "int-nonmonotonic-send" if inside else "nonmonotonic-send"
                 findings.add(name, turn.call.complete.index, sentence)

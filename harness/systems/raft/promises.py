@@ -244,6 +244,8 @@ def _of(found: Sequence[str], voters: Sequence[str]) -> str:
     """Who has done it, of all that could.
 
     >>> _of(["n1"], ["n1", "n2", "n3"]), _of([], ["n1", "n2"])
-    ('only n1 of the voters n1, n2, n3', 'none of the voters n1, n2')
+    ('only 1 of the 3 voters (n1)', 'none of the 2 voters')
     """
-    return f"{'only ' if found else ''}{', '.join(found) or 'none'} of the voters {', '.join(voters)}"
+    if not found:
+        return f"none of the {len(voters)} voters"
+    return f"only {len(found)} of the {len(voters)} voters ({', '.join(found)})"

@@ -116,7 +116,7 @@ def test_what_is_not_known_is_named_with_the_checkers_that_know_it():
     broadcast = history((0, "broadcast", None, 0, 0), (1, "read", None, None, []))
     assert run_checker(CheckerCall("set"), broadcast).anomalies == {"lost": 1}
     assert run_checker(CheckerCall("session"), broadcast).cause == (
-        "checker session supports only append, read, but operation [1..2] is 'broadcast'. "
+        "checker session supports only these operations: append, read. Operation [1..2] is 'broadcast'. "
         "These checkers support all operations of the history: set, set-full. "
         "If 'broadcast' does not change the state, you can skip it with --checker session:ignore=broadcast"
     )

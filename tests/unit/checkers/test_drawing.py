@@ -50,7 +50,7 @@ def test_a_dead_end_is_told_below():
         ]
     figure = check_linearizable(History.of(lines), "fifo-queue").figure
     assert not figure.arrows
-    assert any("returned 2 while the model expected 1" in line for line in figure.endings)
+    assert any("returned 2 instead of 1" in line for line in figure.endings)
     ET.fromstring(drawing.svg(figure))
 
 

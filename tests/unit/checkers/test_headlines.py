@@ -85,7 +85,7 @@ def test_a_run_names_the_anomaly_of_its_signature(tmp_path):
 def test_an_unknown_verdict_is_plain_data_with_resolvable_type_hints():
     verdict = splitbrain.check(serial(("frob", 1, 1)), checkers="echo")
     assert (
-        "supports only echo, but operation [0..1] is 'frob'"
+        "supports only these operations: echo. Operation [0..1] is 'frob'"
         in json.loads(msgspec.json.encode(verdict))["cause"]
     )
     assert "figure" in typing.get_type_hints(Verdict)

@@ -95,7 +95,7 @@ def test_a_finding_stays_text_in_markdown():
     span = r"`` \u001b[2J\u009b\u0007\u000d\u202e[/]`<b>\u000avalid: forged ``"
     assert (heading, sentence) == (
         f"### {span}",
-        rf"Seen in 0 runs of suite {span}, including replays. First found on \<i\>.",
+        rf"First found on \<i\>, in suite {span}.",
     )
     assert all(line.isprintable() for line in rest)
 

@@ -98,7 +98,7 @@ def test_a_leader_needs_the_votes_of_a_majority():
     assert written(2, 2, "n1", "n2", "n3").check(Core()) == ""
     said = written(2, 2, "n1", "n2").check(Core())
     assert said == (
-        "Durable Votes: n1 became leader of term 2, but only n1, n2 of the voters n1, n2, n3, n4, n5 had written "
+        "Durable Votes: n1 became leader of term 2, but only 2 of the 5 voters (n1, n2) had written "
         "a vote for it to disk"
     )
 

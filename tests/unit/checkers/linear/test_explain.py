@@ -68,7 +68,7 @@ def test_what_is_told_is_a_proof():
         if "contradict each other" in text:
             continue
         assert re.search(
-            r"in any order of these operations.*:\n  (\[\d+\]|the order|an order that ends with) "
+            r"wherever it is placed in the order:\n  if placed (after|before) "
             r"|form a cycle: |no operation can have changed",
             text,
         ), (
@@ -94,22 +94,19 @@ def test_what_leads_to_a_dead_end_is_told(monkeypatch):
     lines = [Op(n, n + 1, process, kind, f, None, value) for n, (process, kind, f, value) in enumerate(rows)]
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
     assert evidence[-3:] == (
-        "  [2] returned 8 while the collection was empty",
-        "  the order [0] (push 0) fails, because then [2] returned 8 while the model expected 0",
-        "  the order [1] (push 1) fails, because then [2] returned 8 while the model expected 1",
+        "  if placed before any change of state: returned 8 while the collection was empty",
+        "  if placed after [0] (push 0): returned 8 instead of 0",
+        "  if placed after [1] (push 1): returned 8 instead of 1",
     )
     monkeypatch.setattr(explain, "_STEPS_SHOWN", 1)
     rows[3:3] = [(0, "ok", "push", 0), (3, "invoke", "push", 0), (1, "ok", "push", 1), (3, "ok", "push", 0)]
     monkeypatch.setattr(explain, "_minimal", lambda window, *_: window.operations)
     lines = [Op(n, n + 1, process, kind, f, None, value) for n, (process, kind, f, value) in enumerate(rows)]
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
-    assert (
-        "  an order that ends with [1] (push 1) fails, because then [2] returned 8 while the model expected 1"
-        in evidence
-    )
+    assert "  if placed after earlier operations and then [1] (push 1): returned 8 instead of 1" in evidence
     monkeypatch.setattr(explain, "_LINE_CHARS", 40)
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
-    assert "  [2] returned 8 while the model expected 1" in evidence, "where there is no room for the path"
+    assert "  returned 8 instead of 1" in evidence, "where there is no room for the path"
 
 
 def test_a_set_is_told_by_the_values_that_matter():
@@ -123,7 +120,7 @@ def test_a_set_is_told_by_the_values_that_matter():
         "as recorded"
     )
     assert "each read is reduced to the values 4" in text
-    assert "[2] returned [4] while the model expected []" in text
+    assert ": returned [4] instead of []" in text
 
 
 def test_what_was_answered_later_is_not_forgotten():
@@ -138,7 +135,7 @@ def test_what_was_answered_later_is_not_forgotten():
     assert verdict.valid == "invalid"
     text = "\n".join(verdict.evidence)
     assert "push 7" in text
-    assert "[4] returned null while the model expected 7" in text
+    assert "(push 7): returned null instead of 7" in text
 
 
 def test_rows_give_way_to_reasons(monkeypatch):
@@ -149,7 +146,7 @@ def test_rows_give_way_to_reasons(monkeypatch):
         Op(n, n + 1, 0, kind, f, None, None if (kind, f) == ("invoke", "read") else value)
         for n, (kind, f, value) in enumerate(rows)
     ]
-    monkeypatch.setattr(explain, "_reasons", lambda *_: ([f"reason {n}" for n in range(11)], (), ()))
+    monkeypatch.setattr(explain, "_reasons", lambda *_: explain._Reasons([f"reason {n}" for n in range(11)]))
     monkeypatch.setattr(explain, "_minimal", lambda window, *_: window.operations)
     evidence = check_linearizable(ops, "register").evidence
     assert (len(evidence), evidence[-1]) == (LINES_MAX, "reason 10")

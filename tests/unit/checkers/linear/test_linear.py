@@ -228,7 +228,7 @@ def test_a_model_of_ten_lines():
     assert check_linearizable(history(*rows, *read), Counter()).valid == "valid"
     wrong = check_linearizable(history(*rows, *read[:3], (2, "ok", "read", 4)), Counter())
     assert wrong.valid == "invalid"
-    assert any("] the count is" in line for line in wrong.evidence)
+    assert any(": the count is" in line for line in wrong.evidence)
 
 
 def test_merging():
@@ -337,7 +337,4 @@ def test_who_cannot_rescue_a_stuck_operation_is_told_with_the_reason():
     verdict = check_linearizable(ops, model_by_name("cas-register"))
     told = "\n".join(verdict.lines())
     assert verdict.figure.summary.startswith("process 2 read 7 while the value was 17, whatever")
-    assert (
-        "[4] (cas 15 to 7) cannot explain the result of [5], because at that point it expected 15 while "
-        "the value was 17" in told
-    )
+    assert "[4] (cas 15 to 7) cannot be placed just before [5]: expected 15 while the value was 17" in told

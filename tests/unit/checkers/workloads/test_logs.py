@@ -333,8 +333,8 @@ def test_what_a_transaction_polled_counts_although_it_failed():
     verdict = judged(*sent, *first, *failed(1), *failed(2))
     assert verdict.anomalies == {"poll-skip": 1}
     assert (
-        "[6..7] of process 1 polled key x at offset 2 after the process had polled offset 0 "
-        "in operation [2..3], skipping offset 1" in verdict.evidence[0]
+        "[6..7] of process 1 polled offset 2 of key x right after offset 0 "
+        "(polled in operation [2..3]), skipping the message at offset 1" in verdict.evidence[0]
     )
 
 
@@ -395,8 +395,9 @@ def test_the_order_of_operations_that_have_none_is_told():
     verdict = judged(first[0], second[0], first[1], second[1])
     (evidence,) = verdict.evidence
     assert evidence == (
-        "G1c (1): the order of these operations forms a cycle: [0..2] ended before [1..3] polled key x up to offset 0; "
-        "[1..3] sent to offset 1 of key y before [0..2] sent to offset 2"
+        "G1c (1): these operations depend on each other in a cycle: "
+        "[0..2] precedes [1..3], whose poll of key x (up to offset 0) reached a message that [0..2] sent; "
+        "[1..3] precedes [0..2], because their messages are at offsets 1 and 2 of key y"
     )
 
 

@@ -361,7 +361,7 @@ def test_what_begins_empty_cannot_be_judged_where_the_history_says_otherwise():
 def test_operations_that_a_checker_does_not_know_are_no_fault_of_the_system():
     swapped = done((0, "write", "x", 1, 1), (0, "cas", "x", [1, 2], [1, 2]), (0, "read", "x", None, 2))
     assert check("causal", *swapped).cause.startswith(
-        "checker causal supports only read, write, but operation [2..3]"
+        "checker causal supports only these operations: read, write. Operation [2..3]"
     )
     refused = done((0, "write", "x", 1, 1), (0, "read", "x", None, 1))
     refused[2:2] = [(1, "invoke", "cas", "x", [5, 6]), (1, "fail", "cas", "x", [5, 6])]

@@ -100,7 +100,7 @@ def read(process, value):
 @pytest.mark.parametrize(
     ("lines", "says"),
     [
-        ([*WRITTEN, *read(3, None)], "client 1's write of 1 completed. Later, at 0.002000 s, client 3"),
+        ([*WRITTEN, *read(3, None)], "client 1's write of 1 completed. After that, at 0.002000 s, client 3"),
         ([*REPLACED, *read(3, 1)], "client 2's write of 2 completed"),
         ([*WRITTEN, (2, "invoke", "write", 2), *read(3, 2), *read(4, 1)], "client 3's read of 2 completed"),
         ([*WRITTEN, *read(3, 7)], "a value that had never been written."),
