@@ -15,6 +15,8 @@ import msgspec
 from splitbrain.harness.config import DEFAULT_FAULTS, Config
 from splitbrain.nemesis.plan.composition import names_in
 
+#: A shorter run compresses its default faults; if the failover time is unknown, all of them may be too brief for one.
+FAILOVER_RUN_S_MIN = 10.0
 TEST_WAS_OVER = "the test ended before the fault was due; make the test longer"
 
 
@@ -42,6 +44,13 @@ def for_single_run(config: Config, stated: Collection[str] = (), *, has_fault_pl
     is_composed = any("(" in fault for fault in config.faults)
     is_required = (_names_faults(config, stated) and not is_composed) if config.faults else has_fault_plan
     return msgspec.structs.replace(config, require_effect=is_required or None)
+
+
+def requires_failover(config: Config) -> bool:
+    """Return whether one run is unknown if its faults hit the leader without causing a failover."""
+    if config.require_effect is not None:
+        return config.require_effect
+    return config.failover_s is not None or config.time_limit_s >= FAILOVER_RUN_S_MIN
 
 
 def for_campaign(config: Config) -> Config:

@@ -35,6 +35,10 @@ def draw(config: Config, stated: Collection[str] = (), fault_plan: Path | None =
     config = for_single_run(config, stated)
     config = fitted(config, stated) if fault_plan is None else adapted(config, (*stated, "faults"))
     plan = subject_of(config).draw(Task(config, config.seed if config.seed is not None else fresh_seed()))
+    if (
+        config.require_effect is None and not config.is_scenario
+    ):  # `draw` waived it, as for a seed of a campaign
+        plan = replace(plan, config=replace(plan.config, require_effect=None))
     return plans.with_faults(plan, fault_plan) if fault_plan is not None else plan
 
 

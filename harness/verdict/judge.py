@@ -44,7 +44,7 @@ from splitbrain.harness.plan import liveness
 from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
-from splitbrain.harness.requirements import fault_kinds
+from splitbrain.harness.requirements import fault_kinds, requires_failover
 from splitbrain.harness.verdict import availability, effect, exercise
 from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import Span
@@ -231,7 +231,7 @@ def check_exercise(
     """Did the faults that hit the leader cause a failover? A seed of a campaign only notes it if they did not."""
     figures = exercise_of(ops, config, record, available)
     gap = figures.gap()
-    valid: Valid = "unknown" if gap and config.require_effect is not False else "valid"
+    valid: Valid = "unknown" if gap and requires_failover(config) else "valid"
     lines = (gap,) if gap else ()
     if config.failover_s == 0 and figures.leader_changes:
         lines = (

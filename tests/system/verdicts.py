@@ -11,7 +11,7 @@ PLANNED = (
     {"fault": "pause", "aim": "one", "nodes": ["n1"]},
 )
 # Whether enough was tested: what a busy machine may leave open.
-OF_COVERAGE = {"availability", "faults", "stats"}
+OF_COVERAGE = {"availability", "exercised", "faults", "stats"}
 
 
 class TestedTooLittle(Exception):

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 import splitbrain
 from splitbrain.checkers import Op
-from splitbrain.harness import cli
+from splitbrain.harness import cli, requirements
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.config import Config
 from splitbrain.harness.record.facts import RunRecord
@@ -57,6 +57,27 @@ def test_partitions_without_a_failover_are_unknown_and_the_terminal_says_why(cap
     assert "run statistics: 0 leader changes, 0 restarts; responses by node: n1=" in printed
     assert cli.main(["run", "--seed", "1", *FLAGS, "--no-require-effect"]) == 0
     assert "note: faults cut off, paused or killed the leader" in capsys.readouterr().out
+
+
+def test_combined_faults_need_a_failover_too(capsys):
+    faults = ("mix(partition-leader,pause-leader)",)
+    never = {"election_timeout_ms_min": 9_000, "election_timeout_ms_max": 9_100}
+    config = Config(seed=2, nodes=3, rate_hz=10.0, time_limit_s=20.0, failover_s=0.2, faults=faults)
+    run = splitbrain.run(replace(config, system_options=never))
+    checks = json.loads((run.directory / "results.json").read_text())["checks"]
+    assert (run.valid, checks["exercised"]["valid"]) == ("unknown", "unknown")
+    assert cli.main(["replay", str(run.directory)]) == 2
+    assert MISSED in capsys.readouterr().out
+    assert splitbrain.run(config).valid == "valid"
+
+
+def test_default_faults_need_a_failover_unless_the_run_is_short(capsys, monkeypatch):
+    short = ["run", "--seed", "7", "--nodes", "3", "--time-limit", "1"]
+    assert cli.main(short) == 0
+    assert MISSED in capsys.readouterr().out
+    monkeypatch.setattr(requirements, "FAILOVER_RUN_S_MIN", 1.0)
+    assert cli.main(short) == 2
+    assert MISSED in capsys.readouterr().out
 
 
 def test_the_same_system_passes_once_the_faults_fit_it():
