@@ -35,11 +35,19 @@ def draw(config: Config, stated: Collection[str] = (), fault_plan: Path | None =
     config = for_single_run(config, stated)
     config = fitted(config, stated) if fault_plan is None else adapted(config, (*stated, "faults"))
     plan = subject_of(config).draw(Task(config, config.seed if config.seed is not None else fresh_seed()))
-    if (
-        config.require_effect is None and not config.is_scenario
-    ):  # `draw` waived it, as for a seed of a campaign
-        plan = replace(plan, config=replace(plan.config, require_effect=None))
+    if config.require_effect is None and not config.is_scenario:
+        plan = _with_failover_required(plan)
     return plans.with_faults(plan, fault_plan) if fault_plan is not None else plan
+
+
+def _with_failover_required(plan: Plan) -> Plan:
+    """Undo the waiver of all requirements, which a subject puts into a plan because it draws seeds of campaigns too.
+
+    The waiver stays if `prepare` would mistake the faults for named ones, and require an effect of each: those that
+    a workload brings, and defaults from which one was left out.
+    """
+    config = for_single_run(replace(plan.config, require_effect=None), has_fault_plan=bool(plan.faults))
+    return plan if config.require_effect else replace(plan, config=config)
 
 
 def prepare(plan: Plan) -> Plan:

@@ -11,6 +11,7 @@ from splitbrain.harness import cli, requirements
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.config import Config
 from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.subjects import single_run
 from splitbrain.harness.subjects.base import Result
 from splitbrain.harness.systems.raft.tunables import TUNABLES
 from splitbrain.harness.verdict.availability import Availability
@@ -78,6 +79,12 @@ def test_default_faults_need_a_failover_unless_the_run_is_short(capsys, monkeypa
     monkeypatch.setattr(requirements, "FAILOVER_RUN_S_MIN", 1.0)
     assert cli.main(short) == 2
     assert MISSED in capsys.readouterr().out
+
+
+def test_defaults_from_which_one_was_left_out_do_not_count_as_named():
+    plan = single_run.prepare(single_run.draw(Config(seed=1, nodes=1)))
+    assert "partition" not in plan.config.faults
+    assert not plan.config.require_effect
 
 
 def test_the_same_system_passes_once_the_faults_fit_it():
