@@ -37,6 +37,9 @@ _INLINED = {
     *("append", "mix", "_hash", "_slot", "length", "element", "step_kind", "new_list", "outcome", "rank"),
     *("_next_byte", "_name", "_after", "after"),
 }
+_OPTIMIZED = () if os.name == "nt" else ("-O2", "-g0", "-fwrapv")
+#: With link-time optimization, gcc generates the code of the one large source file on all cores.
+_PARALLEL = () if os.name == "nt" else ("-flto=auto",)
 #: One build serves this Python and all later ones, except those without the global interpreter lock.
 HAS_STABLE_ABI = sys.implementation.name == "cpython" and not sysconfig.get_config_var("Py_GIL_DISABLED")
 
@@ -160,6 +163,15 @@ def translate(folder: Path, modules: Sequence[str]) -> Iterator[str]:
 
 def build(target: Path, flags: Sequence[str] = ()) -> None:
     """Compile the kernels beside this file into an extension module in the target directory."""
+    from setuptools.errors import CompileError, LinkError  # noqa: PLC0415 - only a build environment has it
+
+    try:
+        _compile(target, [*_PARALLEL, *flags])
+    except (CompileError, LinkError):  # not every toolchain has link-time optimization
+        _compile(target, flags)
+
+
+def _compile(target: Path, flags: Sequence[str]) -> None:
     from Cython.Build import cythonize  # noqa: PLC0415 - only a build environment has these
     from setuptools import Distribution, Extension  # noqa: PLC0415
 
@@ -175,8 +187,8 @@ def build(target: Path, flags: Sequence[str] = ()) -> None:
             [str(source)],
             define_macros=[("Py_LIMITED_API", "0x030B0000")] if HAS_STABLE_ABI else [],
             py_limited_api=HAS_STABLE_ABI,
-            extra_compile_args=[*(() if os.name == "nt" else ("-O2", "-g0", "-fwrapv")), *flags],
-            extra_link_args=list(flags),
+            extra_compile_args=[*_OPTIMIZED, *flags],
+            extra_link_args=[*_OPTIMIZED, *flags],
         )
         modules = cythonize([extension], compiler_directives=_DIRECTIVES, quiet=True)  # type: ignore[no-untyped-call]
         arguments = ["--quiet", "build_ext", "--build-lib", str(target), "--build-temp", scratch]
