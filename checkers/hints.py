@@ -79,7 +79,7 @@ def _why_not(writer: Call, bare: bool) -> str:  # noqa: FBT001 - as `is_mismatch
     """What the history says of an operation that failed."""
     if is_mismatch(writer.complete, bare=bare):
         return "was rejected; check whether it took effect anyway or was retried"
-    error = f" ({writer.complete.error})" if writer.complete.error else ""
+    error = f" (error: {writer.complete.error})" if writer.complete.error else ""
     return (
         f"is recorded as fail{error}. Use fail only for operations that had no effect; record timeouts "
         "and other unknown outcomes as info"

@@ -60,7 +60,7 @@ class UnusedPart(msgspec.Struct, frozen=True):
     def subject(self) -> str:
         """The part and an example, for a message."""
         return (
-            f"the {self.part} of {self.op.f} operations (e.g. {show(freeze(self.op.value), 30)} at index "
+            f"the {self.part} of {self.op.f} operations (such as the value {show(freeze(self.op.value), 30)} at index "
             f"{self.op.index})"
         )
 

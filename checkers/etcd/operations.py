@@ -92,7 +92,7 @@ class Operation:
             if command.type != PUT:
                 parts.append(_result_text(result) if command.type == RANGE else f"deleted {result.deleted}")
         if self.revision:
-            parts.append(f"revision {self.revision}")
+            parts.append(f"store revision {self.revision}")
         return ", ".join(parts) or "ok"
 
 

@@ -48,7 +48,7 @@ _ROLE_NAMES = {
     "old": "the value that a cas expects",
     "found": "a flag that says whether the key existed",
     "version": "the version that a put expects",
-    "result": "each operation's result",
+    "result": "each operation's return value",
 }
 VERSIONED_PUT = "versioned-put"
 
@@ -331,7 +331,7 @@ class _Fields(FieldTable):
             apply(self.columns.pop(name))
             if is_noted:
                 self.notes.append(
-                    f'the field "{name}" was taken as {_ROLE_NAMES.get(role, role)}, which is equivalent to '
+                    f'the field "{name}" was taken as {_ROLE_NAMES.get(role, role)}, as with '
                     f"{field_options([f'{role}={name}'])}"
                 )
 
@@ -424,7 +424,7 @@ class _Fields(FieldTable):
             del self.columns[name]
             if any(outcome != "ok" for outcome in outcomes.values()):
                 self.notes.append(
-                    f'the field "{name}" was taken as each operation\'s outcome, which is equivalent to '
+                    f'the field "{name}" was taken as each operation\'s outcome (ok, fail or info), as with '
                     f"{field_options([f'outcome={name}'])}"
                 )
 

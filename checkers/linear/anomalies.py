@@ -105,6 +105,8 @@ def _classify(
         label = ""
         if isinstance(model, Register):
             name = _register_anomaly(failing, history, model, load_end_ns)
+            if name == LOST_WRITE and _expects_unwritten_value(failing, history, model):
+                label = "impossible cas"
         else:
             name = f"impossible {failing.f}"
             if read := _doomed_read(failing, history, model):
@@ -141,20 +143,32 @@ def _severity(name: str) -> int:
 def _register_anomaly(failing: Operation, history: History, model: Register, load_end_ns: int | None) -> str:
     if failing.f == "cas":
         return LOST_WRITE if failing.status == "ok" else STALE_READ
-    assert failing.ret is not None, "a history becomes impossible at a completion"
     same_key = [operation for operation in history.operations if operation.key == failing.key]
-    written = {model.start}
-    for operation in same_key:
-        code = model.register_code(operation)
-        if code is not None and code[0] in ("write", "cas") and operation.call < failing.ret:
-            written.add(code[-1])
-    if failing.result not in written:
+    if failing.result not in _written_before(failing, history, model):
         return FAILED_WRITE if _has_failed_write(history, failing) else NEVER_WRITTEN
     if load_end_ns is None:
         is_final = failing is same_key[-1] and failing.result == model.start
     else:
         is_final = failing.call_ns is not None and failing.call_ns > load_end_ns
     return LOST_WRITE if is_final else STALE_READ
+
+
+def _written_before(failing: Operation, history: History, model: Register) -> set[Any]:
+    """Return the initial value, and the values of the key's other writes that began before `failing` completed."""
+    assert failing.ret is not None, "a history becomes impossible at a completion"
+    written = {model.start}
+    for operation in history.operations:
+        if operation.key == failing.key and operation is not failing and operation.call < failing.ret:
+            code = model.register_code(operation)
+            if code is not None and code[0] in ("write", "cas"):
+                written.add(code[-1])
+    return written
+
+
+def _expects_unwritten_value(failing: Operation, history: History, model: Register) -> bool:
+    """Whether a cas succeeded on a value that the key never held, so that no write was lost."""
+    code = model.register_code(failing)
+    return code is not None and code[0] == "cas" and code[1] not in _written_before(failing, history, model)
 
 
 def _has_failed_write(history: History, read: Operation) -> bool:

@@ -476,8 +476,8 @@ def _evidence(
     """Return the violated models and the simplest example of each anomaly that fits, and the first cycle's figure."""
     figure = None
     totals = ", ".join(f"{name} ({counts[name]})" for name in sorted(bad))
-    models = "model that they violate is" if len(weakest) == 1 else "models that they violate are"
-    lines = [f"anomalies found: {totals}; the weakest consistency {models} {', '.join(weakest)}"]
+    models = "model" if len(weakest) == 1 else "models"
+    lines = [f"anomalies found: {totals}; weakest consistency {models} violated: {', '.join(weakest)}"]
     before: dict[tuple[str, ...], str] = {}
     for name, found in sorted(bad.items(), key=lambda item: len(item[1][0].lines)):
         example = min(found, key=lambda one: (len(one.lines), one.at))

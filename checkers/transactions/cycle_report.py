@@ -98,8 +98,8 @@ def _settled(
     later, earlier = (names[place] for place in step.choice)
     lines = [
         (
-            f"{earlier} is assumed to have written key {key} before {later}; if {later} wrote first, there is "
-            f"an alternative cycle: {_arrows(step.circle, names)}"
+            f"this assumes that {earlier} wrote key {key} before {later} did; the opposite order is also a "
+            f"violation, with the alternative cycle {_arrows(step.circle, names)}"
         )
     ]
     for edge in step.circle:

@@ -22,7 +22,7 @@ HARMLESS = {
         'returned to a client although the add or enqueue was not acknowledged (Jepsen calls this "recovered")'
     ),
     "stable": "added and never lost (stable)",
-    "never-read": "not checked, because no read began after the element was known to be present (never-read)",
+    "never-read": "not checked, because no read began after the add was acknowledged or observed (never-read)",
     "failed": "not added, because the add operation failed",
     "unseen": "sent, but not polled before the history ended (unseen)",
     "redelivered": "dequeued more than once (redelivered)",

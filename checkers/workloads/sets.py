@@ -164,9 +164,11 @@ def _follow(
         stable_ms += one.stable_ms
         lost_ms += one.lost_ms
     return [
-        f"how long reads still missed {elements} after they were added, in ms: "
-        + "  ".join(f"p{q} {_quantile(found, q):.1f}" for q in (50, 95, 100))
-        for elements, found in (("elements", stable_ms), ("lost elements", lost_ms))
+        f"{measure}, in ms: " + "  ".join(f"p{q} {_quantile(found, q):.1f}" for q in (50, 95, 100))
+        for measure, found in (
+            ("time until an added element was visible to all reads", stable_ms),
+            ("time from adding a lost element to the last read that missed it", lost_ms),
+        )
         if any(found) and timed
     ]
 

@@ -41,7 +41,7 @@ def facts() -> Mapping[str, Fact]:
     found = {
         "system": Fact(f"{platform.system()} {platform.release()} {platform.machine()}"),
         "python": Fact(platform.python_version()),
-        "checkers": Fact("compiled (histories are checked at full speed)")
+        "checkers": Fact("compiled to native code")
         if fast.installed()
         else Fact("interpreted", fast.slowness()),
         "user": Fact("root" if os.geteuid() == 0 else f"uid {os.geteuid()}"),

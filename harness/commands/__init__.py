@@ -45,7 +45,7 @@ GROUPS: Mapping[str, Mapping[str, str]] = {
     "set up and measure": {
         "doctor": "show which clusters and faults this machine supports",
         "images": "build the images for --cluster docker",
-        "warmup": "check that the faster, compiled checkers are installed",
+        "warmup": "report whether the faster, compiled checkers are installed",
         "hunt": "measure how quickly `sweep` finds each seeded bug",
     },
 }

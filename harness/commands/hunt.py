@@ -157,8 +157,8 @@ def _last_line(summary: dict[str, object]) -> str:
     missed = summary["missed"]
     assert isinstance(missed, list), "names"
     line = (
-        f"{summary['dead']} of {summary['bugs']} bugs found, {summary['by_history']} of them detectable "
-        "using only the client history"
+        f"{summary['dead']} of {summary['bugs']} bugs found, {summary['by_history']} of them from the client "
+        "history alone (without Raft's internal invariants)"
     )
     if summary["dead"]:
         line += (

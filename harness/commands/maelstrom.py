@@ -74,8 +74,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--nodes",
         metavar="A,B,C",
-        help="names of the nodes, separated by commas (default: n1 to n5; if --node-count is given, "
-        "n0, n1 and so on)",
+        help="names of the nodes, separated by commas (default: n1 to n5; with --node-count, the "
+        "names start at n0)",
     )
     add("--node", action="append", default=[], metavar="A", help="name of a node, repeatable")
     add(

@@ -58,7 +58,7 @@ def main(args: argparse.Namespace) -> int:
     source: Path = unpack.stored(args.run_dir)
     if not source.exists():
         raise ConfigError(
-            f"there is no directory {source}; give the directory of a stored run, or a plan.json file"
+            f"the directory {str(source)!r} does not exist; give the directory of a stored run, or a plan.json file"
         )
     if args.tries is not None and not 1 <= args.tries <= TRIES_MAX:
         raise ConfigError(f"tries is {args.tries}; give a number from 1 to {TRIES_MAX}")

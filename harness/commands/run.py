@@ -37,7 +37,7 @@ STYLES = {"valid": "bold green", "invalid": "bold red", "unknown": "bold yellow"
 _PRINT_ORDER = {"invalid": 0, "valid": 1, "unknown": 1}  # failures first; the other checks keep their order
 
 
-def add_arguments(parser: argparse.ArgumentParser) -> None:
+def add_arguments(parser: argparse.ArgumentParser, *, has_one_seed: bool = True) -> None:
     """Add the options in groups. A default of None means: from the config file, else the built-in default."""
     defaults = configs.Config()
     parser.usage = "%(prog)s [OPTION ...]"
@@ -48,12 +48,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="FILE",
         help="read settings from this TOML file; command-line options override the file",
     )
-    add(
-        "--seed",
-        type=int,
-        metavar="N",
-        help="the seed of every random choice (default: a random seed, which is printed)",
-    )
+    seed_help = "the seed of every random choice (default: a random seed, which is printed)"
+    add("--seed", type=int, metavar="N", help=seed_help if has_one_seed else argparse.SUPPRESS)
     add("--store", metavar="DIR", help=f"the directory in which runs are stored (default: {defaults.store})")
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
     _add_system_options(parser.add_argument_group("system under test").add_argument, defaults)
@@ -88,8 +84,8 @@ def _add_system_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--scenario", metavar="FILE.py:NAME",
         help=(
-            "instead of testing a system, run this async function in the simulator: a scenario that starts its "
-            "own nodes, or a @splitbrain.simulate test; see docs/simulator.md"
+            "run this scenario (a function that starts its own nodes) or @splitbrain.simulate test in the "
+            "simulator, instead of a system; see docs/simulator.md"
         ),
     )  # fmt: skip
 
@@ -187,9 +183,9 @@ def _add_client_options(add: AddArgument, defaults: configs.Config) -> None:
         "--via",
         metavar="ROUTE",
         help=(
-            "how clients choose a node. `nodes`: each client has its own node, but follows redirects; `own`: the "
-            "same, but ignoring redirects; `leader`: the node that answered last; `lb`: through the load balancer; "
-            f"`mixed`: a mix of the first three. See docs/clusters.md (default: {defaults.via})"
+            "where a client sends requests. `nodes`: to a fixed node, following redirects; `own`: to a fixed node, "
+            "ignoring redirects; `leader`: to the last node that answered; `mixed`: a mix of these; "
+            f"`lb`: to the load balancer. See docs/clusters.md (default: {defaults.via})"
         ),
     )
     add(
@@ -224,8 +220,8 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     )  # fmt: skip
     add(
         "--failover", type=durations.in_seconds, metavar="TIME", dest="failover_s",
-        help="how long the system takes to replace a failed leader, so that faults can be made to last longer than "
-        "that; 0 means that it has no failover (default: from the adapter, or measured)",
+        help="the time that the system needs to replace a failed leader, used to choose how long faults last; "
+        "0 means no failover (default: from the adapter, or measured)",
     )  # fmt: skip
     add(
         "--restart", type=durations.in_seconds, metavar="TIME", dest="restart_s",
@@ -239,8 +235,8 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--require-effect", action=argparse.BooleanOptionalAction, default=None,
         help=(
-            "whether a run's verdict is unknown if some kind of fault had no effect in it (default: unknown only if a "
-            "kind that you named with --fault never had an effect)"
+            "require every kind of fault to take effect in every run, or else the verdict is unknown (default: the "
+            "kinds named with --fault must take effect in at least one run)"
         ),
     )  # fmt: skip
     add(

@@ -90,7 +90,9 @@ def main(args: argparse.Namespace) -> int:
 
 def _read_plan(run_dir: Path) -> Plan:
     if not run_dir.is_dir():
-        raise ConfigError(f"there is no directory {run_dir}; give the directory of a stored run")
+        raise ConfigError(
+            f"the directory {str(run_dir)!r} does not exist; give the directory of a stored run"
+        )
     plan = plans.read(run_dir / store.PLAN)
     # For a test that drove a cluster, the operations that it made are shrunk.
     return plan if plan.config.is_scenario else replace(plan, config=replace(plan.config, scenario=None))

@@ -84,8 +84,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--require-effect",
         action=argparse.BooleanOptionalAction,
         help=(
-            "whether a run in which no fault was injected makes the verdict unknown (default: only if some kind of "
-            "fault was never injected in any run)"
+            "require that every seed injects a fault, or else the verdict is unknown (default: each kind of fault "
+            "must be injected by at least one seed)"
         ),
     )
     add(

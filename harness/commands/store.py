@@ -154,8 +154,7 @@ def _add_prune(parser: argparse.ArgumentParser) -> None:
         "--size",
         metavar="SIZE",
         help=(
-            "also remove runs that --passes would keep, oldest first, until the store fits this size, "
-            "such as 10GB"
+            "remove more runs, oldest first, until the store fits this size, such as 10GB; invalid runs are kept"
         ),
     )
     add(

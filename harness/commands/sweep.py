@@ -39,12 +39,12 @@ replace = msgspec.structs.replace
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The options of a run, and those of a sweep."""
-    run.add_arguments(parser)
+    run.add_arguments(parser, has_one_seed=False)
     add = parser.add_argument
     add(
         "--seeds",
         metavar="A:B",
-        help=f"run the seeds from A to B - 1, or give a number of seeds (default {SEEDS_DEFAULT})",
+        help=f"run the seeds from A to B - 1; a single number N means 0:N (default {SEEDS_DEFAULT})",
     )
     add("--until", metavar="TIME", help="stop after this time, as in 90s, 10m, 2h")
     add(

@@ -16,5 +16,5 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def main(args: argparse.Namespace) -> int:
     """Print the state of the kernels."""
     del args
-    sys.stdout.write(f"{fast.slowness() or 'the checkers are compiled, and need no warming up'}\n")
+    sys.stdout.write(f"{fast.slowness() or 'nothing to do: the checkers are already compiled'}\n")
     return 0

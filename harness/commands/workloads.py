@@ -86,7 +86,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=durations.in_milliseconds,
         metavar="TIME",
         dest="op_timeout_ms",
-        help="the timeout of an operation",
+        help="the timeout of an operation; a bare number is in ms",
     )
     add(
         "--node",

@@ -85,7 +85,7 @@ class Finding:
         """Its state in words, with the evidence."""
         evidence = self.evidence
         rate = (
-            f"; reproduced in {evidence.reproduced} of {evidence.trials} trials (reruns of the saved failure)"
+            f"; reproduced in {evidence.reproduced} of {evidence.trials} trials (reruns with varied timing)"
             if evidence.trials
             else ""
         )
@@ -94,8 +94,8 @@ class Finding:
             "known": f"still fails{rate}",
             "back": "was fixed, and fails again",
             "not-reproduced": (
-                f"not reproduced (0 of {evidence.clean} trials failed); a total of {self.needed} passing trials is "
-                "needed to mark it as fixed"
+                f"not reproduced (0 of {evidence.clean} trials failed); it counts as fixed once {self.needed} "
+                "trials have passed, counted across nightly runs"
             ),
             "unclear": f"its runs had no verdict: {reason_in(self.why) or 'no check gave a reason'}",
             "fixed": f"fixed (0 of {evidence.clean} trials failed, {CONFIDENCE:.0%} confidence)",

@@ -156,7 +156,7 @@ def _told(finding: Finding) -> list[str]:
     numbers = ", where # is any number" if "#" in finding.signature else ""
     found = f"First found on {_plain(finding.since)}, in suite {_code(finding.suite)}."
     if finding.count:
-        found += f" It occurred in {counted(finding.count, 'run')} this time, including replays."
+        found += f" This nightly run hit it {counted(finding.count, 'time')}, including replays."
     lines = [
         f"### {_code(finding.name)}",
         "",

@@ -405,8 +405,8 @@ class _Worker:
         for op in ops:
             if tried := await self._read_finally(op):
                 self._runner.result.problems.append(
-                    f"the final {op.f} of key {op.key} did not succeed in {tried} after everything was healed: the "
-                    "system did not recover"
+                    f"the system did not recover after all faults were healed: the final {op.f} of key {op.key} did "
+                    f"not succeed in {tried}"
                 )
                 return  # the next ones would wait as long for the same reason
 
@@ -434,7 +434,7 @@ class _Worker:
         deadline_ns, pause_s = now_ns() + timeout_s * 1e9, FINAL_PAUSE_S
         while await self._perform(op) != "ok":
             if now_ns() > deadline_ns:
-                return f"{timeout_s:g} s ({self._error})"
+                return f"{timeout_s:g} s (last error: {self._error})"
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, FINAL_PAUSE_MAX_S)
         return ""

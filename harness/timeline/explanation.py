@@ -53,7 +53,7 @@ INVARIANTS: Mapping[str, str] = {
     ),
     "Sole Lease": (
         "A leader with a lease serves reads locally, because no other leader can exist until the lease expires. "
-        "Here another leader accepts writes that such a read misses."
+        "Here another leader was elected before the lease expired, so the old leader could serve stale reads."
     ),
     "Model": (
         "The state machine must do what the API specifies. Replicas that share a bug agree with each "

@@ -75,7 +75,7 @@ def _count_rows(counts: dict[Kind, Counter[str]]) -> Iterator[_Row]:
             others = counter.total() - sum(count for _, count in shown)
             by = "by " if kind is Kind.CANDIDACY else ""
             text = ", ".join(f"{count} {by}{name}" for name, count in shown) + (
-                f" and {others} more" if others else ""
+                f", plus {others} of other kinds" if others else ""
             )
             yield _Row(f"{'':10}  {source:<9}  {label}: {text}")
         counter.clear()

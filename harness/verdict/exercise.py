@@ -77,13 +77,13 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         if failover_s == 0 or self.leader_changes != 0 or self.leader_hits < hits_min:
             return ""
         remedy = (
-            "give the system's failover time with --failover"
+            "pass the system's failover time as --failover, so that faults last long enough"
             if failover_s is None
             else f"a failover should take {failover_s:g} s: raise --time-limit or --failover"
         )
         return (
             f"faults cut off, paused or killed the leader {counted(self.leader_hits, 'time')}, and no other node "
-            f"ever took over, so no failover was tested; {remedy}, or --failover 0 if the system has none"
+            f"ever took over, so no failover was tested; {remedy}. If the system has no failover, pass --failover 0"
         )
 
     def summary(self) -> str:

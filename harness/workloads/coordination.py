@@ -115,7 +115,7 @@ class LockSetWorkload:
 
     name = "lock-set"
     summary = (
-        "clients read, extend and write back a set while they hold a leased lock; finds elements that are lost "
+        "clients add to a set by read-modify-write under a leased lock; finds elements that are lost "
         "when a client writes after its lease has ended"
     )
     model = ""

@@ -158,7 +158,7 @@ class G2Workload:
     """See the module."""
 
     name = "g2"
-    summary = "two clients each insert a row unless the other row exists; finds cases where both succeed"
+    summary = "two clients each insert a row unless the other's row exists; finds cases where both succeed"
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {}

@@ -360,7 +360,8 @@ _LINKS: tuple[FaultKind, ...] = (
     FaultKind("loss-bursts", "5 to 40 % of messages are lost, in bursts", draw_bursts, nodes_min=2),
     FaultKind(
         "delay-then-cut",
-        "the leader's messages are delayed by 10 to 250 ms; while they are, a partition (usually one-way) cuts it off",
+        "the leader's messages are delayed by 10 to 250 ms; meanwhile a partition (usually one-way) "
+        "isolates the leader",
         draw_two_steps,
         storm=Storm(draw_two_steps, STEPS),
         nodes_min=2,

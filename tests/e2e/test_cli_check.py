@@ -444,7 +444,7 @@ def test_usual_mistakes_are_told(capsys, tmp_path):
     lost = (line(1, "invoke", "write", 7), line(1, "fail", "write", 7, error="timeout"))
     read = (line(2, "invoke", "read"), line(2, "ok", "read", 7))
     code, out, _ = check(capsys, history(tmp_path, *lost, *read))
-    hint = "[2..3] saw 7, which only [0..1] wrote, but that write is recorded as fail (timeout)"
+    hint = "[2..3] saw 7, which only [0..1] wrote, but that write is recorded as fail (error: timeout)"
     assert (code, hint in out) == (
         1,
         True,

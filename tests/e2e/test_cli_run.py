@@ -261,7 +261,7 @@ def test_a_value_that_an_operation_cannot_have_is_the_plans_mistake(capsys, tmp_
         (["run", "--cluster", "ssh", *["--node", "a@host"] * 3], 254, "node 'a@host' is listed twice"),
         (["run", "--cluster", "ssh", *TWO_PORTS, "--node", "a@d=10.0.0.1"], 254, "is listed twice"),
         (["dance"], 254, "dance"),
-        (["replay", "/nonexistent"], 254, "there is no directory /nonexistent"),
+        (["replay", "/nonexistent"], 254, "the directory '/nonexistent' does not exist"),
     ],
 )
 def test_mistakes_get_one_sentence_and_the_right_exit_code(

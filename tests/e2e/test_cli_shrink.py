@@ -85,7 +85,8 @@ def test_a_valid_run_is_refused_in_one_sentence(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("args", "says"), [(("nowhere",), "there is no directory"), ((".", "--budget-s", "0"), "budget is 0")]
+    ("args", "says"),
+    [(("nowhere",), "the directory 'nowhere' does not exist"), ((".", "--budget-s", "0"), "budget is 0")],
 )
 def test_what_a_user_can_get_wrong_is_said_in_one_sentence(tmp_path, args, says):
     result = splitbrain("shrink", *args, cwd=tmp_path)

@@ -66,7 +66,7 @@ _WINDOWS = (1, 2, 3, 4, 6, 8, 12, 16, 24, 32, 48, 64, 96, 128, 192, 255)
 _OPERATIONS_SHOWN, _OPERATIONS_MIN = 9, 5
 _EARLIER_SHOWN = 2
 _VALUES_SHOWN = 4
-_REASONS_SHOWN, _STEPS_SHOWN, _LINE_CHARS = 6, 3, 180
+_REASONS_SHOWN, _STEPS_SHOWN, _LINE_CHARS = 6, 5, 180
 #: The line above a table of several operations, and above a table of one.
 TABLE_HEADINGS = ("these operations have no valid order:", "the model does not allow this operation:")
 _VALUE_CHARS = 48
@@ -593,7 +593,7 @@ def _dead_ends(
         item for one in misfits[:1] for item in one.items() if all(item in other.items() for other in misfits)
     ]
     lines += [
-        f"  {other} cannot be placed just before [{failing.invoke_index}]: {reason}"
+        f"  placing {other} before [{failing.invoke_index}] does not help, since it is then invalid itself: {reason}"
         for other, reason in always[:_REASONS_SHOWN]
     ]
     return _Reasons(lines, (), lines, list(paths))
@@ -631,7 +631,7 @@ def _dead_end(reason: str, path: Sequence[Operation]) -> str:
     """Describe one failed placement, with as many of the operations before it as fit in a line."""
     line = f"  {reason}" if path else f"  if placed before any change of state: {reason}"
     for count in range(1, min(len(path), _STEPS_SHOWN) + 1):
-        earlier = "earlier operations and then " if count < len(path) else ""
+        earlier = "a sequence that ends with " if count < len(path) else ""
         steps = ", ".join(f"[{step.invoke_index}] ({call_text(step)})" for step in reversed(path[:count]))
         longer = f"  if placed after {earlier}{steps}: {reason}"
         if len(longer) > _LINE_CHARS:

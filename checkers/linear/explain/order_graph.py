@@ -181,8 +181,8 @@ def _saturate(facts: _Facts) -> bool:
     for reader, writer, other in [] if found else pairs:
         if reader in reach.get(other, ()):
             text = (
-                f"[{other}] must come before {_name(writer)}: [{reader}] comes after both writes, "
-                f"and saw {_value_of(writer)}"
+                f"[{other}] must come before {_name(writer)}: both precede [{reader}], which "
+                f"saw {_value_of(writer)}"
             )
             found |= facts.edge(other, writer, "forced", text, facts.path(other, reader))
     return found

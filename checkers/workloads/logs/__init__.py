@@ -126,7 +126,7 @@ def _look_at_offsets(book: Book, findings: Findings) -> None:
             found = log[offset]
             if len(found) > 1:
                 told = " and ".join(
-                    f"{some([message])} ({place})" for message, place in list(found.items())[:3]
+                    f"message {some([message])} ({place})" for message, place in list(found.items())[:3]
                 )
                 at = max(place.turn.call.complete.index for place in found.values())
                 findings.add(
@@ -138,10 +138,8 @@ def _look_at_offsets(book: Book, findings: Findings) -> None:
                 before = first.setdefault(message, offset)
                 if before != offset:
                     at = max(place.turn.call.complete.index, log[before][message].turn.call.complete.index)
-                    where = f"{before} ({log[before][message]}) and {offset} ({place})"
-                    findings.add(
-                        "duplicate", at, f"message {some([message])} of key {key} appears at offsets {where}"
-                    )
+                    where = f"{log[before][message]} at offset {before}, and {place} at offset {offset}"
+                    findings.add("duplicate", at, f"message {some([message])} of key {key} was {where}")
 
 
 def _look_for_lost(book: Book, between: Mapping[tuple[str, object], Between], findings: Findings) -> None:
@@ -163,13 +161,15 @@ def _look_for_lost(book: Book, between: Mapping[tuple[str, object], Between], fi
         if end is None or highest is None or highest > end[0]:
             unseen += 1
             continue
-        where = f"offset {offset}" if offset is not None else f"an offset below {before}"
+        where = f"offset {offset}" if offset is not None else f"an unknown offset below {before}"
         sentence = (
             f"operation {sender.call.span} sent message {some([message])} to key {key} at {where}, but no poll "
-            f"returned it, although {end[1]} polled that key up to offset {end[0]}"
+            f"returned it, although {end[1]} polled another message at offset {end[0]}"
         )
         if sender.call.status != "ok":
-            sentence += " (the sender must have committed, since another of its messages was polled)"
+            sentence += (
+                ". The send did take effect, because another message of the same transaction was polled"
+            )
         at = max(sender.call.complete.index, end[1].call.complete.index)
         findings.add("lost-write", at, sentence)
     findings.count("unseen", unseen)
@@ -188,7 +188,7 @@ def _look_at_commits(book: Book, findings: Findings) -> None:
                 for message in book.logs[key][offset]
                 if _is_unread(book, key, message, turn)
             ]
-            what = f"never polled, but {turn} reported a committed offset of {end}, which is further on in the log"
+            what = f"stored below the committed offset {end}, but never polled ({turn} read that committed offset)"
             findings.several("commit-ahead", skipped, key, turn.call.complete.index, what)
 
 

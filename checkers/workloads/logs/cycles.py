@@ -147,8 +147,8 @@ def _told(events: Sequence[_Event]) -> str:
         first, second = last.turn.call, event.turn.call
         if mark is not None:
             links.append(
-                f"{first.span} precedes {second.span}, whose poll of key {mark.key} (up to offset {mark.offset}) "
-                f"reached a message that {first.span} sent"
+                f"{first.span} precedes {second.span}, because {second.span} polled key {mark.key} at or past "
+                f"a message from {first.span}"
             )
         elif last.kind == event.kind == "send" and first is not second:
             links.append(_sends_told(last, event))
@@ -171,6 +171,6 @@ def _sends_told(first: _Event, second: _Event) -> str:
     if first.offset is None:
         return f"{one} sent to key {second.key} before {other} sent to offset {second.offset}"
     return (
-        f"{one} precedes {other}, because their messages are at offsets {first.offset} and {second.offset} "
-        f"of key {second.key}"
+        f"{one} precedes {other}, because {one} wrote offset {first.offset} of key {second.key}, and {other} wrote "
+        f"offset {second.offset}"
     )

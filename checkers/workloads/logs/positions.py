@@ -107,12 +107,11 @@ def _follow_poll(
 def _jump(offsets: list[int], previous: int, current: int) -> str:
     """Describe a poll's move between two positions in `offsets` that are not consecutive."""
     if current <= previous:
-        return "so it received a message again" if current == previous else "so it went backwards"
+        return "so it polled the same offset twice" if current == previous else "so it went backwards"
     skipped = offsets[previous + 1 : current]
     if len(skipped) == 1:
         return f"skipping the message at offset {skipped[0]}"
-    more = f" and {len(skipped) - 3} more" if len(skipped) > 3 else ""
-    return f"skipping the messages at offsets {', '.join(map(str, skipped[:3]))}{more}"
+    return f"skipping {len(skipped)} messages (offsets {skipped[0]} to {skipped[-1]})"
 
 
 def _move(places: dict[str, _Place], turn: Turn, here: dict[str, int]) -> None:
@@ -171,10 +170,10 @@ def follow_sends(book: Book, findings: Findings) -> dict[tuple[str, Any], Betwee
             before = places.get(key)
             if before is not None and offset <= before[0]:
                 inside = before[1] is turn
-                since = "of the same operation" if inside else f"in operation {before[1].call.span}"
+                since = "in the same operation" if inside else f"in operation {before[1].call.span}"
                 sentence = (
-                    f"{turn} sent a message to key {key} that got offset {offset}, although an earlier message "
-                    f"{since} had got offset {before[0]}"
+                    f"{turn} sent a message to key {key} at offset {offset}, which is not higher than the offset "
+                    f"({before[0]}) of its previous message {since}"
                 )
                 name = "int-nonmonotonic-send" if inside else "nonmonotonic-send"
                 findings.add(name, turn.call.complete.index, sentence)

@@ -223,7 +223,7 @@ def why_not_started(name: str, command: Sequence[str], error: OSError) -> str:
     if path.is_dir():
         return f"{what}: that is a directory; give the program in it"
     if not path.exists():
-        return f"{what}: there is no such file; --bin takes the path of your node"
+        return f"{what}: there is no such file; give the path of your program with --bin"
     if error.errno == errno.EACCES and not os.access(path, os.X_OK):
         return f"{what}: the file is not executable; run: chmod +x {shlex.quote(str(path))}"
     first = _first_line(path)

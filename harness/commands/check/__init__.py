@@ -106,7 +106,7 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         "--field",
         action="append",
         metavar="ROLE=FIELD[:WORD=MEANING,...]",
-        help="take an attribute of each operation (ROLE) from the file's FIELD; repeatable. For example, key=path "
+        help="read each operation's ROLE (such as its key) from the file's FIELD; repeatable. For example, key=path "
         'reads keys from the field "path". To translate the field\'s values, list them after a colon: '
         'outcome=status:0=ok reads outcomes from the field "status", and treats 0 as ok. '
         "To skip a field, pass ignore=FIELD. "

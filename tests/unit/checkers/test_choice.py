@@ -140,7 +140,7 @@ def test_a_named_model_that_drops_results_or_owners_is_refused_if_they_matter():
     _, verdict = judged(edn((0, "add", 1, 1), (1, "add", 1, 2)), "counter")
     assert (verdict.valid, verdict.notes) == (
         "valid",
-        ("the check ignored the results of add operations (e.g. 2 at index 3)",),
+        ("the check ignored the results of add operations (such as the value 2 at index 3)",),
     )
     with pytest.raises(HistoryError, match="--model owned-mutex"):
         judged(edn((0, "acquire", '"a"', '"a"'), (1, "release", '"b"', '"b"')), "mutex")

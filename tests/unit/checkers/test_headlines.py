@@ -28,6 +28,7 @@ STALE = serial(("write", 1, 1), ("write", 2, 2), ("read", None, 1))
     [
         (STALE, "etcd-register", "stale read"),
         (serial(("write", 1, 1), ("write", 2, 2), ("cas", [1, 3], [1, 3])), "etcd-register", "lost write"),
+        (serial(("write", 1, 1), ("cas", [7, 3], [7, 3])), "etcd-register", "impossible cas"),
         (serial(("write", 1, 1), ("read", None, 7)), "register", "value never written"),
         (serial(("enqueue", 1, 1), ("dequeue", None, 2)), "fifo-queue", "impossible dequeue"),
         (serial(("put", "a", "a"), ("get", None, None)), "string-kv", "impossible get"),

@@ -68,7 +68,7 @@ def test_the_kinds_are_those_of_the_code():
         on_compose = kind.category in ("network", "process") and name != "crash"
         expected = set(OF_CLUSTER) - {"sim"} if name in simulated else set() if on_compose else {"compose"}
         assert lacking(kind) == expected, name
-    exceptions = words(page.partition("stays linearizable under all but four")[2].partition("\n\n")[0])
+    exceptions = words(page.partition("Only four kinds of fault")[2].partition(". ")[0])
     assert exceptions == [name for name, kind in FAULTS.items() if not kind.survivable]
 
 

@@ -293,7 +293,7 @@ def test_the_order_of_versions_follows_from_other_keys_and_is_explained():
     assert "G2-item: cycle T1 -[rw]-> T2 -[rw]-> T1" in told
     assert "T1 read key x as 1, and T2 overwrote it with 2" in told
     assert (
-        "T3 is assumed to have written key x before T2; if T2 wrote first, there is an alternative cycle: T"
+        "T3 wrote key x before T2 did; the opposite order is also a violation, with the alternative cycle T"
         in told
     )
     assert "T3 precedes T1: T3 wrote 1 to key x, which T1 read" in told

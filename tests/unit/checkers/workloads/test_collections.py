@@ -67,7 +67,7 @@ def test_set_full_says_when_an_element_was_stale_and_for_how_long():
     assert list(verdict.anomalies) == ["stale"]
     assert "present at 0.020 s" in verdict.evidence[0]
     assert "which began at 0.030 s" in verdict.evidence[0]
-    assert any("how long reads still missed elements after" in note for note in verdict.notes)
+    assert any("time until an added element was visible" in note for note in verdict.notes)
     loose = check("set-full", *rows, linearizable=False)
     assert loose.valid == "valid"
 

@@ -396,8 +396,8 @@ def test_the_order_of_operations_that_have_none_is_told():
     (evidence,) = verdict.evidence
     assert evidence == (
         "G1c (1): these operations depend on each other in a cycle: "
-        "[0..2] precedes [1..3], whose poll of key x (up to offset 0) reached a message that [0..2] sent; "
-        "[1..3] precedes [0..2], because their messages are at offsets 1 and 2 of key y"
+        "[0..2] precedes [1..3], because [1..3] polled key x at or past a message from [0..2]; "
+        "[1..3] precedes [0..2], because [1..3] wrote offset 1 of key y, and [0..2] wrote offset 2"
     )
 
 
