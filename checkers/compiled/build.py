@@ -15,6 +15,7 @@ import sysconfig
 import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import Any
 
 _PACKAGE = "splitbrain.checkers.compiled"
 _C_TYPES = {
@@ -163,17 +164,9 @@ def translate(folder: Path, modules: Sequence[str]) -> Iterator[str]:
 
 def build(target: Path, flags: Sequence[str] = ()) -> None:
     """Compile the kernels beside this file into an extension module in the target directory."""
-    from setuptools.errors import CompileError, LinkError  # noqa: PLC0415 - only a build environment has it
-
-    try:
-        _compile(target, [*_PARALLEL, *flags])
-    except (CompileError, LinkError):  # not every toolchain has link-time optimization
-        _compile(target, flags)
-
-
-def _compile(target: Path, flags: Sequence[str]) -> None:
     from Cython.Build import cythonize  # noqa: PLC0415 - only a build environment has these
-    from setuptools import Distribution, Extension  # noqa: PLC0415
+    from setuptools import Extension  # noqa: PLC0415
+    from setuptools.errors import CompileError, LinkError  # noqa: PLC0415
 
     folder = Path(__file__).parent
     package = runpy.run_path(str(folder / "__init__.py"))
@@ -187,14 +180,23 @@ def _compile(target: Path, flags: Sequence[str]) -> None:
             [str(source)],
             define_macros=[("Py_LIMITED_API", "0x030B0000")] if HAS_STABLE_ABI else [],
             py_limited_api=HAS_STABLE_ABI,
-            extra_compile_args=[*_OPTIMIZED, *flags],
-            extra_link_args=[*_OPTIMIZED, *flags],
         )
-        modules = cythonize([extension], compiler_directives=_DIRECTIVES, quiet=True)  # type: ignore[no-untyped-call]
-        arguments = ["--quiet", "build_ext", "--build-lib", str(target), "--build-temp", scratch]
-        distribution = Distribution({"ext_modules": modules, "script_args": arguments})
-        distribution.parse_command_line()
-        distribution.run_commands()
+        (module,) = cythonize([extension], compiler_directives=_DIRECTIVES, quiet=True)  # type: ignore[no-untyped-call]
+        try:
+            _compile(module, [*_OPTIMIZED, *_PARALLEL, *flags], target, scratch)
+        except (CompileError, LinkError):  # not every toolchain has link-time optimization
+            _compile(module, [*_OPTIMIZED, *flags], target, scratch)
+
+
+def _compile(extension: Any, flags: list[str], target: Path, scratch: str) -> None:
+    """Compile and link the C source of a setuptools extension with these flags."""
+    from setuptools import Distribution  # noqa: PLC0415 - only a build environment has it
+
+    extension.extra_compile_args = extension.extra_link_args = flags
+    arguments = ["--quiet", "build_ext", "--build-lib", str(target), "--build-temp", scratch]
+    distribution = Distribution({"ext_modules": [extension], "script_args": arguments})
+    distribution.parse_command_line()
+    distribution.run_commands()
 
 
 if __name__ == "__main__":

@@ -143,11 +143,11 @@ def _severity(name: str) -> int:
 def _register_anomaly(failing: Operation, history: History, model: Register, load_end_ns: int | None) -> str:
     if failing.f == "cas":
         return LOST_WRITE if failing.status == "ok" else STALE_READ
-    same_key = [operation for operation in history.operations if operation.key == failing.key]
     if failing.result not in _written_before(failing, history, model):
         return FAILED_WRITE if _has_failed_write(history, failing) else NEVER_WRITTEN
     if load_end_ns is None:
-        is_final = failing is same_key[-1] and failing.result == model.start
+        last = next(operation for operation in reversed(history.operations) if operation.key == failing.key)
+        is_final = failing is last and failing.result == model.start
     else:
         is_final = failing.call_ns is not None and failing.call_ns > load_end_ns
     return LOST_WRITE if is_final else STALE_READ

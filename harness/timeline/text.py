@@ -16,6 +16,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from splitbrain.checkers.words import counted
 from splitbrain.harness.timeline.events import NEMESIS, Event, Kind
 
 HEADER = "   seconds  source     event"
@@ -75,7 +76,7 @@ def _count_rows(counts: dict[Kind, Counter[str]]) -> Iterator[_Row]:
             others = counter.total() - sum(count for _, count in shown)
             by = "by " if kind is Kind.CANDIDACY else ""
             text = ", ".join(f"{count} {by}{name}" for name, count in shown) + (
-                f", plus {others} of other kinds" if others else ""
+                f", plus {counted(others, 'other')}" if others else ""
             )
             yield _Row(f"{'':10}  {source:<9}  {label}: {text}")
         counter.clear()

@@ -30,12 +30,12 @@ def test_an_installation_with_a_compiler_has_compiled_them():
     assert arrays.full.__module__ == compiled.EXTENSION
 
 
+@COMPILED
+@pytest.mark.skipif(not shutil.which("gcc"), reason="there is no gcc")
 def test_a_toolchain_without_link_time_optimization_still_compiles_them(monkeypatch, tmp_path):
     compiler = tmp_path / "cc"
     compiler.write_text('#!/bin/sh\ncase "$*" in *-flto*) exit 1;; esac\nexec gcc "$@"\n')
     compiler.chmod(0o755)
-    if not fast.installed() or not shutil.which("gcc"):
-        pytest.skip("there is no C compiler, or compilation is switched off")
     monkeypatch.setenv("CC", str(compiler))
     monkeypatch.setattr(build, "translate", lambda *_: ["ANSWER = 42"])
     build.build(tmp_path / "built")

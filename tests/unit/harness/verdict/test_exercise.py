@@ -81,6 +81,12 @@ def test_default_faults_need_a_failover_unless_the_run_is_short(capsys, monkeypa
     assert MISSED in capsys.readouterr().out
 
 
+def test_a_short_run_needs_a_failover_if_its_time_is_known():
+    short = Config(time_limit_s=1.0)
+    assert not requirements.requires_failover(short)
+    assert requirements.requires_failover(replace(short, failover_s=0.2))
+
+
 def test_defaults_from_which_one_was_left_out_do_not_count_as_named():
     plan = single_run.prepare(single_run.draw(Config(seed=1, nodes=1)))
     assert "partition" not in plan.config.faults
