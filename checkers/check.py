@@ -278,10 +278,12 @@ def _by_named_model(history: History, model: Any, request: _Request) -> Judgemen
             if fuller.verdicts[0].valid != "valid":
                 raise refusal(
                     history,
-                    f"the verdict depends on {' and '.join(part.subject for part in parts)}, which model "
-                    f"{judged.model.name} does not check. To check these values, use {option_of(choice.target)} (the "
-                    f"verdict is then {fuller.verdicts[0].valid}). To ignore them, use --field "
-                    f"ignore={','.join(part.part for part in parts)}",
+                    (
+                        f"the verdict depends on {' and '.join(part.subject for part in parts)}. The model "
+                        f"{judged.model.name} ignores them. To check these values, use "
+                        f"{option_of(choice.target)} (the verdict is then {fuller.verdicts[0].valid}). To "
+                        f"ignore them, use --field ignore={','.join(part.part for part in parts)}"
+                    ),
                 )
     return judged.noting(_note_on(parts))
 
@@ -403,8 +405,8 @@ def _note_on_rivals(history: History, rivals: Sequence[Rival], request: _Request
         if validity == "unknown":
             notes = notes or [
                 (
-                    f"use {option_of(rival.target)} {rival.meaning} (splitbrain tried that option briefly, and "
-                    "cannot tell whether it would change the verdict)"
+                    f"use {option_of(rival.target)} {rival.meaning}; a quick check with that option was "
+                    "inconclusive"
                 )
             ]
         elif validity not in {rival.against, None}:

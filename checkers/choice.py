@@ -197,8 +197,8 @@ def _sample_invocations(history: History) -> Iterator[Op]:
 def _fits(target: Target, fs: Sequence[str], more: str = "") -> str:
     kind, _, name = option_of(target).removeprefix("--").partition(" ")
     return (
-        f"{kind} {name} was chosen because it fits the operations ({', '.join(fs)}); use --{kind} to "
-        f"choose another{more}"
+        f"{kind} {name} was chosen because it fits the operations ({', '.join(fs)}){more}. Use --{kind} "
+        "to choose another"
     )
 
 

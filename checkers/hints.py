@@ -81,8 +81,8 @@ def _why_not(writer: Call, bare: bool) -> str:  # noqa: FBT001 - as `is_mismatch
         return "was rejected; check whether it took effect anyway or was retried"
     error = f" (error: {writer.complete.error})" if writer.complete.error else ""
     return (
-        f"is recorded as fail{error}. Use fail only for operations that had no effect; record timeouts "
-        "and other unknown outcomes as info"
+        f"is recorded as `fail`{error}. Use `fail` only for operations that had no effect; record "
+        "timeouts and other unknown outcomes as `info`"
     )
 
 

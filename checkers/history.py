@@ -485,9 +485,9 @@ def _where(history: History, op: Op) -> str:
 def invoked_twice(history: History, first: Op, second: Op) -> HistoryError:
     """The error of a process that has two operations open."""
     return HistoryError(
-        f"{_where(history, second)}: process {second.process} invokes {second.f!r} while its "
-        f"{first.f!r} from index {first.index} is still pending: a process may run only one operation "
-        "at a time, and a client needs a new process number after an info (unknown) outcome"
+        f"{_where(history, second)}: process {second.process} invokes {second.f!r} while its {first.f!r} "
+        f"from index {first.index} is still pending. A process may run only one operation at a time. "
+        "After an `info` (unknown) outcome, give the client a new process number"
     )
 
 

@@ -1,4 +1,4 @@
-"""dqlite, which is SQLite replicated by Raft, as its demo program runs it: a database that splitbrain does not know.
+"""An adapter for a database that is not built in: dqlite (SQLite replicated by Raft), run by its demo program.
 
 apt-get install go-dqlite
 pip install dqlite-dbapi  # needs Python 3.13
@@ -25,7 +25,7 @@ class Dqlite(splitbrain.System):
     def form(self, node: splitbrain.Node) -> None:
         _ask(self.connect(node, 5), "create table if not exists kv (k text primary key, v integer)")
 
-    # The driver goes to the leader by itself, so "does this node answer?" would be true of all.
+    # The driver follows redirects to the leader, so a successful query does not identify the leader.
     async def leads(self, node: splitbrain.Node) -> bool:
         place = f"{node.address}:9001"
         cluster = dqliteclient.ClusterClient.from_addresses([place], timeout=self.look_timeout_s)

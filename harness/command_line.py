@@ -6,9 +6,12 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
+from msgspec.structs import replace
+
 from splitbrain.checkers.text import shell_command
 from splitbrain.harness.config import Config, changed_settings
 from splitbrain.harness.paths import from_here, map_paths
+from splitbrain.harness.requirements import requires_failover
 
 #: Settings whose flag is not their name without its unit.
 _FLAGS = {
@@ -33,8 +36,12 @@ def command_of(config: Config, seed: int) -> str:
         settings = {
             name: value for name, value in changed_settings(config).items() if name not in ("seed", "store")
         }
+        # A single run with the default faults decides these two settings by itself.
         if settings.get("require_effect") is False and "faults" not in settings:
             del settings["require_effect"]
+            undecided = replace(config, require_effect=None, require_failover=None)
+            if config.require_failover and requires_failover(undecided):
+                del settings["require_failover"]
     else:
         words = ["sim", "run", scenario.test]
         settings = {

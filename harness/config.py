@@ -93,6 +93,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             again after a restart of all nodes. Faults are scaled by them; see `harness.subjects.fitting`.
         require_effect: a run in which some kind of fault had no effect is unknown. By default that holds for the kinds
             that the user names; see `harness.requirements`.
+        require_failover: a run is unknown if its faults hit the leader and no other node took over. By default that
+            holds unless `require_effect` is False.
         seed: the root of every random choice; None until the plan is drawn.
         bug: a seeded bug of the system, or None.
         system_options: of the system's nodes, see `harness.systems.tuning`.
@@ -179,6 +181,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     disk_backend: str = "auto"
     damaged_nodes: int | None = None
     upgrade_to: str | None = None
+    require_failover: bool | None = None
 
     @property
     def is_scenario(self) -> bool:
@@ -408,8 +411,8 @@ def validate(config: Config) -> Config:
     _validate_checks(config)
     if config.rate_hz * config.time_limit_s > OPERATIONS_MAX:
         raise ConfigError(
-            f"rate {config.rate_hz:g} over {config.time_limit_s:g} s makes more than {OPERATIONS_MAX} operations; "
-            "lower one of them"
+            f"a rate of {config.rate_hz:.12g} for {config.time_limit_s:g} s makes more than "
+            f"{OPERATIONS_MAX} operations; lower the rate or the time limit"
         )
     return config
 

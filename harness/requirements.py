@@ -3,7 +3,10 @@
 A fault that the user names is part of the test: without it the verdict is unknown. One run must show an effect of every
 named kind. A campaign must show one in at least one of its seeds, since any single seed may miss it.
 Faults that hit the leader must also cause a failover (`harness.verdict.exercise`), also if they are defaults.
-`Config.require_effect` overrides this: True requires the effect in every run, False in none.
+`Config.require_effect` overrides both: True requires the effect in every run, False in none.
+`Config.require_failover` overrides the second alone, in the same way.
+
+A drawn plan stores these decisions, because its list of faults no longer shows whether the user named them.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ def campaign_faults(config: Config, stated: Collection[str] = ()) -> tuple[str, 
 def for_single_run(config: Config, stated: Collection[str] = (), *, has_fault_plan: bool = False) -> Config:
     """Decide `require_effect` for a run that stands alone. A composition may leave out kinds, so it requires none.
 
-    Where no kind is required it stays None: only False also waives the failover.
+    Where no kind is required it stays None, since False would also waive the failover.
     """
     if config.require_effect is not None:
         return config
@@ -48,14 +51,28 @@ def for_single_run(config: Config, stated: Collection[str] = (), *, has_fault_pl
 
 def requires_failover(config: Config) -> bool:
     """Return whether one run is unknown if its faults hit the leader without causing a failover."""
-    if config.require_effect is not None:
-        return config.require_effect
+    if (choice := _failover_choice(config)) is not None:
+        return choice
     return config.failover_s is not None or config.time_limit_s >= FAILOVER_RUN_S_MIN
+
+
+def campaign_requires_failover(config: Config) -> bool:
+    """Return whether a campaign is unknown if its faults hit the leader without causing a failover in any seed."""
+    return _failover_choice(config) is not False
+
+
+def waived(config: Config) -> Config:
+    """Return the configuration without any requirement on its faults."""
+    return msgspec.structs.replace(config, require_effect=False, require_failover=None)
 
 
 def for_campaign(config: Config) -> Config:
     """Decide `require_effect` for one seed of a campaign, which is judged as a whole."""
     return msgspec.structs.replace(config, require_effect=bool(config.require_effect))
+
+
+def _failover_choice(config: Config) -> bool | None:
+    return config.require_effect if config.require_failover is None else config.require_failover
 
 
 def _names_faults(config: Config, stated: Collection[str]) -> bool:

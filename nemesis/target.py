@@ -155,7 +155,7 @@ class Damage:
         kind: `bit-flip` inverts bits, `truncate` cuts off the end.
         amount: how many bits, or how many bytes.
         places: numbers in [0, 1): where, as a share of what there is; one for each bit, none for `truncate`.
-        path: a pattern of file names (`*.wal`), where the disk has files; empty for what the system appends to.
+        path: a pattern of file names (`*.wal`), where the disk has files; empty for all files.
     """
 
     kind: DamageKind

@@ -384,7 +384,8 @@ class Replay:
     def _wrong(self, operation: Operation, name: str, key: str, what: str) -> Violation:
         """Describe an operation that contradicts the state of a key."""
         revision, last = self._revision, self._last_change(key)
-        state = f"at revision {revision} that key was {entry_text(self._store.entries.get(key))}"
+        entry = self._store.entries.get(key)
+        state = f"at revision {revision} that key {'was' if entry is None else 'had the value'} {entry_text(entry)}"
         cause = f"; it was last changed by operation {last[1].call.span}" if last else ""
         latest_gap = self._gaps[-1].revision if self._gaps else FIRST_REVISION
         is_certain = self._seen.is_determinate(key) or latest_gap <= self._seen.last_acknowledged(

@@ -215,9 +215,9 @@ def check_with_log(
         notes=(
             *verdict.notes,
             (
-                f"the committed log resolves operations with unknown outcome: {narrower.left_out} "
-                f"never took effect, and {narrower.bounded} took effect no later than the commit of "
-                "the log entry"
+                "of the operations with an unknown outcome, the committed log shows that "
+                f"{narrower.left_out} never took effect, and that {narrower.bounded} took effect by the "
+                "time of their commit"
             ),
         ),
     )

@@ -244,8 +244,8 @@ class _Check:
                     else ""
                 )
                 why = (
-                    f"{self.text(read)} saw revision {read.revision}, but no write of that value can have "
-                    f"created that revision{times}"
+                    f"{self.text(read)} returned its value with revision {read.revision}, but no write "
+                    f"could have stored that value at that revision{times}"
                 )
                 raise _Clash(why, read)
             self.spare[value] = len(infos) - len(places)

@@ -42,7 +42,7 @@ def told(
         lines[0] = f"cycle {_arrows(main[:_MEMBERS_MAX], names).rpartition(' ')[0]} ... ({len(main)} steps)"
     if len(proof) > 1:
         lines[0] += (
-            " (this assumes one order of the writes; the other orders also give cycles, as shown below)"
+            " (the order of the writes is unknown, but every order gives a cycle; one order is assumed here)"
         )
     lines += [f"{names[place]} = {shown(everyone[place])}" for place in members[:_MEMBERS_MAX]]
     known: set[Edge] = set()
@@ -98,8 +98,8 @@ def _settled(
     later, earlier = (names[place] for place in step.choice)
     lines = [
         (
-            f"this assumes that {earlier} wrote key {key} before {later} did; the opposite order is also a "
-            f"violation, with the alternative cycle {_arrows(step.circle, names)}"
+            f"the assumed order is that {earlier} wrote key {key} before {later}. If {later} wrote it "
+            f"first, there is an alternative cycle: {_arrows(step.circle, names)}"
         )
     ]
     for edge in step.circle:

@@ -95,7 +95,7 @@ def _judge(call: Call, findings: Findings, total: int, accounts: int, *, negativ
     )
     strange = [name for name in balances if accounts and name not in {str(n) for n in range(accounts)}]
     if strange:
-        findings.add("unexpected-key", at, f"{where} returned unknown accounts: {some(strange)}")
+        findings.add("unexpected-key", at, f"{where} returned accounts that do not exist: [{some(strange)}]")
     elif any(not isinstance(balance, int | float) for balance in balances.values()):
         findings.add(
             "null-balance",
@@ -118,4 +118,4 @@ def _judge(call: Call, findings: Findings, total: int, accounts: int, *, negativ
 
 
 def _shown(balances: dict[str, Any]) -> str:
-    return ", ".join(f"{name}: {some([balance])}" for name, balance in sorted(balances.items()))
+    return ", ".join(f"{name}={some([balance])}" for name, balance in sorted(balances.items()))

@@ -197,8 +197,8 @@ class _Causes:
             )
             if over is not None:
                 sentence = (
-                    f"{self._named(node)} returned {some([value])} from key {some([key])}, but that value "
-                    f"had been overwritten by {self._named(over)}, a write that causally precedes the read"
+                    f"{self._named(node)} returned {some([value])} from key {some([key])}, but "
+                    f"{self._named(over)} had overwritten that value, and causally precedes the read"
                 )
                 self._findings.add("write-co-read", call.complete.index, sentence)
 

@@ -19,10 +19,10 @@ _CHARS = 40
 #: What the counts of a valid history mean, by their names in Jepsen. Each follows "1 element was" or "2 elements were".
 HARMLESS = {
     "recovered": (
-        'returned to a client although the add or enqueue was not acknowledged (Jepsen calls this "recovered")'
+        'added without an acknowledgement and later read, which is allowed (Jepsen calls this "recovered")'
     ),
     "stable": "added and never lost (stable)",
-    "never-read": "not checked, because no read began after the add was acknowledged or observed (never-read)",
+    "never-read": "added too late for any read to check (never-read)",
     "failed": "not added, because the add operation failed",
     "unseen": "sent, but not polled before the history ended (unseen)",
     "redelivered": "dequeued more than once (redelivered)",

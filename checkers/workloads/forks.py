@@ -64,10 +64,10 @@ def check_long_fork(history: History) -> Verdict:
         for (one, fewer), (other, more) in itertools.pairwise(reads):
             if not fewer <= more:
                 first, second = some(_ordered(fewer - more)), some(_ordered(more - fewer))
+                written = "the write to key " if _is_txn(one.result) else "element "
                 sentence = (
-                    f"the read {one.span} of process {one.process} saw the write of {first} but not of "
-                    f"{second}, while the read {other.span} of process {other.process} saw the write "
-                    f"of {second} but not of {first}"
+                    f"the read {one.span} of process {one.process} saw {written}{first} but not {written}"
+                    f"{second}, while the read {other.span} of process {other.process} saw the opposite"
                 )
                 findings.add("long-fork", max(one.complete.index, other.complete.index), sentence)
     compared = any(len(reads) > 1 for reads in groups.values())
@@ -139,10 +139,10 @@ def check_causal_reverse(history: History) -> Verdict:
 
 def _reversed(read: Call, latest: Call, missing: Sequence[Call]) -> str:
     return (
-        f"the read {read.span} of process {read.process} saw {some([hashable(latest.argument)])} but "
-        f"not {some([hashable(one.argument) for one in missing])}, although the write "
-        f"{missing[0].span} of {some([hashable(missing[0].argument)])} completed before the write "
-        f"{latest.span} of {some([hashable(latest.argument)])} began"
+        f"the read {read.span} of process {read.process} saw {some([hashable(latest.argument)])} but not "
+        f"{some([hashable(one.argument) for one in missing])}, although write {missing[0].span} (value "
+        f"{some([hashable(missing[0].argument)])}) completed before write {latest.span} (value "
+        f"{some([hashable(latest.argument)])}) began"
     )
 
 

@@ -110,9 +110,10 @@ class _Sessions:
         known = self._read.get(place, last)
         if values[: len(last.values)] != last.values:
             gone = [value for value in last.values if value not in there]
-            change = f"lacks {some(gone)}" if gone else "reordered values"
+            change = f"lacks {some(gone)}" if gone else "has its values reordered"
             what = (
-                f"{change}: it returned {_end(values)}, after the same process had read {_end(last.values)}"
+                f"{change}, compared with the previous read of that process (previous: "
+                f"{_end(last.values)}; now: {_end(values)})"
             )
             self._note("monotonic-reads", call, what)
         elif known is last:
@@ -153,7 +154,9 @@ class _Sessions:
     def _note_missing(self, name: str, call: Call, value: Any, missing: Sequence[Any], verb: str) -> None:
         later, earlier = some([value]), some(missing)
         cause = f"the process that appended {later} had {verb} {earlier} first"
-        self._note(name, call, f"contains {later} without {earlier} before it, although {cause}")
+        self._note(
+            name, call, f"contains {later}, but {earlier} is missing or comes after {later}, although {cause}"
+        )
 
     def _note(self, name: str, call: Call, what: str) -> None:
         sentence = (

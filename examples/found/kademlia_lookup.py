@@ -3,9 +3,9 @@
     pip install '.[found]'
     splitbrain sim run examples/found/kademlia_lookup.py:scenario --seeds 0:100
 
-Eight nodes keep running. One stores a value, and another asks for it. It answers that it knows nobody, although its
-routing table has contacts: a lookup visits the buckets to the left and to the right of the key by turns, and ends when
-one of the two sides has ended.
+Eight nodes keep running. One stores a value, and another looks it up. The lookup finds no neighbours, although the
+routing table has contacts: it alternates between the buckets to the left and to the right of the key, and stops as
+soon as either side is exhausted.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ NAMES = [f"n{number}" for number in range(1, 9)]
 
 
 def scenario(sim: Sim) -> Callable[[], Awaitable[None]]:
-    """Ten values are stored and looked up, each by nodes that the seed draws."""
+    """Store and look up ten values, each through randomly chosen nodes."""
     servers: dict[str, Server] = {}
 
     async def serve(host: Host) -> None:

@@ -1,10 +1,10 @@
-"""raftos 0.2.6, a Raft on asyncio, forgets the order of its writes when a leader dies.
+"""raftos 0.2.6, an asyncio Raft library, is not linearizable when its leader is killed.
 
     pip install '.[found]' && pip install --no-deps raftos==0.2.6
     splitbrain sim run examples/found/raftos_stale_read.py:scenario --fault kill
 
-Three servers keep one value. Clients read and write it through whichever server leads. The checker looks for an order
-of their operations that explains all answers, and there is none.
+Three servers replicate one value. Clients read and write it through the leader. The checker finds that no order of
+their operations explains all responses.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ PORT = 9000
 
 
 class Plain:
-    """raftos encrypts with a library that Python 3.11 does not have."""
+    """Replaces raftos's encryption, whose library is unavailable on Python 3.11."""
 
     def __init__(self, _config: object) -> None:
         pass
@@ -34,7 +34,7 @@ class Plain:
 
 
 class Json:
-    """As above, for its serializer."""
+    """Replaces raftos's serializer, whose library is unavailable on Python 3.11."""
 
     @staticmethod
     def pack(data: Any) -> bytes:
@@ -46,7 +46,7 @@ class Json:
 
 
 class OldAsyncio:
-    """raftos gives queues a loop, as programs did before Python 3.10."""
+    """Accepts the `loop` argument that raftos passes, which Python 3.10 removed."""
 
     def __getattr__(self, name: str) -> Any:
         return getattr(asyncio, name)
@@ -57,7 +57,7 @@ class OldAsyncio:
 
 
 async def ask(name: str, question: dict[str, int]) -> dict[str, Any]:
-    """One question to a server."""
+    """Send one request to a server."""
     async with asyncio.timeout(1):
         reader, writer = await asyncio.open_connection(name, PORT)
         writer.write(json.dumps(question).encode() + b"\n")
@@ -70,7 +70,7 @@ async def ask(name: str, question: dict[str, int]) -> dict[str, Any]:
 
 
 async def client(sim: Sim, number: int) -> None:
-    """Reads and writes through any server; only the one that leads takes part."""
+    """Read and write through random servers; only the leader accepts requests."""
     draw = sim.stream(f"client {number}")
     for count in range(250):
         await asyncio.sleep(draw.random() / 5)
@@ -82,7 +82,7 @@ async def client(sim: Sim, number: int) -> None:
 
 
 def scenario(sim: Sim) -> Callable[[], Awaitable[Any]]:
-    """Three clients for 25 seconds."""
+    """Run three clients for 25 seconds."""
     sim.model = "etcd-register"
     logs = tempfile.mkdtemp()
 

@@ -1,10 +1,10 @@
-"""redis-py 4.5.1 gives the answer of a cancelled command to the next caller, who sees another user's data.
+"""redis-py 4.5.1 returns the response to a cancelled command to the next caller, who sees another user's data.
 
     pip install '.[found]'
     splitbrain sim run examples/found/redis_cancelled.py:scenario --fault latency
 
-A web server keeps the page of each user in a cache. A browser gives up after 50 ms, so the server cancels the command.
-The answer stays in the connection, and the next user of the connection reads it. Later versions close such a
+A web server caches each user's page. A browser times out after 50 ms, so the server cancels the command.
+The response stays in the connection, and the next user of the connection reads it. Later versions close such a
 connection.
 """
 
@@ -20,7 +20,7 @@ USERS = [f"user{number}" for number in range(5)]
 
 
 async def cache(_: Host) -> None:
-    """Speaks enough of Redis' protocol: the value of each key is its name."""
+    """Serve a subset of the Redis protocol, in which the value of each key is its name."""
 
     async def on_client(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while header := await reader.readline():
@@ -37,7 +37,7 @@ async def cache(_: Host) -> None:
 
 
 async def scenario(sim: Sim) -> None:
-    """Five users ask a web server for their pages, for ten seconds."""
+    """Five users request their pages from a web server for ten seconds."""
 
     async def web(_: Host) -> None:
         pool = redis.Redis(host="cache", port=6379)

@@ -16,13 +16,13 @@ from splitbrain import Host, Sim, services
 
 
 async def double(_context: Any, *, number: int) -> int:
-    """The job."""
+    """Run one job."""
     await asyncio.sleep(0.5)
     return 2 * number
 
 
 async def work(_: Host) -> None:
-    """A worker, which also sweeps."""
+    """Run a worker, which is also a sweeper."""
     await Worker(Queue.from_url("redis://cache"), functions=[double], concurrency=2).start()
 
 

@@ -1,13 +1,13 @@
 #!/usr/bin/env python3
-"""broadcast: tells its neighbours what they have not confirmed, until they have."""
+"""broadcast: each node resends messages to its neighbours until they acknowledge them."""
 
 from node import Node
 
-PAUSE = 0.1  # seconds in which messages are gathered: longer means fewer messages, which arrive later
+PAUSE = 0.1  # batching interval in seconds: longer means fewer messages, but higher latency
 
 node = Node()
-seen = {}  # as a set that keeps its order
-unconfirmed = {}  # neighbour -> messages that it may not have
+seen = {}  # used as an ordered set
+unconfirmed = {}  # neighbour -> messages that it has not acknowledged
 
 
 def learn(messages, src):

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""broadcast, with a mistake: a message is sent once, and nobody looks whether it has arrived."""
+"""broadcast, with a bug: each message is sent only once, so a lost message is never resent."""
 
 from broadcast import node, tell, unconfirmed
 

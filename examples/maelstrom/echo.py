@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""echo: answers with what it was sent."""
+"""echo: replies with the content of the request."""
 
 from node import Node
 

@@ -1,7 +1,7 @@
 #!/bin/sh
 # echo in twenty lines of shell: any program that reads and writes lines can be a node.
 
-field() { # field NAME: the number or word of that name in $line
+field() { # field NAME: print the value of the JSON field NAME in $line
     printf '%s\n' "$line" | sed -n "s/.*\"$1\" *: *\"\{0,1\}\([^\",}]*\).*/\1/p"
 }
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""echo, with a mistake: a default argument is made once, and not anew for each call."""
+"""echo, with a bug: a mutable default argument is shared by all calls."""
 
 from node import Node
 
@@ -8,7 +8,7 @@ node = Node()
 
 @node.on("echo")
 def echo(src, body, reply={"type": "echo_ok"}):  # noqa: B006
-    reply.setdefault("echo", body["echo"])  # the first message for ever
+    reply.setdefault("echo", body["echo"])  # always the first message
     return reply
 
 

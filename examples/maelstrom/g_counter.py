@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""g-counter: a counter in the service seq-kv, which changes only if nobody else has changed it meanwhile.
+"""g-counter: a counter in the service seq-kv, updated by compare-and-set.
 
-seq-kv may answer with an old value. So a read changes the counter, too: the number of changes beside the sum is new
-each time, and such a change succeeds only where the value is the newest.
+seq-kv may return a stale value. So the sum is stored with a version number, and a read increments that version: the
+compare-and-set succeeds only if the value was current.
 """
 
 from node import CHANGED_MEANWHILE, NO_SUCH_KEY, Error, Node
@@ -11,7 +11,7 @@ node = Node()
 
 
 async def change(delta):
-    """Adds to the counter, and returns its sum."""
+    """Add to the counter, and return its sum."""
     while True:
         try:
             old = (await node.rpc("seq-kv", {"type": "read", "key": "counter"}))["value"]

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""g-counter, with a mistake: it reads the counter and writes the sum, and another node does so in between."""
+"""g-counter, with a bug: it reads and writes the counter without compare-and-set, so updates are lost."""
 
 from node import NO_SUCH_KEY, Error, Node
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// g-set in JavaScript, with nothing but what node has.
+// g-set in JavaScript, using only the standard library of Node.js.
 
 const elements = new Set()
 let me = null

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""g-set: a set that only grows; each node tells the others all that it has."""
+"""g-set: a grow-only set; each node gossips its whole set to the others."""
 
 from node import Node
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// g-set in JavaScript, with a mistake: a Set has no place in JSON and becomes {}, so that the others are told nothing.
+// g-set in JavaScript, with a bug: JSON.stringify turns a Set into {}, so the gossip carries no elements.
 
 const elements = new Set()
 let me = null

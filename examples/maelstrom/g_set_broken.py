@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""g-set, with a mistake: what another node has replaces what this one has."""
+"""g-set, with a bug: a peer's set replaces the local set, instead of being merged into it."""
 
 from g_set import elements, node
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""kafka: each log has one node that keeps it; the others pass on what they are asked."""
+"""kafka: one node owns each log; the other nodes forward requests to the owner."""
 
 import asyncio
 import zlib
@@ -7,24 +7,24 @@ import zlib
 from node import Node
 
 node = Node()
-logs = {}  # of the logs that this node keeps: key -> messages
-committed = {}  # and how far they were processed
+logs = {}  # the logs that this node owns: key -> messages
+committed = {}  # key -> committed offset
 
 
 def keeper(key):
-    """The node that keeps a log: the same for everybody, by a hash that does not differ between programs."""
+    """Return the owner of a log, chosen by a hash that is the same in every process."""
     return node.ids[zlib.crc32(key.encode()) % len(node.ids)]
 
 
 async def ask(key, body):
-    """Has the keeper of a log do something."""
+    """Send a request to the owner of a log."""
     if keeper(key) == node.id:
         return HERE[body["type"]](node.id, body)
     return await node.rpc(keeper(key), body)
 
 
 async def ask_all(requests):
-    """The same for several logs at once."""
+    """Send a request to the owners of several logs."""
     return dict(zip(requests, await asyncio.gather(*map(ask, requests, requests.values())), strict=True))
 
 

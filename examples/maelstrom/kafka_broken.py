@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""kafka, with a mistake: every node keeps all logs by itself. That is right for one node, and wrong for two."""
+"""kafka, with a bug: every node keeps its own copy of every log, which is correct only for a single node."""
 
 import kafka
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""lin-kv: registers that are read, written, and changed if they have a certain value; agreed on by Raft."""
+"""lin-kv: registers with read, write and compare-and-set, replicated by Raft."""
 
 from node import CHANGED_MEANWHILE, NO_SUCH_KEY, Error, Node
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""lin-kv, with a mistake: reads change nothing, so each node answers them by itself, from what it has heard so far."""
+"""lin-kv, with a bug: each node serves reads from its local state, which may be stale."""
 
 from lin_kv import apply, node
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""lin-mutex: one lock for everybody. Who waits for it gets it in turn; agreed on by Raft.
+"""lin-mutex: a single lock with a queue of waiting clients, replicated by Raft.
 
-A client has the lock until it gives it back. So `lock` is agreed on twice: that the client waits, and when it has it.
+A client holds the lock until it unlocks. `lock` first enqueues the client, and then waits until the client is first.
 """
 
 import asyncio
@@ -11,7 +11,7 @@ from node import UNAVAILABLE, Error, Node
 from raft import Raft
 
 node = Node()
-queue = []  # clients; the first of them has the lock
+queue = []  # clients; the first one holds the lock
 
 
 def apply(request):
@@ -21,7 +21,7 @@ def apply(request):
             queue.append(client)
         return {"type": "lock_ok", "yours": queue[0] == client}
     if not queue or queue[0] != client:
-        raise Error(UNAVAILABLE, f"{client} has not the lock")
+        raise Error(UNAVAILABLE, f"{client} does not hold the lock")
     queue.pop(0)
     return {"type": "unlock_ok"}
 

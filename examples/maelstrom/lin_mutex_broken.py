@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""lin-mutex, with a mistake: the lock is a flag in the service lin-kv, which is looked at first and set afterwards."""
+"""lin-mutex, with a bug: the lock is a flag in lin-kv, which is checked and then set without compare-and-set."""
 
 from node import NO_SUCH_KEY, UNAVAILABLE, Error, Node
 

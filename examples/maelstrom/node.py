@@ -1,4 +1,4 @@
-"""What every node here is made of: JSON messages, one a line, on standard input and standard output.
+"""The library that these examples share: one JSON message per line, on standard input and standard output.
 
     node = Node()
 
@@ -8,9 +8,9 @@
 
     node.run()
 
-A handler gets the sender and the body of a message. What it returns is the reply. An `Error` that it raises is sent as
-an error. Handlers may be ``async`` and ask others: ``await node.rpc("lin-kv", {"type": "read", "key": "x"})``.
-Standard output belongs to the protocol: print what you want to see with `log`.
+A handler gets the sender and the body of a message. It returns the reply, or raises an `Error` to send an error
+reply. Handlers may be ``async`` and send requests: ``await node.rpc("lin-kv", {"type": "read", "key": "x"})``.
+Standard output belongs to the protocol: use `log` for debugging output.
 """
 
 import asyncio
@@ -28,11 +28,11 @@ NO_SUCH_KEY = 20
 CHANGED_MEANWHILE = 22
 CONFLICT = 30
 
-REMEMBERED = 10_000  # requests by which a repeated one is known
+REMEMBERED = 10_000  # recent requests that are remembered to detect duplicates
 
 
 class Error(Exception):
-    """An error of the protocol: a code and a text."""
+    """A protocol error, with a code and a text."""
 
     def __init__(self, code, text):
         super().__init__(text)
@@ -41,12 +41,12 @@ class Error(Exception):
 
 
 def log(*words):
-    """Prints to standard error, which is kept as the node's log."""
+    """Print to standard error, which is saved as the node's log."""
     print(*words, file=sys.stderr, flush=True)
 
 
 class Node:
-    """One node; `id` and `ids` (of all nodes) are known once the first message has come."""
+    """One node; `id` and `ids` (of all nodes) are set by the `init` message."""
 
     def __init__(self):
         self.id = None
@@ -56,16 +56,16 @@ class Node:
         self._tasks = set()
         self._answers = {}  # msg_id of a request -> the future of its reply
         self._requests = {}  # (sender, msg_id) of the last requests, in order
-        # A restarted node must not repeat the numbers of its former life.
+        # A restarted node must not reuse the message IDs of its previous incarnation.
         self._msg_ids = itertools.count(time.time_ns() // 1_000_000)
 
     @property
     def others(self):
-        """All nodes but this one."""
+        """All nodes except this one."""
         return [name for name in self.ids if name != self.id]
 
     def on(self, kind):
-        """Makes the function below it the handler of messages of this type."""
+        """Register the decorated function as the handler for this message type."""
 
         def register(handler):
             self._handlers[kind] = handler
@@ -74,7 +74,7 @@ class Node:
         return register
 
     def every(self, seconds):
-        """Calls the function below it again and again, once the node knows its name."""
+        """Call the decorated function periodically, starting after `init`."""
 
         def register(function):
             self._timers.append((seconds, function))
@@ -83,11 +83,11 @@ class Node:
         return register
 
     def send(self, dest, body):
-        """Sends a message, and waits for nothing."""
+        """Send a message without waiting for a reply."""
         print(json.dumps({"src": self.id, "dest": dest, "body": body}), flush=True)
 
     async def rpc(self, dest, body, timeout=1.0):
-        """Sends a request, and returns the body of its reply; an error, and silence, is raised as `Error`."""
+        """Send a request, and return the body of its reply. Raise `Error` on an error reply or a timeout."""
         msg_id = next(self._msg_ids)
         answer = self._answers[msg_id] = asyncio.get_running_loop().create_future()
         self.send(dest, {**body, "msg_id": msg_id})
@@ -102,7 +102,7 @@ class Node:
         return reply
 
     def run(self):
-        """Answers messages until standard input ends."""
+        """Handle messages until standard input is closed."""
         asyncio.run(self._run())
 
     async def _run(self):
@@ -134,7 +134,7 @@ class Node:
 
     def _start(self, coroutine):
         task = asyncio.get_running_loop().create_task(coroutine)
-        self._tasks.add(task)  # the event loop alone does not keep it
+        self._tasks.add(task)  # the event loop keeps only a weak reference
         task.add_done_callback(self._tasks.discard)
 
     def _receive(self, message):
@@ -147,7 +147,7 @@ class Node:
             self._start(self._handle(src, body))
 
     def _is_repeated(self, src, body):
-        """Whether the network has delivered this request before."""
+        """Return whether this request is a duplicate."""
         name = (src, body.get("msg_id"))
         if name[1] is None:
             return False

@@ -1,14 +1,14 @@
 #!/usr/bin/env python3
-"""pn-counter: each node counts for itself what was added and what was taken away, and tells the others.
+"""pn-counter: each node sums its own increments and decrements, and gossips both sums.
 
-Both numbers only grow, so that of two reports about a node the greater numbers are the newer ones.
+Both sums only grow, so two reports about a node are merged by taking the maximum.
 """
 
 from node import Node
 
 node = Node()
-added = {}  # node -> how much was added there
-taken = {}  # node -> how much was taken away there
+added = {}  # node -> sum of its increments
+taken = {}  # node -> sum of its decrements
 
 
 @node.on("add")

@@ -1,13 +1,13 @@
 #!/usr/bin/env python3
-"""pn-counter, with a mistake: one number for each node, of which the greater is taken for the newer.
+"""pn-counter, with a bug: each node has a single sum, and reports are merged by taking the maximum.
 
-That is right for a counter that only grows. Here what was taken away comes back.
+That is correct for a grow-only counter, but it loses decrements.
 """
 
 from node import Node
 
 node = Node()
-sums = {}  # node -> the sum there
+sums = {}  # node -> its sum
 
 
 @node.on("add")

@@ -3,12 +3,12 @@
     raft = Raft(node, apply)          # apply(body) is called for each command, and returns the reply to it
     node.on("write")(raft.submit)     # a request becomes a command
 
-The rules, of which none can be left out:
+Safety depends on all of these rules:
 
 - Time is divided into terms. In a term a node votes once, and only for a candidate whose log is not behind its own.
-- Who has the votes of a majority leads, and sends its log to the others. What differs from it there is replaced.
-- An entry is committed once a majority has it, and it, or one behind it, is of the leader's own term.
-- Only committed entries are applied, reads too: a leader that was replaced cannot know that it was.
+- A candidate with a majority of votes becomes leader. Its log replaces conflicting entries in the followers' logs.
+- An entry is committed once a majority has it, and it or a later entry is from the leader's own term.
+- Only committed entries are applied. Reads go through the log too, because a leader may be deposed without knowing.
 """
 
 import asyncio
@@ -18,12 +18,12 @@ import time
 from node import TIMEOUT, UNAVAILABLE, Error, log
 
 TICK = 0.05
-PATIENCE = (0.5, 1.0)  # seconds without a word of the leader after which a node wants to lead
-ENTRIES = 200  # in one message
+PATIENCE = (0.5, 1.0)  # election timeout in seconds
+ENTRIES = 200  # entries per message
 
 
 class Raft:
-    """One node's part. An entry of the log is a term and a command; entries are counted from 1."""
+    """The Raft state of one node. A log entry is a term and a command; indexes start at 1."""
 
     def __init__(self, node, apply):
         self.node = node
@@ -35,9 +35,9 @@ class Raft:
         self.applied = 0
         self.leader = None
         self.votes = set()
-        self.known = {}  # of a leader: other node -> how many entries it certainly has
-        self.next = {}  # of a leader: other node -> how many entries to take for sent
-        self.waiting = {}  # number of an entry -> its term, and the future of its reply
+        self.known = {}  # on the leader: follower -> match index
+        self.next = {}  # on the leader: follower -> index of the last entry sent
+        self.waiting = {}  # log index -> its term, and the future of its reply
         self.sending = False
         self.deadline = time.monotonic() + random.uniform(0.05, 0.4)
         for kind in ("request_vote", "vote", "append", "appended"):
@@ -46,7 +46,7 @@ class Raft:
         node.every(TICK)(self.tick)
 
     async def submit(self, src, request):
-        """Has a request agreed on, by the leader, and returns the reply."""
+        """Commit a request through the leader, and return the reply."""
         if self.leader is None:
             raise Error(UNAVAILABLE, "nobody leads")
         if self.leader != self.node.id:
@@ -80,7 +80,7 @@ class Raft:
         self.deadline = time.monotonic() + random.uniform(*PATIENCE)
 
     def enter(self, term):
-        """Follows whoever will lead in a newer term."""
+        """Become a follower in a newer term."""
         self.term = term
         self.vote = None
         self.leader = None
@@ -105,13 +105,13 @@ class Raft:
             self.leader = self.node.id
             self.known = dict.fromkeys(self.node.others, 0)
             self.next = dict.fromkeys(self.node.others, len(self.log))
-            self.log.append([self.term, None])  # by this what is older is committed, too
+            self.log.append([self.term, None])  # committing this entry commits earlier ones too
             self.send_entries()
 
     # The log
 
     def send_soon(self):
-        """Sends once for all requests that have come together."""
+        """Send one batch for all requests that arrived together."""
         if not self.sending:
             self.sending = True
             asyncio.get_running_loop().call_soon(self.send_entries)
@@ -168,7 +168,7 @@ class Raft:
             self.commit()
 
     def commit(self):
-        """Commits what a majority has, if its last entry is of this term."""
+        """Commit the entries that a majority has, if the last of them is from this term."""
         lengths = sorted([len(self.log), *self.known.values()], reverse=True)
         common = lengths[len(self.node.ids) // 2]
         if common > self.committed and self.log[common - 1][0] == self.term:
@@ -186,7 +186,7 @@ class Raft:
             waiting = self.waiting.pop(self.applied, None)
             if waiting is None or waiting[1].done():
                 continue
-            if waiting[0] != term:  # another leader put something else in its place
+            if waiting[0] != term:  # another leader overwrote the entry
                 reply = Error(TIMEOUT, "the leader has changed")
             if isinstance(reply, Error):
                 waiting[1].set_exception(reply)

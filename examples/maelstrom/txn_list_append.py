@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""txn-list-append: all lists are one value that never changes; a transaction makes a new one, and moves a pointer.
+"""txn-list-append: all lists form one immutable version; a transaction writes a new one, and moves a pointer.
 
-Values and pointer are in the service lin-kv. The pointer is moved only if it is where the transaction found it;
-otherwise the transaction begins anew.
+The versions and the pointer are in the service lin-kv. The pointer is moved by compare-and-set; if that fails, the
+transaction is retried.
 """
 
 import itertools
@@ -20,7 +20,7 @@ async def ask(kind, key, **more):
 
 
 async def newest():
-    """The name of the newest version, and the lists in it."""
+    """Return the name of the newest version, and its lists."""
     try:
         name = (await ask("read", "newest"))["value"]
     except Error as error:
@@ -31,11 +31,11 @@ async def newest():
 
 
 def perform(steps, lists):
-    """What the steps read, and the lists after them."""
+    """Apply the steps, and return their results and the new lists."""
     lists = dict(lists)
     done = []
     for f, key, value in steps:
-        name = str(key)  # as JSON has it
+        name = str(key)  # JSON keys are strings
         if f == "append":
             lists[name] = [*lists.get(name, []), value]
         done.append([f, key, lists.get(name) if f == "r" else value])
@@ -43,7 +43,7 @@ def perform(steps, lists):
 
 
 async def move(old, new):
-    """Whether the pointer was moved from one version to another."""
+    """Move the pointer from one version to another, and return whether that succeeded."""
     try:
         await ask("cas", "newest", **{"from": old, "to": new, "create_if_not_exists": True})
     except Error as error:

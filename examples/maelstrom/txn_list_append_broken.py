@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""txn-list-append, with a mistake: the pointer is moved wherever it is, and what others appended meanwhile is lost."""
+"""txn-list-append, with a bug: the pointer is moved without compare-and-set, so concurrent appends are lost."""
 
 import txn_list_append
 

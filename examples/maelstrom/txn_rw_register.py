@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""txn-rw-register: transactions of reads and writes, each of them one command that Raft agrees on."""
+"""txn-rw-register: each transaction of reads and writes is one Raft command."""
 
 from node import Node
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""txn-rw-register, with a mistake: reads and writes are agreed on one by one, and those of others come in between."""
+"""txn-rw-register, with a bug: each read and write is a separate Raft command, so transactions interleave."""
 
 from txn_rw_register import node, raft
 

@@ -1,6 +1,6 @@
 // unique-ids in Go: go build unique_ids.go
 //
-// With the argument "broken" it has a mistake: identifiers are the time in seconds.
+// With the argument "broken" it has a bug: each ID is the time in seconds.
 package main
 
 import (
@@ -19,7 +19,7 @@ type message struct {
 
 func main() {
 	broken := len(os.Args) > 1 && os.Args[1] == "broken"
-	started := time.Now().UnixNano() // a node that was killed begins to count anew
+	started := time.Now().UnixNano() // the counter restarts after a kill
 	count := 0
 	lines := bufio.NewScanner(os.Stdin)
 	answers := json.NewEncoder(os.Stdout)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""unique-ids: the name of the node, when it started, and a number of its own."""
+"""unique-ids: an ID combines the node's name, its start time and a counter."""
 
 import itertools
 import time
@@ -7,7 +7,7 @@ import time
 from node import Node
 
 node = Node()
-started = time.time_ns()  # a node that was killed begins to count anew
+started = time.time_ns()  # the counter restarts after a kill
 numbers = itertools.count()
 
 

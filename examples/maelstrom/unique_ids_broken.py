@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""unique-ids, with a mistake: numbers are unique on a node, and all nodes count alike."""
+"""unique-ids, with a bug: each node uses its own counter, so different nodes return the same IDs."""
 
 import itertools
 

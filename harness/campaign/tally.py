@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.words import counted
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, Valid
-from splitbrain.harness.requirements import campaign_faults
+from splitbrain.harness.requirements import campaign_faults, campaign_requires_failover
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result
 from splitbrain.harness.verdict.exercise import Exercise
 
@@ -90,7 +90,7 @@ class Tally:
         """Create the tally for a campaign of a configuration in which the user set the settings `stated`."""
         return cls(
             required_faults=campaign_faults(config, stated),
-            requires_failover=config.require_effect is not False,
+            requires_failover=campaign_requires_failover(config),
         )
 
     def add(self, result: Result) -> Result:

@@ -141,14 +141,14 @@ def told(outcome: HuntResult) -> str:
     )
     if outcome.by_history is not None and outcome.by_history != first:
         line += (
-            "\n    the checks that see only the client history found it at seed "
-            f"{outcome.by_history.seed}, after {outcome.by_history.seconds:g} s"
+            f"\n    from the client history alone, it was found at seed {outcome.by_history.seed}, after "
+            f"{outcome.by_history.seconds:g} s"
         )
     if outcome.size is not None:
         ops, faults = outcome.size
         line += (
-            f"\n    the first failing run still fails when shrunk to {counted(ops, 'client operation')} "
-            f"and {counted(faults, 'fault')}"
+            f"\n    the first failing run was shrunk to {counted(ops, 'client operation')} and "
+            f"{counted(faults, 'fault')}"
         )
     return line
 

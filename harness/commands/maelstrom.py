@@ -82,7 +82,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--concurrency",
         default="1n",
         metavar="N",
-        help="number of clients, such as 10; with the suffix n, as in 4n, the number is per node (default 1n)",
+        help="number of clients, such as 10; 4n means 4 clients per node (default 1n)",
     )
     add(
         "--rate",

@@ -80,7 +80,11 @@ def _add_system_options(add: AddArgument, defaults: configs.Config) -> None:
         help="the directory with another version's programs, for --fault upgrade",
     )
     add("--image", metavar="NAME", help="with --cluster docker: take the system's programs from this image")
-    add("--bug", metavar="NAME", help="enable a seeded bug; see `splitbrain bugs`")
+    add(
+        "--bug",
+        metavar="NAME",
+        help="enable a seeded (deliberate) bug of the built-in Raft store; see `splitbrain bugs`",
+    )
     add(
         "--scenario", metavar="FILE.py:NAME",
         help=(
@@ -183,9 +187,10 @@ def _add_client_options(add: AddArgument, defaults: configs.Config) -> None:
         "--via",
         metavar="ROUTE",
         help=(
-            "where a client sends requests. `nodes`: to a fixed node, following redirects; `own`: to a fixed node, "
-            "ignoring redirects; `leader`: to the last node that answered; `mixed`: a mix of these; "
-            f"`lb`: to the load balancer. See docs/clusters.md (default: {defaults.via})"
+            "where each client sends its requests. `nodes`: to its assigned node, following redirects; "
+            "`own`: to its assigned node, ignoring redirects; `leader`: to the node that last answered, "
+            "normally the leader; `mixed`: a mix of these; `lb`: to the load balancer. See "
+            f"docs/clusters.md (default: {defaults.via})"
         ),
     )
     add(
@@ -199,16 +204,18 @@ def _add_client_options(add: AddArgument, defaults: configs.Config) -> None:
     )  # fmt: skip
     add(
         "--session-ttl", type=durations.in_milliseconds, metavar="TIME", dest="session_ttl_ms",
-        help="a client session expires after this time without a write (default 0ms: never)",
+        help="a client session expires after this time without a write (default 0ms, which disables expiry)",
     )  # fmt: skip
 
 
 def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--fault", action="append", metavar="NAME", dest="faults",
-        help="the faults to inject: a name from `splitbrain faults`, or `none`; repeatable. any(A,B) injects A "
-        "and B independently, mix(A,B) injects one at a time, and phases(A,B) injects A in the first half of "
-        f"the run and B in the second (default {', '.join(defaults.faults)})",
+        help=(
+            "the faults to inject: a name from `splitbrain faults`, or `none`; repeatable. any(A,B) "
+            "injects both, and they may overlap; mix(A,B) injects one at a time; phases(A,B) injects A "
+            f"in the first half of the run and B in the second (default {', '.join(defaults.faults)})"
+        ),
     )  # fmt: skip
     add(
         "--fault-interval", type=durations.in_seconds, metavar="TIME", dest="fault_interval_s",
@@ -235,8 +242,16 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--require-effect", action=argparse.BooleanOptionalAction, default=None,
         help=(
-            "require every kind of fault to take effect in every run, or else the verdict is unknown (default: the "
-            "kinds named with --fault must take effect in at least one run)"
+            "require every kind of fault to take effect in every run; otherwise the verdict is unknown. "
+            "By default, each kind named with --fault must take effect in at least one run. "
+            "--no-require-effect requires neither an effect nor a failover"
+        ),
+    )  # fmt: skip
+    add(
+        "--require-failover", action=argparse.BooleanOptionalAction, default=None,
+        help=(
+            "require a failover in every run in which faults hit the leader; otherwise the verdict is "
+            "unknown. By default, a sweep needs a failover in only one of its runs"
         ),
     )  # fmt: skip
     add(
@@ -288,8 +303,10 @@ def _add_check_options(add: AddArgument, defaults: configs.Config) -> None:
     )  # fmt: skip
     add(
         "--with-log", action="store_true", default=None,
-        help="store the system's committed log, and add a stricter linearizability check that uses the "
-        "log to tell which operations took effect",
+        help=(
+            "store the built-in Raft store's committed log, and add a stricter linearizability check that "
+            "uses the log to tell which operations took effect"
+        ),
     )  # fmt: skip
 
 

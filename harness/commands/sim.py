@@ -54,8 +54,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--seeds",
         metavar="A:B",
         help=(
-            "run the seeds from A to B - 1; a single number N means 0:N (default: as in the test's "
-            "@splitbrain.simulate decorator, else 0:20)"
+            "the seeds to run: a count such as 100, or a range such as 0:100; both examples run seeds 0 "
+            "to 99 (default: as in the test's @splitbrain.simulate decorator, else 0:20)"
         ),
     )
     add("--seed", type=int, metavar="N", help="run only this seed")

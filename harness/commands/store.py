@@ -147,14 +147,17 @@ def _add_prune(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add(
         "--passes", type=int, default=PASSES, metavar="N",
-        help="keep the last N valid runs, and the last N runs that are unknown, unfinished or damaged; "
-        f"invalid runs are always kept (default {PASSES})",
+        help=(
+            "keep the newest N valid runs, plus the newest N other runs (unknown, unfinished or damaged); "
+            f"invalid runs are always kept (default {PASSES})"
+        ),
     )  # fmt: skip
     add(
         "--size",
         metavar="SIZE",
         help=(
-            "remove more runs, oldest first, until the store fits this size, such as 10GB; invalid runs are kept"
+            "after applying --passes, remove the oldest runs until the store fits this size, such as "
+            "10GB; invalid runs are kept"
         ),
     )
     add(

@@ -44,7 +44,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--seeds",
         metavar="A:B",
-        help=f"run the seeds from A to B - 1; a single number N means 0:N (default {SEEDS_DEFAULT})",
+        help=(
+            "the seeds to run: a count such as 100, or a range such as 0:100; both examples run seeds 0 to "
+            f"99 (default {SEEDS_DEFAULT})"
+        ),
     )
     add("--until", metavar="TIME", help="stop after this time, as in 90s, 10m, 2h")
     add(
@@ -64,7 +67,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--swarm",
         action="store_true",
         help=(
-            "for each seed, randomize only the kinds of fault and the load (operation rate, clients and keys)"
+            "for each seed, randomize only the kinds of fault and the load (operation rate, clients and "
+            "keys), instead of all settings"
         ),
     )
     add(

@@ -123,7 +123,7 @@ def main(args: argparse.Namespace) -> int:
         console.print(Text(workload.name, style="bold"))
         console.print(Padding(Text(workload.summary), (0, 0, 0, 4)))
         for name, option in workload.options.items():
-            said = f"--option {name}={json.dumps(option.default)}  {option.help}"
+            said = f"--option {name}=VALUE  {option.help} (default: {json.dumps(option.default)})"
             console.print(Padding(Text(said), (0, 0, 0, 8)))
         console.print(Padding(Text(f"checks: {_checker(workload)}"), (0, 0, 1, 4)))
     return 0

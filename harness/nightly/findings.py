@@ -94,8 +94,8 @@ class Finding:
             "known": f"still fails{rate}",
             "back": "was fixed, and fails again",
             "not-reproduced": (
-                f"not reproduced (0 of {evidence.clean} trials failed); it counts as fixed once {self.needed} "
-                "trials have passed, counted across nightly runs"
+                f"not reproduced (0 of {evidence.clean} trials failed); it counts as fixed after "
+                f"{self.needed} passing trials, added up over nightly runs"
             ),
             "unclear": f"its runs had no verdict: {reason_in(self.why) or 'no check gave a reason'}",
             "fixed": f"fixed (0 of {evidence.clean} trials failed, {CONFIDENCE:.0%} confidence)",

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.nightly.corpus import Saved
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.requirements import waived
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -41,14 +42,14 @@ def trial_task(saved: Saved, number: int, fresh: Task | None = None) -> Task:
     turn = number % 4
     if turn == 3:
         template = fresh if fresh is not None and saved.original is None else Task(original.config, seed)
-        return replace(template, seed=seed, config=replace(template.config, require_effect=False))
+        return replace(template, seed=seed, config=waived(template.config))
     source = original if turn == 1 else plan
     return task_of(nearby(source, seed, rng) if plan.config.repeats_itself or turn == 2 else source)
 
 
 def task_of(plan: Plan) -> Task:
     """Return the task that runs a saved plan."""
-    config = replace(plan.config, require_effect=False)
+    config = waived(plan.config)
     return Task(config, plan.seed, plan=replace(plan, config=config, is_replay=config.cluster != "sim"))
 
 

@@ -89,7 +89,9 @@ def _compare(
             return None
         (reference,) = expected
         if change is None or (change.text, change.location) != reference:
-            note = f"has {reference[0]} here" if reference is not None else "does not get here"
+            note = (
+                f"does this instead: {reference[0]}" if reference is not None else "never reaches this step"
+            )
             return Divergence(min(index, len(changes) - 1), f"{name} {note}")
     return None
 

@@ -12,7 +12,7 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config, changed_settings
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
-from splitbrain.harness.requirements import for_single_run
+from splitbrain.harness.requirements import for_single_run, requires_failover
 from splitbrain.harness.run.execute import checked
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.seeds import fresh_seed
@@ -34,20 +34,10 @@ def draw(config: Config, stated: Collection[str] = (), fault_plan: Path | None =
         )
     config = for_single_run(config, stated)
     config = fitted(config, stated) if fault_plan is None else adapted(config, (*stated, "faults"))
+    if config.require_effect is None and not config.is_scenario and requires_failover(config):
+        config = replace(config, require_failover=True)  # drawing waives whatever is left undecided
     plan = subject_of(config).draw(Task(config, config.seed if config.seed is not None else fresh_seed()))
-    if config.require_effect is None and not config.is_scenario:
-        plan = _with_failover_required(plan)
     return plans.with_faults(plan, fault_plan) if fault_plan is not None else plan
-
-
-def _with_failover_required(plan: Plan) -> Plan:
-    """Undo the waiver of all requirements, which a subject puts into a plan because it draws seeds of campaigns too.
-
-    The waiver stays if `prepare` would mistake the faults for named ones, and require an effect of each: those that
-    a workload brings, and defaults from which one was left out.
-    """
-    config = for_single_run(replace(plan.config, require_effect=None), has_fault_plan=bool(plan.faults))
-    return plan if config.require_effect else replace(plan, config=config)
 
 
 def prepare(plan: Plan) -> Plan:

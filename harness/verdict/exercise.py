@@ -5,8 +5,8 @@ over, the code that a partition test is about has not run. The figures of severa
 nightly run is judged as a whole.
 
 >>> run = Exercise(leader_hits=12, leader_changes=0)
->>> run.gap()[:66]
-'faults cut off, paused or killed the leader 12 times, and no other'
+>>> run.gap()[:74]
+'no failover was tested: the leader was isolated, paused or killed 12 times'
 >>> (run + Exercise(leader_changes=1)).gap()
 ''
 """
@@ -77,13 +77,14 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         if failover_s == 0 or self.leader_changes != 0 or self.leader_hits < hits_min:
             return ""
         remedy = (
-            "pass the system's failover time as --failover, so that faults last long enough"
+            "To make the faults last long enough, pass the system's failover time as --failover"
             if failover_s is None
-            else f"a failover should take {failover_s:g} s: raise --time-limit or --failover"
+            else f"The faults were timed for a failover of {failover_s:g} s; raise --failover or --time-limit"
         )
         return (
-            f"faults cut off, paused or killed the leader {counted(self.leader_hits, 'time')}, and no other node "
-            f"ever took over, so no failover was tested; {remedy}. If the system has no failover, pass --failover 0"
+            "no failover was tested: the leader was isolated, paused or killed "
+            f"{counted(self.leader_hits, 'time')}, but no other node took over. {remedy}. If the system "
+            "has no failover, pass --failover 0"
         )
 
     def summary(self) -> str:

@@ -154,7 +154,7 @@ def told_in_run(check: Check, verdict: Valid) -> list[str]:
     """
     lines, prefix = told(check), f"{check.valid}: "
     if verdict == "invalid" != check.valid and lines and lines[0].startswith(prefix):
-        outcome = "" if check.valid == "valid" else f" ({check.name}, verdict {check.valid})"
+        outcome = "" if check.valid == "valid" else f' ("{check.name}") was inconclusive'
         lines[0] = f"a separate check{outcome}: {lines[0].removeprefix(prefix)}"
     return lines
 
@@ -224,7 +224,7 @@ def node_time(facts: dict[str, Any]) -> list[str]:
     lines = [
         "the nodes ran on virtual time",
         "  the seed controls operations, faults, the network, and the nodes' clocks, timers and random numbers",
-        "  the seed does not control data races between the threads of a node",
+        "  a rerun with the same seed may differ if a node has data races between its threads",
     ]
     if nodes := facts["connected_nodes"]:
         lines.append(

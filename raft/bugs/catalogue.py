@@ -81,7 +81,7 @@ _ALL = (
     ),
     Bug(
         name="read-quorum-short",
-        summary="the leader serves a read once one node fewer than a majority has confirmed its leadership",
+        summary="the leader serves a read while it is still one confirmation short of a majority",
         breaks=("SR",),
         needs=("P",),
         reference="openraft d60f1e85",
@@ -172,7 +172,7 @@ _ALL = (
     ),
     Bug(
         name="quorum-one-short",
-        summary="an entry is committed when one node fewer than a majority has it",
+        summary="an entry is committed while it is still one replica short of a majority",
         breaks=("LW",),
         needs=("P", "C"),
         reference="hashicorp/raft 163a55f; section 5.3",
@@ -288,10 +288,7 @@ _ALL = (
     ),
     Bug(
         name="joint-one-majority",
-        summary=(
-            "during joint consensus, a majority of the new voters is enough, without a majority of the "
-            "old voters"
-        ),
+        summary=("during joint consensus, only the new voters need a majority; the old voters are ignored"),
         breaks=("SB", "LW"),
         needs=("M", "P"),
         reference="section 6; etcd-io/raft e515a67",

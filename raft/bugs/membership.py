@@ -318,7 +318,7 @@ MEMBERSHIP = (
     ),
     Bug(
         name="config-in-force-at-commit",
-        summary="a node applies a membership change when it is committed, instead of when it is appended",
+        summary="a membership change takes effect only at commit; it should take effect as soon as it is appended",
         breaks=("SB",),
         needs=("M", "P"),
         reference="etcd-io/raft#456",

@@ -147,8 +147,8 @@ READS = (
     Bug(
         name="read-round-of-earlier-term",
         summary=(
-            "before a read, a leader must get replies to a new round of heartbeats; this leader also counts "
-            "a late reply to a heartbeat from its previous term"
+            "when a leader confirms its leadership for a read, it counts a late heartbeat reply from its "
+            "previous term"
         ),
         breaks=("SR",),
         needs=("D", "P"),

@@ -444,21 +444,21 @@ def test_usual_mistakes_are_told(capsys, tmp_path):
     lost = (line(1, "invoke", "write", 7), line(1, "fail", "write", 7, error="timeout"))
     read = (line(2, "invoke", "read"), line(2, "ok", "read", 7))
     code, out, _ = check(capsys, history(tmp_path, *lost, *read))
-    hint = "[2..3] saw 7, which only [0..1] wrote, but that write is recorded as fail (error: timeout)"
+    hint = "[2..3] saw 7, which only [0..1] wrote, but that write is recorded as `fail` (error: timeout)"
     assert (code, hint in out) == (
         1,
         True,
     )
     again = (line(3, "invoke", "write", 7), line(3, "ok", "write", 7))
     code, out, _ = check(capsys, history(tmp_path, *lost, *again, *STALE, *read))
-    assert (code, "recorded as fail" in out) == (1, False), "somebody else wrote it too"
+    assert (code, "recorded as `fail`" in out) == (1, False), "somebody else wrote it too"
     code, out, _ = check(capsys, history(tmp_path, *read))
     assert (
         code,
         "is valid if the initial value is 7; if your system starts with that value, pass --initial 7" in out,
     ) == (1, True)
     code, out, _ = check(capsys, history(tmp_path, *STALE))
-    assert (code, "recorded as fail" in out, "--initial" in out) == (1, False, False)
+    assert (code, "recorded as `fail`" in out, "--initial" in out) == (1, False, False)
     for f, checker in (("transfer", "bank"), ("generate", "unique-ids"), ("broadcast", "set-full")):
         code, out, _ = check(capsys, history(tmp_path, line(0, "invoke", f)))
         assert (code, out.startswith(f"note: checker {checker}")) == (2, True)

@@ -475,10 +475,10 @@ def _start(window: _Window, shown: Sequence[Operation], model: Model) -> list[st
     index, start = window.after.complete_index, window.after.ret
     assert start is not None, "a window starts at a completion"
     has_earlier = any(operation.ret is not None and operation.ret <= start for operation in shown)
-    included = f" (those that completed by index {index} are shown only for context)"
+    context = " (earlier operations are shown for context)" if has_earlier else ""
     return [
-        f"the history is linearizable up to index {index}, where the {noun} is {starts} in every valid order",
-        f"starting from that {noun}, no valid order exists for the operations below{included if has_earlier else ''}:",
+        f"the history is linearizable up to index {index}, and the {noun} at that point must be {starts}",
+        f"starting from that {noun}, the later operations have no valid order{context}:",
     ]
 
 
@@ -583,7 +583,7 @@ def _dead_ends(
             if isinstance(after, Inconsistent):
                 paths.setdefault(after.reason, _path(problem, end.trail))
                 misfits.append(_misfits(searcher, end, returning, model, shown))
-    lines = [f"operation {what} contradicts the model wherever it is placed in the order:"]
+    lines = [f"operation {what} is impossible in every order of the operations:"]
     lines += [_dead_end(reason, path) for reason, path in list(paths.items())[:_REASONS_SHOWN]]
     if len(paths) > _REASONS_SHOWN:
         lines.append(
@@ -593,7 +593,10 @@ def _dead_ends(
         item for one in misfits[:1] for item in one.items() if all(item in other.items() for other in misfits)
     ]
     lines += [
-        f"  placing {other} before [{failing.invoke_index}] does not help, since it is then invalid itself: {reason}"
+        (
+            f"  {other} cannot come before [{failing.invoke_index}] either, because the model rejects it "
+            f"there: {reason}"
+        )
         for other, reason in always[:_REASONS_SHOWN]
     ]
     return _Reasons(lines, (), lines, list(paths))
@@ -632,7 +635,7 @@ def _dead_end(reason: str, path: Sequence[Operation]) -> str:
     line = f"  {reason}" if path else f"  if placed before any change of state: {reason}"
     for count in range(1, min(len(path), _STEPS_SHOWN) + 1):
         earlier = "a sequence that ends with " if count < len(path) else ""
-        steps = ", ".join(f"[{step.invoke_index}] ({call_text(step)})" for step in reversed(path[:count]))
+        steps = " then ".join(f"[{step.invoke_index}] ({call_text(step)})" for step in reversed(path[:count]))
         longer = f"  if placed after {earlier}{steps}: {reason}"
         if len(longer) > _LINE_CHARS:
             break

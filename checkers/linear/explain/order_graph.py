@@ -174,15 +174,15 @@ def _saturate(facts: _Facts) -> bool:
     for reader, writer, other in pairs:
         if other in reach.get(writer, ()):
             text = (
-                f"[{reader}] must come before [{other}]: [{reader}] saw {_value_of(writer)}, "
-                f"which [{other}] later overwrites"
+                f"[{reader}] must come before [{other}]: [{reader}] saw {_value_of(writer)}, and "
+                f"[{other}] overwrote that value"
             )
             found |= facts.edge(reader, other, "forced", text, facts.path(writer, other))
     for reader, writer, other in [] if found else pairs:
         if reader in reach.get(other, ()):
             text = (
-                f"[{other}] must come before {_name(writer)}: both precede [{reader}], which "
-                f"saw {_value_of(writer)}"
+                f"[{other}] must come before {_name(writer)}: [{reader}] came after both, and saw "
+                f"{_value_of(writer)}"
             )
             found |= facts.edge(other, writer, "forced", text, facts.path(other, reader))
     return found

@@ -163,8 +163,8 @@ def _look_for_lost(book: Book, between: Mapping[tuple[str, object], Between], fi
             continue
         where = f"offset {offset}" if offset is not None else f"an unknown offset below {before}"
         sentence = (
-            f"operation {sender.call.span} sent message {some([message])} to key {key} at {where}, but no poll "
-            f"returned it, although {end[1]} polled another message at offset {end[0]}"
+            f"operation {sender.call.span} sent message {some([message])} to key {key} at {where}, but no "
+            f"poll returned it. Polls had passed that position: {end[1]} polled offset {end[0]}"
         )
         if sender.call.status != "ok":
             sentence += (
@@ -188,7 +188,10 @@ def _look_at_commits(book: Book, findings: Findings) -> None:
                 for message in book.logs[key][offset]
                 if _is_unread(book, key, message, turn)
             ]
-            what = f"stored below the committed offset {end}, but never polled ({turn} read that committed offset)"
+            what = (
+                f"never polled, although the committed offset had moved past that position, to {end} ({turn} "
+                "read this offset)"
+            )
             findings.several("commit-ahead", skipped, key, turn.call.complete.index, what)
 
 

@@ -19,6 +19,7 @@ import itertools
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from splitbrain.checkers.words import counted
 from splitbrain.checkers.workloads.logs.messages import Book
 from splitbrain.checkers.workloads.logs.operations import Polled, Turn
 from splitbrain.checkers.workloads.logs.positions import Between
@@ -134,6 +135,7 @@ def _told(events: Sequence[_Event]) -> str:
     )  # there is one, or nobody polled anything
     events = [*events[start:], *events[:start], events[start]]
     links: list[str] = []
+    names: dict[str, str] = {}  # by the span of the operation
     last = events[0]
     mark = None
     for event, following in zip(events[1:], [*events[2:], events[0]], strict=True):
@@ -144,33 +146,32 @@ def _told(events: Sequence[_Event]) -> str:
             continue  # somebody else's, between two others
         assert last.turn is not None
         assert event.turn is not None
-        first, second = last.turn.call, event.turn.call
-        if mark is not None:
-            links.append(
-                f"{first.span} precedes {second.span}, because {second.span} polled key {mark.key} at or past "
-                f"a message from {first.span}"
-            )
-        elif last.kind == event.kind == "send" and first is not second:
-            links.append(_sends_told(last, event))
-        elif first is not second:
-            links.append(f"process {second.process} ran {first.span} before {second.span}")
+        calls = last.turn.call, event.turn.call
+        if mark is not None or calls[0] is not calls[1]:
+            links.append("" if len(links) >= _SHOWN else _link(last, event, mark, names))
         last, mark = event, None
-    more = f"; and {len(links) - _SHOWN} more" if len(links) > _SHOWN else ""
-    return f"these operations depend on each other in a cycle: {'; '.join(links[:_SHOWN])}{more}"
+    more = f". The cycle has {counted(len(links) - _SHOWN, 'more step')}" if len(links) > _SHOWN else ""
+    legend = ", ".join(f"{name} = {span}" for span, name in names.items())
+    return f"these operations form a dependency cycle: {legend}. {'. '.join(links[:_SHOWN])}{more}"
 
 
-def _sends_told(first: _Event, second: _Event) -> str:
+def _link(first: _Event, second: _Event, mark: _Event | None, names: dict[str, str]) -> str:
+    """Explain why the operation of one event precedes that of the next; operations that are new get a name."""
     assert first.turn is not None
     assert second.turn is not None
-    one, other = first.turn.call.span, second.turn.call.span
-    if second.offset is None:
-        return (
-            f"{one} sent to key {second.key} before {other} did, because the message of {other} was "
-            "never polled"
-        )
-    if first.offset is None:
-        return f"{one} sent to key {second.key} before {other} sent to offset {second.offset}"
-    return (
-        f"{one} precedes {other}, because {one} wrote offset {first.offset} of key {second.key}, and {other} wrote "
-        f"offset {second.offset}"
+    one, other = (
+        names.setdefault(turn.call.span, f"T{len(names) + 1}") for turn in (first.turn, second.turn)
     )
+    if mark is not None:
+        reason = f"{one} sent a message to key {mark.key}, and {other} polled that message or a later one"
+    elif not first.kind == second.kind == "send":
+        reason = f"process {second.turn.call.process} ran them in this order"
+    elif second.offset is None:
+        reason = f"both sent to key {second.key}, and the message of {other} was never polled"
+    elif first.offset is None:
+        reason = f"{one} sent to key {second.key} before {other} sent to offset {second.offset}"
+    else:
+        reason = (
+            f"{one} wrote offset {first.offset} of key {second.key}, and {other} wrote offset {second.offset}"
+        )
+    return f"{one} precedes {other}: {reason}"

@@ -172,8 +172,8 @@ def follow_sends(book: Book, findings: Findings) -> dict[tuple[str, Any], Betwee
                 inside = before[1] is turn
                 since = "in the same operation" if inside else f"in operation {before[1].call.span}"
                 sentence = (
-                    f"{turn} sent a message to key {key} at offset {offset}, which is not higher than the offset "
-                    f"({before[0]}) of its previous message {since}"
+                    f"{turn} sent a message to key {key} at offset {offset}, after it had sent one at "
+                    f"offset {before[0]} {since}; offsets must increase"
                 )
                 name = "int-nonmonotonic-send" if inside else "nonmonotonic-send"
                 findings.add(name, turn.call.complete.index, sentence)

@@ -83,7 +83,7 @@ def test_a_part_has_the_failed_operations_of_its_keys():
     assert events.part_with_keys(history, ['"x"']).lines == tail
     verdict = check(history, "register")
     assert verdict.anomaly_names == ("read of a failed write",)
-    assert "recorded as fail" in hints(history, model_by_name("register", 0), verdict.failing_keys)[0]
+    assert "recorded as `fail`" in hints(history, model_by_name("register", 0), verdict.failing_keys)[0]
 
 
 def serial(*operations):
@@ -117,7 +117,7 @@ EXCERPTS = {
     "lost by a cas": ([write(1), *REPEATS, ("cas", [1, 2], "ok", [1, 2])], "lost write", ""),
     "lost at the end": ([*FILLER, read(None)], "lost write", ""),
     "missing for a time": ([*FILLER, read(None), *FILLER[:2], write(2)], "stale read", ""),
-    "failed": ([write(1, "fail"), *FILLER, read(1)], "read of a failed write", "recorded as fail"),
+    "failed": ([write(1, "fail"), *FILLER, read(1)], "read of a failed write", "recorded as `fail`"),
     "other initial": ([read(7), *FILLER], "value never written", "--initial 7"),
 }
 
@@ -143,7 +143,7 @@ def test_the_counterexample_gives_the_name_and_the_hints(case):
 @pytest.mark.usefixtures("_all_are_long")
 @pytest.mark.parametrize(
     ("first", "hint"),
-    [(txn(["w", "x", 7], outcome="fail"), "recorded as fail"), (txn(["w", "y", 8]), "--initial 7")],
+    [(txn(["w", "x", 7], outcome="fail"), "recorded as `fail`"), (txn(["w", "y", 8]), "--initial 7")],
 )
 def test_the_counterexample_gives_the_hints_on_transactions(first, hint):
     history = History.of(serial(first, *(txn(["w", "z", n]) for n in range(10, 30)), txn(["r", "x", 7])))

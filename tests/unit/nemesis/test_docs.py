@@ -100,8 +100,9 @@ def test_every_choice_is_on_the_page():
     assert sorted(topologies) == sorted(get_args(Topology))
     one_way = " ".join(PLANS.split()).partition("One-way partitions work with")[2].partition(".")[0]
     assert words(one_way) == list(GROUP_TOPOLOGIES)
-    aims = re.search(r"^\| `aim` \| (.*)", PLANS, re.MULTILINE)
-    assert sorted(words(aims[1])) == sorted(get_args(Aim))
+    like_named = " ".join(PLANS.split()).partition("the listed nodes. So do")[2].partition(";")[0]
+    aims = re.findall(r'^- `"aim": "([a-z-]+)"`', PLANS, re.MULTILINE)
+    assert sorted(aims + words(like_named)) == sorted(get_args(Aim))
     assert sorted(words("".join(name for name, _ in cells(PLANS, "`on` | a node")))) == sorted(
         get_args(EventKind)
     )

@@ -68,7 +68,7 @@ def test_what_is_told_is_a_proof():
         if "contradict each other" in text:
             continue
         assert re.search(
-            r"wherever it is placed in the order:\n  if placed (after|before) "
+            r"is impossible in every order of the operations:\n  if placed (after|before) "
             r"|form a cycle: |no operation can have changed",
             text,
         ), (
@@ -163,4 +163,4 @@ def test_values_that_made_no_difference_are_told_in_words():
     verdict = check_linearizable(History.of(lines), model_by_name("cas-register", 0), algorithm="search")
     assert verdict.valid == "invalid"
     evidence = "\n".join(verdict.evidence)
-    assert "is a value that no operation saw in every valid order" in evidence
+    assert "at that point must be a value that no operation saw" in evidence

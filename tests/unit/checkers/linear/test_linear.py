@@ -60,7 +60,7 @@ def test_a_stale_read_is_told_in_a_circle():
     assert "[4..5]  process 1  read -> 1" in text
     assert "0.004000 s .. 0.005000 s" in text
     assert "[0] must come before [2]: [0] returned before [2] was called" in text
-    assert "[4] must come before [2]: [4] saw the value written by [0], which [2] later overwrites" in text
+    assert "[4] must come before [2]: [4] saw the value written by [0], and [2] overwrote that value" in text
     assert len(verdict.evidence) <= 20
 
 
@@ -338,6 +338,6 @@ def test_who_cannot_rescue_a_stuck_operation_is_told_with_the_reason():
     told = "\n".join(verdict.lines())
     assert verdict.figure.summary.startswith("process 2 read 7 while the value was 17, whatever")
     assert (
-        "placing [4] (cas 15 to 7) before [5] does not help, since it is then invalid itself: "
+        "[4] (cas 15 to 7) cannot come before [5] either, because the model rejects it there: "
         "expected 15 while the value was 17" in told
     )

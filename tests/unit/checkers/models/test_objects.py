@@ -185,7 +185,7 @@ def test_each_object_has_a_history_that_it_catches(name):
     assert check_linearizable(in_a_row(good), name).valid == "valid"
     verdict = check_linearizable(in_a_row(bad), name)
     assert verdict.valid == "invalid"
-    assert any("contradicts the model wherever" in line for line in verdict.evidence)
+    assert any("is impossible in every order" in line for line in verdict.evidence)
     assert len(verdict.evidence) <= 20
 
 

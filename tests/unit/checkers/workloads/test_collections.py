@@ -244,7 +244,7 @@ def test_an_enqueue_of_unknown_outcome_may_come_out_or_not():
     assert check("total-queue", *rows, drain("a", "b")).valid == "valid"
     assert check("total-queue", *rows, drain("a", "b", "c")).notes == (
         (
-            "1 element was returned to a client although the add or enqueue was not acknowledged "
+            "1 element was added without an acknowledgement and later read, which is allowed "
             '(Jepsen calls this "recovered")'
         ),
     )

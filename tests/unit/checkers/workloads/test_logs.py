@@ -395,9 +395,9 @@ def test_the_order_of_operations_that_have_none_is_told():
     verdict = judged(first[0], second[0], first[1], second[1])
     (evidence,) = verdict.evidence
     assert evidence == (
-        "G1c (1): these operations depend on each other in a cycle: "
-        "[0..2] precedes [1..3], because [1..3] polled key x at or past a message from [0..2]; "
-        "[1..3] precedes [0..2], because [1..3] wrote offset 1 of key y, and [0..2] wrote offset 2"
+        "G1c (1): these operations form a dependency cycle: T1 = [0..2], T2 = [1..3]. "
+        "T1 precedes T2: T1 sent a message to key x, and T2 polled that message or a later one. "
+        "T2 precedes T1: T2 wrote offset 1 of key y, and T1 wrote offset 2"
     )
 
 

@@ -124,7 +124,7 @@ def test_every_workload_has_a_node_and_a_twin_that_names_its_mistake():
     for workload in WORKLOADS:
         name = workload.replace("-", "_")
         assert f'"""{workload}' in (NODES / f"{name}.py").read_text()
-        assert re.search(r'""".*with a mistake', (NODES / f"{name}_broken.py").read_text())
+        assert re.search(r'""".*with a bug', (NODES / f"{name}_broken.py").read_text())
 
 
 def test_tables_that_begin_with_zero_have_no_value_there():

@@ -62,7 +62,9 @@ def test_the_story_of_a_race_marks_where_it_parts_from_a_seed_that_passes():
     failure = explain(runner_of(lost_update), first_failure(lost_update))
     assert "assert purse.balance == 40" in failure.place[-2]
     assert failure.place[-1].startswith("    where purse.balance = ")
-    marked = [line for line in failure.story if "a seed that passes has self.balance = " in line]
+    marked = [
+        line for line in failure.story if "a seed that passes does this instead: self.balance = " in line
+    ]
     assert len(marked) == 1
     assert "self.balance = " in marked[0]
     assert any(" teller#2: self.balance = " in line for line in failure.story)

@@ -1,22 +1,28 @@
 """Runs report what they exercised, and faults without a failover are no pass from any entry point."""
 
+import dataclasses
 import json
+import shlex
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
 import splitbrain
 from splitbrain.checkers import Op
 from splitbrain.harness import cli, requirements
+from splitbrain.harness import plan as plans
 from splitbrain.harness.campaign.tally import Tally
+from splitbrain.harness.command_line import command_of
 from splitbrain.harness.config import Config
 from splitbrain.harness.record.facts import RunRecord
-from splitbrain.harness.subjects import single_run
+from splitbrain.harness.subjects import fitting, single_run
 from splitbrain.harness.subjects.base import Result
 from splitbrain.harness.systems.raft.tunables import TUNABLES
 from splitbrain.harness.verdict.availability import Availability
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.harness.verdict.exercise_figures import exercise_of
+from splitbrain.nemesis.plan import kinds
 
 #: Followers wait for 4 s, so that no partition of this run makes them elect another leader.
 PATIENT = {"election_timeout_ms_min": 4_000, "election_timeout_ms_max": 4_100}
@@ -42,7 +48,7 @@ FLAGS = [
     ),
     *(word for name, value in PATIENT.items() for word in ("--system-option", f"{name}={value}")),
 ]
-MISSED = "and no other node ever took over, so no failover was tested"
+MISSED = "no failover was tested: the leader was isolated, paused or killed"
 
 
 @pytest.fixture(autouse=True)
@@ -57,7 +63,7 @@ def test_partitions_without_a_failover_are_unknown_and_the_terminal_says_why(cap
     assert MISSED in printed
     assert "run statistics: 0 leader changes, 0 restarts; responses by node: n1=" in printed
     assert cli.main(["run", "--seed", "1", *FLAGS, "--no-require-effect"]) == 0
-    assert "note: faults cut off, paused or killed the leader" in capsys.readouterr().out
+    assert f"note: {MISSED}" in capsys.readouterr().out
 
 
 def test_combined_faults_need_a_failover_too(capsys):
@@ -91,6 +97,49 @@ def test_defaults_from_which_one_was_left_out_do_not_count_as_named():
     plan = single_run.prepare(single_run.draw(Config(seed=1, nodes=1)))
     assert "partition" not in plan.config.faults
     assert not plan.config.require_effect
+    assert splitbrain.run(plan).valid == "valid"  # a single node has no failover
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"nodes": 1},  # too few for a default fault
+        {"nodes": 3, "faults": ("any(kill,pause)",)},
+        {"nodes": 3, "faults": (), "workload": "membership"},  # brings its own faults
+        {"nodes": 3},
+    ],
+    ids=str,
+)
+def test_a_stored_plan_needs_a_failover_however_its_faults_were_chosen(settings):
+    drawn = single_run.draw(Config(seed=1, **settings))
+    plan = single_run.prepare(msgspec.json.decode(msgspec.json.encode(drawn), type=type(drawn)))
+    assert plan.faults
+    assert requirements.requires_failover(plan.config)
+    assert not plan.config.require_effect
+
+
+def test_trimmed_default_faults_without_a_failover_are_unknown_also_when_repeated(capsys, monkeypatch):
+    pause = kinds.kind("pause")
+    monkeypatch.setattr(
+        fitting, "kind", lambda name, *_: dataclasses.replace(pause, nodes_min=9 * (name == "kill"))
+    )
+    never = [f"--system-option=election_timeout_ms_{end}=9000" for end in ("min", "max")]
+    assert (
+        cli.main(["run", "--seed=1", "--nodes=3", "--rate=10", "--time-limit=20", "--failover=0.2", *never])
+        == 2
+    )
+    printed = capsys.readouterr()
+    assert "the default fault kill is left out" in printed.err
+    assert MISSED in printed.out
+    config = plans.read("store/latest/plan.json").config
+    assert cli.main(shlex.split(command_of(config, 1))[1:]) == 2
+    assert MISSED in capsys.readouterr().out
+
+
+def test_the_failover_alone_can_be_waived(capsys):
+    assert cli.main(["run", "--seed", "1", *FLAGS, "--no-require-failover"]) == 0
+    assert cli.main(["sweep", "--seeds=1", "--jobs=1", "--as-stated", *FLAGS, "--no-require-failover"]) == 0
+    assert cli.main(["run", "--seed=7", "--nodes=3", "--time-limit=1", "--require-failover"]) == 2
 
 
 def test_the_same_system_passes_once_the_faults_fit_it():
