@@ -1,50 +1,51 @@
 name: splitbrain nightly
-description: Runs the suites of a splitbrain.toml under faults, keeps each failure, and runs it first the next night.
+description: Runs the suites of a splitbrain.toml under faults, saves each failure, and replays it first in the next run.
 inputs:
   directory:
-    description: The folder of splitbrain.toml.
+    description: The directory that contains splitbrain.toml.
     default: .
   config:
-    description: The settings file in that folder; by default splitbrain.toml.
+    description: The configuration file in that directory; by default splitbrain.toml.
     default: ""
   suite:
     description: The only suite to run; by default all.
     default: ""
   shard:
-    description: The part of the night that this job of a matrix runs, as in 2/4.
+    description: The share of the nightly run that this matrix job executes, such as 2/4.
     default: ""
   budget:
-    description: How long it may take, as in 10m or 2h; by default as the settings say.
+    description: The time budget, such as 10m or 2h; by default the value in the configuration file.
     default: ""
   install:
-    description: What pip installs beside splitbrain, such as your driver; on one line or several.
+    description: Additional packages to install with pip, such as your driver, separated by spaces or newlines.
     default: ""
   extras:
-    description: The extras of splitbrain, which is installed from the source of this action.
+    description: The splitbrain extras to install. splitbrain itself is installed from the source of this action.
     default: ""
   python-version:
-    description: The version of Python.
+    description: The Python version.
     default: "3.12"
   failures:
-    description: The folder of saved failures, as the settings name it.
+    description: The directory of saved failures; must match the configuration file.
     default: failures
   commit:
     description: >-
-      How saved failures are kept. `true` pushes them, or opens a pull request if the branch is protected; `pull-request`
-      always opens one; `false` keeps nothing. Needs `permissions` with `contents` and `pull-requests` on `write`.
+      How to publish saved failures. `true` pushes them, or opens a pull request if the branch is protected; `pull-request`
+      always opens one; `false` publishes nothing. Publishing requires the permissions `contents: write` and
+      `pull-requests: write`.
     default: "true"
   token:
-    description: The token with which the pull request is opened.
+    description: The token used to open the pull request.
     default: ${{ github.token }}
   user-namespaces:
-    description: Whether AppArmor's restriction of user namespaces is lifted, which the cluster `local` needs on Ubuntu 24.04.
+    description: Whether to lift AppArmor's restriction of user namespaces, as the cluster `local` requires on Ubuntu 24.04.
     default: "true"
 runs:
   using: composite
   steps:
     - uses: actions/setup-python@v7
       with: { python-version: "${{ inputs.python-version }}" }
-    - uses: actions/cache/restore@v5 # earlier nights, for `splitbrain serve`
+    - uses: actions/cache/restore@v5 # results of earlier nightly runs, for `splitbrain serve`
       with: { path: "${{ inputs.directory }}/nightly/nights", key: "splitbrain-nights-${{ strategy.job-index }}-${{ github.run_id }}", restore-keys: "splitbrain-nights-${{ strategy.job-index }}-" }
     - shell: bash
       env: { INSTALL: "${{ inputs.install }}", EXTRAS: "${{ inputs.extras }}" }

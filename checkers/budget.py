@@ -44,16 +44,16 @@ class _DefaultBytes(int):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Budget:
-    """The limits of a check; beyond them it answers ``unknown``.
+    """The resource limits of a check. A check that exceeds them returns ``unknown``.
 
-    A limit that is set includes reading the file. A default one counts from when the history is read.
+    An explicit limit includes reading the history file. A default limit applies only after the file has been read.
 
     Attributes:
-        configurations: how many configurations a search may expand, over all keys.
-        bytes_max: how much memory it may take. The default is 512 MiB, and 1 KiB more for each event.
-        seconds: how much CPU time it may take.
-        started_s: the `now_s` from which the seconds count, if several checks share them.
-        started_bytes: the resident memory from which `bytes_max` counts, if it includes reading.
+        configurations: the maximum number of configurations that a search may expand, over all keys.
+        bytes_max: the memory limit. The default is 512 MiB plus 1 KiB for each event.
+        seconds: the CPU time limit.
+        started_s: the `time.process_time` from which `seconds` is measured, if several checks share the budget.
+        started_bytes: the resident memory from which `bytes_max` is measured, if the limit includes reading.
     """
 
     configurations: int = 5_000_000
@@ -68,7 +68,7 @@ class Budget:
                 raise ValueError(f"budget {name} is {getattr(self, name)}: give a number above 0")
 
     def before_reading(self) -> Budget:
-        """Return the budget with the limits that the user set counting from now."""
+        """Return a budget whose explicit limits are measured from now."""
         return replace(
             self if isinstance(self.seconds, _DefaultSeconds) else self.started(),
             started_bytes=None if isinstance(self.bytes_max, _DefaultBytes) else _resident_bytes(),
@@ -79,7 +79,7 @@ class Budget:
         return self if self.started_s is not None else replace(self, started_s=now_s())
 
     def seconds_left(self) -> float:
-        """Return the CPU time that is left, which may be negative."""
+        """Return the remaining CPU time, which may be negative."""
         return self.seconds - (0 if self.started_s is None else now_s() - self.started_s)
 
 

@@ -48,22 +48,21 @@ def check(
     budget: Budget | None = None,
     fields: Sequence[str] = (),
 ) -> Verdict:
-    """Whether a correct system could have produced the history.
+    """Check whether a correct system could have produced the history, and return the verdict.
 
     Args:
-        history: a file by its path or open, a history that was read, or lines in memory: `Op`, or dicts as in a JSON
-            file.
-        model: the name of a model (docs/models.md) or a model of your own. Without one the header of the history
-            decides, else the operations that it has.
-        checkers: other checkers in the place of a model, one or a list: names (docs/workloads.md) such as
-            `"list-append:model=serializable"`, or objects of your own (docs/own-workload.md).
-        initial: what each object holds before the history, for a model that is named.
-        budget: time and memory after which the verdict is `unknown`.
-        fields: the meaning of the history's own fields, each as ``ROLE=FIELD`` (docs/history-format.md).
+        history: a path, an open file, a `History`, or events in memory: `Op` objects, or dicts as in a JSON file.
+        model: the name of a model (docs/models.md), or a user-defined model. By default, the model is taken from the
+            history's header, or else inferred from its operations.
+        checkers: one checker or a list, to use instead of a model: names (docs/workloads.md) such as
+            `"list-append:model=serializable"`, or user-defined objects (docs/own-workload.md).
+        initial: the initial value of each object, for a built-in model.
+        budget: the time and memory limits, beyond which the verdict is `unknown`.
+        fields: the roles of the history's custom fields, each as ``ROLE=FIELD`` (docs/history-format.md).
 
     Raises:
         HistoryError: the history cannot be read, or no model fits its operations.
-        ValueError: an unknown model or checker, or both of them given.
+        ValueError: a model or checker is unknown, or both `model` and `checkers` are given.
     """
     one = isinstance(checkers, str) or not isinstance(checkers, Iterable)
     calls = [] if checkers is None else [call_of(call) for call in ([checkers] if one else checkers)]

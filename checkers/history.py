@@ -56,21 +56,22 @@ _TYPES = ("invoke", "ok", "fail", "info")
 
 
 class Op(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
-    """One line of a history.
+    """One event of a history: an invocation or a completion.
 
     Attributes:
-        index: position in the history, from 0.
+        index: the position in the history, from 0.
         time_ns: nanoseconds since the start of the run, from one monotonic clock.
-        process: an integer for a client's process; a name (``"nemesis"``) for anything else.
-        type: see rule 2 of the module.
-        f: what was asked, e.g. ``"read"``, ``"write"``, ``"cas"``, ``"start-partition"``.
-        key: the object it was asked of, or None where the history has only one.
-        value: argument at the invocation, result at the completion; for cas ``[old, new]``.
-        error: why it is ``fail`` or ``info``, as a short token (``"mismatch"``, ``"timeout"``, ...).
-        node: the node that it was sent to, where known.
-        revision: of a completion, where the system tells: the number of the change of this key that the operation
-            made or saw. Changes of one key have growing numbers.
-        final: whether it is a read at the end of the test, after the system had time to converge.
+        process: an integer for a client process; a name, such as ``"nemesis"``, for any other process.
+        type: ``invoke``, or the outcome: ``ok`` (it took effect), ``fail`` (it did not and never will) or ``info``
+            (indeterminate: it may take effect at any later time, or never).
+        f: the name of the operation, such as ``"read"``, ``"write"``, ``"cas"`` or ``"start-partition"``.
+        key: the object that it operates on, or None if the history has only one.
+        value: the argument of an invocation, or the result of a completion; ``[old, new]`` for a cas.
+        error: the reason for ``fail`` or ``info``, as a short token such as ``"mismatch"`` or ``"timeout"``.
+        node: the node that the request was sent to, if known.
+        revision: for a completion, the revision of the key that the operation created or observed, if the system
+            reports it. The revisions of a key increase.
+        final: whether this is a final read, made after the system had time to converge.
     """
 
     index: int
@@ -116,7 +117,7 @@ class CheckerCallError(ValueError):
 
 
 class HistoryError(ValueError):
-    """A history that cannot be read or paired; the message names the place, the fault and the remedy."""
+    """An error in reading a history or pairing its events. The message gives the location, the problem and the fix."""
 
 
 class NoHistoryError(HistoryError):
@@ -124,22 +125,22 @@ class NoHistoryError(HistoryError):
 
 
 class Operation(msgspec.Struct, frozen=True, gc=False):
-    """An invocation together with its completion.
+    """An invocation paired with its completion.
 
     Attributes:
-        process: the client's process.
-        f: what was asked.
-        key: the object it was asked of, in canonical form.
-        argument: value of the invocation, in canonical form (`checkers.values.freeze`).
-        result: value of the ``ok`` completion, in canonical form; None for the other statuses.
-        status: ``ok``, ``info``, or ``mismatch`` for a compare-and-set refused because the value differed.
-        call: order number of the invocation.
-        ret: order number of the completion; None for ``info``, which precedes nothing.
-        invoke_index: `Op.index` of the invocation.
-        complete_index: `Op.index` of the completion, None where there is none.
-        call_ns: time of the invocation in ns, None where the history has no times.
-        ret_ns: time of the completion in ns, None where there is none.
-        revision: `Op.revision` of an ``ok`` or ``mismatch`` completion, None where the system did not tell.
+        process: the client process.
+        f: the name of the operation.
+        key: the object that it operates on, in canonical form (hashable: lists become tuples; see docs/own-model.md).
+        argument: the value of the invocation, in canonical form.
+        result: the value of an ``ok`` completion, in canonical form; None for the other statuses.
+        status: ``ok``, ``info``, or ``mismatch`` for a compare-and-set that failed because the value differed.
+        call: the position of the invocation in real-time order.
+        ret: the position of the completion in real-time order; None for ``info``, which precedes no other operation.
+        invoke_index: the `Op.index` of the invocation.
+        complete_index: the `Op.index` of the completion; None if there is no completion.
+        call_ns: the time of the invocation; None if the history has no timestamps.
+        ret_ns: the time of the completion; None for ``info``, or if the history has no timestamps.
+        revision: the `Op.revision` of an ``ok`` or ``mismatch`` completion; None if the system did not report one.
     """
 
     process: int
@@ -178,25 +179,25 @@ def is_transaction(value: Any) -> bool:
 
 
 class History:
-    """Lines of a history, and the operations that they pair to.
+    """The events of a history, and the operations formed by pairing them.
 
     Attributes:
-        lines: the `Op` lines, in real-time order.
-        source: file that it was read from, for messages; ``""`` for a history in memory.
-        timed: whether equal ``time_ns`` count as concurrent (else the order of lines counts alone).
-        bare_mismatch: whether a failed ``cas`` without an error was refused because the value differed
-            (so in logs of Jepsen tests), rather than by an error ``"mismatch"`` (our own format).
-        model: name of the model that the file's header asks for, or None.
-        initial: the header's initial value, None where there is none.
-        checkers: the checkers that the file's header asks for.
-        format: ``jsonl``, ``edn``, ``jepsen-log``, or ``memory``.
-        notes: sentences about what the reader had to leave out; they belong into the verdict.
-        truncated: the file ends in the middle of a line, which was left out: its writer was stopped.
-        locate: names the line of the file that has an index and a type, if it can; see `where`.
+        lines: the events (`Op`), in real-time order.
+        source: the file that the history was read from, for messages; ``""`` for a history in memory.
+        timed: whether events with equal ``time_ns`` are concurrent. Otherwise only the order of the events matters.
+        bare_mismatch: whether a failed ``cas`` without an error means that the value differed, as in Jepsen logs.
+            In splitbrain's format, the error ``"mismatch"`` marks this case.
+        model: the name of the model in the file's header, or None.
+        initial: the initial value in the file's header, or None.
+        checkers: the checkers in the file's header.
+        format: the file format, such as ``jsonl``, ``edn`` or ``jepsen-log``; ``memory`` for a history in memory.
+        notes: messages about input that the reader had to skip, to be included in the verdict.
+        truncated: whether the file ends with an incomplete line, left by an interrupted writer. That line is skipped.
+        locate: a function that finds the file line of the event with a given index and type, if it can; see `where`.
         unused: the input that the reader did not use.
-        ignored: the names that the user declared irrelevant, with ``--field ignore=``.
-        names_processes: False if the file does not say whose operations they are, and the reader assigned processes.
-        reinterpret: reads the same file with further values of ``--field``; None where nothing is in doubt.
+        ignored: the names that the user declared irrelevant with ``--field ignore=``.
+        names_processes: False if the file does not identify processes, so that the reader assigned them.
+        reinterpret: a function that rereads the file with additional ``--field`` values; None if nothing is ambiguous.
     """
 
     unused: tuple[Unused, ...] = ()
@@ -233,22 +234,22 @@ class History:
 
     @classmethod
     def of(cls, lines: Iterable[Op], *, model: str | None = None, initial: Any = None) -> History:
-        """The history of lines in memory; timed unless every ``time_ns`` is 0."""
+        """Create a history from events in memory. It is `timed` unless every ``time_ns`` is 0."""
         kept = tuple(lines)
         return cls(kept, timed=any(op.time_ns for op in kept), model=model, initial=initial)
 
     @cached_property
     def operations(self) -> tuple[Operation, ...]:
-        """The operations in the order of their calls: ``ok``, ``info`` and ``mismatch``; see the module.
+        """The ``ok``, ``info`` and ``mismatch`` operations of clients, in order of invocation.
 
         Raises:
-            HistoryError: where lines do not pair, or times run backwards.
+            HistoryError: the events cannot be paired, or timestamps decrease.
         """
         with collector_paused():
             return pair(self)
 
     def with_lines(self, lines: Sequence[Op]) -> History:
-        """Return a history that has other lines and is otherwise the same."""
+        """Return a copy of this history with different events."""
         other = History(())
         vars(other).update(vars(self), lines=lines)
         vars(other).pop("operations", None)
@@ -256,21 +257,22 @@ class History:
 
     @property
     def samples(self) -> Sequence[Op]:
-        """Events that include the first of each kind, for questions of the form "is there any event that ...".
+        """A subset of the events that includes the first of each kind, to test quickly whether a kind occurs.
 
-        Events of one kind agree in type and f, in whether they are a client's or final, and in whether they have a key,
-        a revision, an error, or the error ``mismatch``. Their values are the same constant, both the empty string, both
-        other strings, both integers, or both lists. Such lists agree in their length up to 4, in whether they are a
-        transaction and one that appends, and for pairs in whether the second element is null or a pair.
+        Events are of the same kind if they agree in type and f, in whether they belong to a client or are final, and in
+        whether they have a key, a revision, an error, or the error ``mismatch``. Their values must also be the same
+        constant, both empty strings, both other strings, both integers, or both lists. Lists must agree in their length
+        up to 4, in whether they are a transaction and whether it appends, and, for pairs, in whether the second element
+        is null or a pair.
         """
         return getattr(self.lines, "samples", self.lines)
 
     def client_fs(self) -> set[str]:
-        """Return the names of the operations that clients asked for."""
+        """Return the names of the operations that clients invoked."""
         return {op.f for op in self.samples if type(op.process) is int}
 
     def has_answer(self) -> bool:
-        """Whether any operation of a client ended ``ok``, or was a cas that the system compared and refused."""
+        """Return whether any client operation completed with ``ok``, or was a cas that found a different value."""
         return any(
             op.type == "ok" or (op.type == "fail" and is_mismatch(op, bare=self.bare_mismatch))
             for op in self.samples
@@ -278,11 +280,11 @@ class History:
         )
 
     def has_revisions(self) -> bool:
-        """Whether any event has a revision."""
+        """Return whether any event has a revision."""
         return any(op.revision is not None for op in self.samples)
 
     def where(self, index: int, type_: str = "invoke") -> str:
-        """Name an operation for an error message, as ``h.edn: line 7, index 5``; this may read the whole text again."""
+        """Return an event's location for an error message, such as ``h.edn: line 7, index 5``. May reread the file."""
         line = self.locate and self.locate(index, type_)
         return f"{f'{self.source}: ' if self.source else ''}{f'{line}, ' if line else ''}index {index}"
 

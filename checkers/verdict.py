@@ -75,30 +75,30 @@ class Confirmation:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Verdict:
-    """What one checker, or several merged, concluded.
+    """The result of one checker, or the merged results of several.
 
     Attributes:
         valid: ``valid``, ``invalid`` or ``unknown``.
-        checker: what was checked, e.g. ``linearizable``.
-        model: name of the model, ``""`` where there is none.
-        algorithm: what decided, e.g. ``wgl-dfs``; several joined by ``+``.
-        operations: how many operations were checked.
-        keys: how many objects they were of.
-        configurations: how many configurations the search went through, 0 where there was none.
-        cause: for ``unknown``, a sentence that says why, how far it got, and what to change.
-        failing_keys: the keys that are invalid, as JSON text, in the order of their first operation.
-        unknown_keys: the keys that could not be decided.
-        evidence: for ``invalid``, the counterexample, at most 20 lines.
-        at: for ``invalid``, `Op.index` of the completion by which each finding shows, in order; what came after
-            the first is not needed to see that the history is wrong.
-        anomalies: how often each anomaly was found, of checkers that name them; allowed ones too.
-        anomaly_names: the anomalies that the headline names; by default those of `anomalies` that the evidence shows.
-        violated: the weakest consistency models that the anomalies rule out; `also_violated` are the stronger ones.
-        notes: sentences about what was left out or chosen on the user's behalf.
+        checker: the name of the check, such as ``linearizable``.
+        model: the name of the model; ``""`` if there is none.
+        algorithm: the algorithm that reached the verdict, such as ``wgl-dfs``; several are joined by ``+``.
+        operations: the number of operations checked.
+        keys: the number of objects that they operate on.
+        configurations: the number of configurations that the search explored; 0 if there was no search.
+        cause: for ``unknown``, a message that gives the reason, the progress made, and the setting to change.
+        failing_keys: the invalid keys, as JSON text, in the order of their first operation.
+        unknown_keys: the keys for which the check was inconclusive.
+        evidence: for ``invalid``, the counterexample, in at most 20 lines.
+        at: for ``invalid``, the `Op.index` of the completion that reveals each violation, in order. The history up to
+            the first of these is already invalid.
+        anomalies: the count of each anomaly, including allowed ones, if the checker names anomalies.
+        anomaly_names: the anomalies named in the headline; by default those of `anomalies` that appear in the evidence.
+        violated: the weakest consistency models that the anomalies rule out; `also_violated` lists the stronger ones.
+        notes: messages about input that was skipped, and choices that were made automatically.
         parts: the verdicts that were merged into this one.
-        figure: for ``invalid``, the counterexample as a picture (`checkers.drawing`), if there is one.
-        failing_index: `Op.index` of the invocation whose result makes the `figure` impossible, if one is singled out.
-        confirmation: the graph checker's second opinion; None if it was not asked.
+        figure: for ``invalid``, a diagram of the counterexample, if there is one.
+        failing_index: the `Op.index` of the invocation whose result makes the `figure` impossible, if one is known.
+        confirmation: the result of an independent recheck by the graph checker; None if it did not run.
     """
 
     valid: Validity
@@ -125,15 +125,15 @@ class Verdict:
 
     @property
     def has_disagreement(self) -> bool:
-        """Whether the graph checker contradicted a fast checker, here or in one of the parts."""
+        """Whether the graph checker contradicted a fast checker, in this verdict or in one of its parts."""
         is_own = self.confirmation is not None and self.confirmation.is_disagreement
         return is_own or any(part.has_disagreement for part in self.parts)
 
     def digraph(self) -> nx.DiGraph | None:
-        """The counterexample as a `networkx.DiGraph`; None if there is no `figure`.
+        """Return the counterexample as a `networkx.DiGraph`, or None if there is no `figure`.
 
         A node is the `Op.index` of an invocation, with the attributes ``label``, ``process`` and ``status``; node -1 is
-        the state before them. An edge means "must come before", and has ``kind``, ``reason`` and ``in_cycle``.
+        the preceding state. An edge means "must come before", and has ``kind``, ``reason`` and ``in_cycle``.
         """
         if self.figure is None:
             return None
@@ -142,7 +142,7 @@ class Verdict:
         return counterexample_graph(self.figure)
 
     def to_json(self) -> dict[str, Any]:
-        """A plain dict; ``valid`` is true, false or ``"unknown"``, and what is empty is left out.
+        """Return the verdict as a plain dict without its empty fields; ``valid`` is True, False or ``"unknown"``.
 
         >>> Verdict(valid="unknown", cause="ran out of seconds").to_json()
         {'valid': 'unknown', 'checker': 'linearizable', 'operations': 0, 'cause': 'ran out of seconds'}
@@ -168,14 +168,14 @@ class Verdict:
         return out
 
     def lines(self) -> list[str]:
-        """The verdict as text for people: a headline, what it rests on, the counterexample, the notes.
+        """Return the verdict as human-readable lines: a headline, the reasons, the counterexample and the notes.
 
-        Control characters are escaped, so that text from the history cannot start a line.
+        Control characters are escaped, so that text from the history cannot start a new line.
         """
         return [one_line(line) for line in self._lines()]
 
     def summary(self) -> str:
-        """Say what was found, as in ``not linearizable (stale read)``; unless it is invalid, name the checker."""
+        """Return the violation, such as ``not linearizable (stale read)``, or the checker's name if not invalid."""
         if self.valid != "invalid":
             return self.checker
         if self.parts:

@@ -74,63 +74,65 @@ class ScenarioConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
 
 
 class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The whole configuration of a run; what is not here is not configurable.
+    """The complete configuration of a run.
 
     Attributes:
-        cluster, system, workload: names, see `splitbrain run --help`.
-        depth: of the simulator: `fast` carries messages, requests and records as values; `whole` runs the system's
+        cluster, system, workload: the name of each; see `splitbrain run --help`.
+        depth: the simulation depth. `fast` passes messages, requests and records as values; `whole` runs the system's
             real program on simulated streams, files and clocks.
-        checkers: what decides about the history beside the workload's model and checkers, as `--checker` names it.
-        workload_options: see `splitbrain workloads`.
-        nodes: how many nodes.
-        concurrency: how many client processes at a time.
-        rate_hz: operations a second, over all clients.
-        time_limit_s: seconds in which operations are started and faults injected.
-        faults: kinds of fault, or compositions of them (`nemesis.plan.composition`); empty for none.
-        fault_interval_s: mean time from one fault of a kind to its next.
-        fault_intensity: 2 makes faults twice as frequent.
-        failover_s, restart_s: how long the system takes to replace its leader (0: it never does), and to serve clients
-            again after a restart of all nodes. Faults are scaled by them; see `harness.subjects.fitting`.
-        require_effect: a run in which some kind of fault had no effect is unknown. By default that holds for the kinds
-            that the user names; see `harness.requirements`.
-        require_failover: a run is unknown if its faults hit the leader and no other node took over. By default that
-            holds unless `require_effect` is False.
-        seed: the root of every random choice; None until the plan is drawn.
-        bug: a seeded bug of the system, or None.
-        system_options: of the system's nodes, see `harness.systems.tuning`.
-        binaries: a directory with the system's programs; it comes first on the PATH of each node.
-        image: for the cluster `docker`: an image that has the system's programs.
-        store: the directory in which run directories are made.
-        keys: how many keys are in use at a time.
-        key_skew: each key in use is drawn this many times as often as the next; 1 is uniform.
-        ops_per_key: after so many operations a key is retired and a new one taken.
-        unique_values: each written value is written once in the whole run.
-        op_timeout_ms, attempt_timeout_ms, session_ttl_ms: see `harness.systems.base.ClientOptions`.
-        recovery_s: pause between healing everything and the final reads.
-        liveness: whether a healed majority must show progress after the load, see `harness.plan.liveness`.
-        liveness_bound_s: within what time it must.
-        online: a register's history is checked while it is recorded, and the run ends with the first violation.
-        stop_when_broken: the run ends at the very moment at which nodes break an invariant of their protocol; without,
-            it goes on, to show what clients see of it.
-        with_log: the committed log is stored, and a second verdict trusts it (`checkers.linear.commit_log`).
-        via: how clients find the leader: `nodes` (each is bound to a node, and goes where that one sends it), `leader`
-            (each keeps to whoever answered last), `lb` (all ask the load balancer), `own` (each asks its node and no
-            other) or `mixed` (some as in `own`, some as in `nodes`, and some leave a node that does not answer).
-        shuffled_wakeups: at depth `fast`, a node that was paused takes the timers, messages and requests that waited
-            for it in a drawn order, not in that of their arrival.
-        random_commands: at depth `fast`, further clients send random commands of the system's whole API, and the
-            invariant monitor checks the replies against a model.
-        disk_backend: what injects disk faults on real nodes: `fuse`, the `LD_PRELOAD` `shim`, or `auto`, which is FUSE
-            wherever that works.
-        damaged_nodes: how many nodes the faults that destroy synced data hit together; None for at most a minority.
+        checkers: checkers to run in addition to the workload's model and checkers, named as in `--checker`.
+        workload_options: the options of the workload; see `splitbrain workloads`.
+        nodes: the number of nodes.
+        concurrency: the number of concurrent client processes.
+        rate_hz: operations per second, over all clients.
+        time_limit_s: the period during which operations are started and faults are injected.
+        faults: kinds of fault, or compositions such as `mix(kill,pause)` (docs/nemesis.md); empty for no faults.
+        fault_interval_s: the mean time between two faults of the same kind.
+        fault_intensity: a factor for the frequency of faults; 2 doubles it.
+        failover_s, restart_s: the time that the system needs to replace its leader (0: no failover), and to serve
+            clients again after all nodes restart. Fault durations are scaled to these times; see docs/nemesis.md.
+        require_effect: whether the verdict is unknown if some kind of fault had no effect. By default, only kinds that
+            were requested explicitly must have an effect.
+        require_failover: whether the verdict is unknown if faults hit the leader and no other node took over. Defaults
+            to `require_effect`; if both are None, it is true unless a run is under 10 s and has no `failover_s`.
+        seed: the seed of all random choices; if None, one is chosen when the plan is generated.
+        bug: the seeded bug to enable in the system, or None.
+        system_options: the options of the system's nodes, as in `--system-option`.
+        binaries: a directory that contains the system's programs; it is prepended to the PATH of each node.
+        image: for the cluster `docker`, an image that contains the system's programs.
+        store: the directory in which run directories are created.
+        keys: the number of keys in use at a time.
+        key_skew: each key in use is chosen this many times as often as the next; 1 is uniform.
+        ops_per_key: the number of operations after which a key is replaced by a new one.
+        unique_values: whether each value is written only once in the whole run.
+        op_timeout_ms: the timeout of an operation.
+        attempt_timeout_ms: the timeout of one attempt, after which the client retries on another node if that is safe.
+        session_ttl_ms: if the system has sessions, a session expires after this time without a write; 0 for no session.
+        recovery_s: the pause between healing all faults and the final reads.
+        liveness: whether a healed majority must make progress after the workload ends; see docs/sweeps.md.
+        liveness_bound_s: the time limit for that progress.
+        online: whether to check a register history while it is recorded, and stop at the first violation.
+        stop_when_broken: whether to stop as soon as nodes violate a protocol invariant. Otherwise the run continues, to
+            show the effect on clients.
+        with_log: whether to store the system's committed log, and add a check that trusts it; see docs/algorithms.md.
+        via: how clients find the leader: `nodes` (each is assigned to a node, and follows its redirects), `leader`
+            (each stays with the node that responded last), `lb` (all use the load balancer), `own` (each uses only its
+            assigned node) or `mixed` (some as in `own`, some as in `nodes`, and some leave an unresponsive node).
+        shuffled_wakeups: at depth `fast`, whether a resumed node handles its queued timers, messages and requests in
+            random order instead of in order of arrival.
+        random_commands: at depth `fast`, whether additional clients send random commands from the system's whole API.
+            The invariant monitor checks the responses against a model.
+        disk_backend: the backend for disk faults on real nodes: `fuse`, `shim` (`LD_PRELOAD`), or `auto`, which uses
+            FUSE if it is available.
+        damaged_nodes: the total number of nodes hit by faults that destroy synced data; None for at most a minority.
         upgrade_to: a directory with the programs of another version, for the faults `upgrade` and `upgrade-downgrade`.
-        node_cpus, node_memory_mb: limits of each node, on `local` and `docker`; None for none.
-        hosts: for the cluster `ssh`: one `[user@]host[:port][=address]` for each node; for `compose` the service or the
-            container of each.
-        compose_file: for the cluster `compose`: what to start; without one its containers run already.
-        ssh_key: a file with the private key to show them; None for the agent's and the usual ones.
-        ssh_known_hosts: a file with their host keys, beside the user's own.
-        scenario: the user's async test, if the subject is one; see `harness.subjects.settings`.
+        node_cpus, node_memory_mb: the resource limits of each node, on `local` and `docker`; None for no limit.
+        hosts: for the cluster `ssh`, one `[user@]host[:port][=address]` for each node; for `compose`, the service or
+            container of each node.
+        compose_file: for the cluster `compose`, the Compose file to start; None if the containers are already running.
+        ssh_key: the private key file for the hosts; None to use the SSH agent and the default keys.
+        ssh_known_hosts: a file of host keys, used in addition to the user's own.
+        scenario: the settings of the user's async test, if the run executes one; see docs/simulator.md.
     """
 
     cluster: str = "sim"
@@ -185,12 +187,12 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def is_scenario(self) -> bool:
-        """Whether the subject is an asyncio program that starts its own nodes, rather than a cluster."""
+        """Whether the run tests an asyncio program that starts its own nodes, rather than a cluster."""
         return self.scenario is not None and not self.scenario.on_cluster
 
     @property
     def repeats_itself(self) -> bool:
-        """Whether the seed fixes everything: in the simulator, but for nodes that are processes of their own."""
+        """Whether the run is deterministic: true in the simulator, unless the nodes are external Maelstrom programs."""
         return self.cluster == "sim" and not self.system.startswith(MAELSTROM)
 
 

@@ -25,16 +25,16 @@ TYPE_NAMES: dict[type, str] = {bool: "true or false", int: "a whole number", flo
 
 
 class SplitbrainError(Exception):
-    """Anything that ends a command with a sentence instead of a verdict."""
+    """The base class of errors that end a command with an error message instead of a verdict."""
 
     exit_code = EXIT_INTERNAL
 
 
 class ConfigError(SplitbrainError):
-    """The user must act: an argument, a config file or an input file is wrong.
+    """An error in an argument, a configuration file or an input file.
 
     Attributes:
-        setting: the field of the configuration that is wrong, so that its line in a file can be named.
+        setting: the name of the invalid configuration field, used to report its line in the file.
     """
 
     exit_code = EXIT_BAD_INPUT
@@ -45,7 +45,7 @@ class ConfigError(SplitbrainError):
 
 
 class SetupError(SplitbrainError):
-    """The environment must be mended: a directory cannot be written, a tool is missing, a node does not start."""
+    """An error in the environment, such as an unwritable directory, a missing tool, or a node that fails to start."""
 
 
 class CutShort(SplitbrainError):

@@ -42,17 +42,26 @@ def listening(listener: Listener) -> Iterator[None]:
 
 
 def always(holds: Any, what: str, /, **details: Any) -> None:
-    """Something must hold whenever the program gets here; `what` names it, `details` are shown where it does not."""
+    """Assert that `holds` is true every time this call is reached. Does nothing outside the simulator.
+
+    `what` names the assertion, and `details` are shown if it fails.
+    """
     if _listeners:
         _listeners[-1].always(bool(holds), what, details)
 
 
 def sometimes(holds: Any, what: str) -> None:
-    """Something should hold here at least once in all seeds, or the test does not reach what it is meant to."""
+    """Assert that `holds` is true here at least once over all seeds. Does nothing outside the simulator.
+
+    Use it to check that a test reaches the situations that it is meant to cover. `what` names the assertion.
+    """
     if _listeners:
         _listeners[-1].sometimes(bool(holds), what)
 
 
 def buggify(name: str, probability: float = 0.25) -> bool:
-    """Whether to take a rare path: in a quarter of the simulated runs, with this probability each time; else never."""
+    """Return whether to take the rare path `name`. Always False outside the simulator.
+
+    Each name is enabled in a quarter of the simulated runs. In those, each call returns True with `probability`.
+    """
     return bool(_listeners) and _listeners[-1].buggify(name, probability)

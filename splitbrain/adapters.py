@@ -1,4 +1,4 @@
-"""Mixins for an adapter: they derive the operations of many workloads from a few requests. See docs/own-system.md."""
+"""Adapter mixins that derive the operations of many workloads from a few requests; see docs/own-system.md."""
 
 from splitbrain.harness.systems.adapters.guarded import Guarded, OneKey
 from splitbrain.harness.systems.adapters.leases import Leases

@@ -1,4 +1,4 @@
-"""What can go wrong, as plain values, for plans that are written in Python; docs/fault-plans.md lists them all."""
+"""Faults as immutable values, for plans written in Python; docs/fault-plans.md lists them all."""
 
 from splitbrain.nemesis.plan.faults import (
     ClockDrift,

@@ -104,17 +104,17 @@ def read_history(
     order: str = "auto",
     fields: Sequence[str] = (),
 ) -> History:
-    """The history stored in a file.
+    """Read a history from a file.
 
     Args:
-        path: file to read, packed or not; the folder or the zip file of a run; or ``-`` for standard input.
-        format: one of `FORMATS`, or ``auto`` to look at the file.
-        order: what tells the order of events, one of `ORDERS` (see `checkers.formats.order`).
-        fields: the meaning of the file's own fields, each as ``ROLE=FIELD`` (docs/history-format.md).
+        path: a file, which may be compressed; the directory or zip file of a run; or ``-`` for standard input.
+        format: ``jsonl``, ``json``, ``edn``, ``jepsen-log``, ``csv``, ``plume``, or ``auto`` to detect the format.
+        order: the source of the event order: ``index``, ``time``, ``lines``, or ``auto`` to detect it.
+        fields: the roles of the file's custom fields, each as ``ROLE=FIELD`` (docs/history-format.md).
 
     Raises:
-        HistoryError: for a file that is missing, or is no history, or has a fault; one sentence that names
-            the file, the place and the remedy.
+        HistoryError: the file is missing, is not a history, or is malformed. The message gives the file, the location
+            and the fix.
     """
     source = str(path)
     if source == _STANDARD_INPUT:

@@ -51,19 +51,23 @@ from splitbrain.checkers.values import Map, freeze, show, show_apart
 
 @runtime_checkable
 class Model(Protocol):
-    """See rule 1 of the module. Optional attributes are read by the functions below."""
+    """A sequential specification: how a correct object behaves when operations are applied one at a time.
+
+    A model has a `name`, an `initial` state and a pure `step` function. States must be hashable and are never
+    modified in place. Optional attributes, such as `by_key` and `effect`, make checks faster; see docs/own-model.md.
+    """
 
     @property
     def name(self) -> str:
-        """What verdicts call it."""
+        """The name of the model in verdicts."""
         ...
 
     def initial(self) -> State:
-        """The state before the first operation; hashable."""
+        """Return the state before the first operation. It must be hashable."""
         ...
 
     def step(self, state: Any, operation: Operation, /) -> State | Inconsistent:
-        """The state after the operation, or why it is impossible in that state."""
+        """Return the state after the operation, or `Inconsistent` if the operation is illegal in `state`."""
         ...
 
 

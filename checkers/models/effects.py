@@ -15,19 +15,23 @@ State = Hashable
 
 @dataclass(frozen=True, slots=True)
 class Inconsistent:
-    """A correct object would not have completed the operation so; ``reason`` says why in a clause."""
+    """The result of `Model.step` for an operation that a correct object could not have completed in that way.
+
+    Attributes:
+        reason: the explanation, as a clause that can follow "but", such as "the maximum is 3".
+    """
 
     reason: str
 
 
 class Effect(enum.Enum):
-    """What an operation can do to the state, whatever the state is.
+    """The effect that an operation can have on the state of a model, in any state.
 
     Attributes:
-        PURE: never changes the state (a read). May be impossible in a state.
-        OVERWRITE: possible in every state, and the new state does not depend on the old one (a write).
-        BLIND: possible in every state, and its answer says nothing of the state (an append).
-        GENERAL: anything else.
+        PURE: never changes the state (a read). May be illegal in some states.
+        OVERWRITE: legal in every state, and the new state does not depend on the old one (a write).
+        BLIND: legal in every state, and its result reveals nothing about the state (an append).
+        GENERAL: any other effect.
     """
 
     PURE = "pure"

@@ -44,17 +44,16 @@ EMPTY_MAX = 10_000  # generators without an operation in a row before that is an
 
 
 class Event(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
-    """An operation that is to happen, or what became of it.
+    """An invocation or a completion, as seen by a generator.
 
     Attributes:
         time_us: microseconds since the start.
-        thread: who does it: 0 and up are clients; `Context.nemesis` is the nemesis.
-        process: as which process; "nemesis" for the nemesis.
-        f, key, value: what is asked.
-        kind: ``invoke`` for what is to happen; ``sleep`` keeps the thread busy for `value` seconds and ``log`` says
-            `value` while a run goes on, both without a trace in the history; the others are completions.
-        tentative: of an answer that lies in the future: another part of the generator waits for a thread, and would
-            come before it.
+        thread: the thread that performs the operation. Clients are numbered from 0; the nemesis is the last thread.
+        process: the thread's current process; "nemesis" for the nemesis.
+        f, key, value: the name of the operation, its key, and its argument or result.
+        kind: ``invoke``, or a completion: ``ok``, ``fail`` or ``info``. ``sleep`` keeps the thread busy for `value`
+            seconds, and ``log`` prints `value` during a live run; neither appears in the history.
+        tentative: for a future event, whether another part of the generator is waiting for a thread and may precede it.
     """
 
     time_us: int
@@ -93,14 +92,14 @@ class Draws:
 
 
 class Context:
-    """When and by whom an operation may be done; sets of threads are bits of an integer.
+    """The time and the threads available for the next operation. Sets of threads are bit masks.
 
     Attributes:
-        time_us: now.
-        free: the threads that are free.
-        all: the threads that there are.
-        processes: the process of each thread.
-        dice: where chance comes from.
+        time_us: the current time.
+        free: the idle threads.
+        all: all threads of this context.
+        processes: the current process of each thread.
+        dice: the random number generator.
     """
 
     __slots__ = ("all", "dice", "free", "processes", "time_us")
@@ -116,26 +115,26 @@ class Context:
 
     @classmethod
     def start(cls, concurrency: int, *, seed: int = 0, nemesis: bool = True) -> Context:
-        """At time 0, everybody free."""
+        """Return a context at time 0 in which all threads are idle."""
         everyone = (1 << concurrency + nemesis) - 1
         processes: list[int | str] = [*range(concurrency), *([NEMESIS] if nemesis else [])]
         return cls(0, everyone, everyone, processes, Draws(seed))
 
     @property
     def nemesis(self) -> int:
-        """The thread of the nemesis, as a bit; 0 where there is none."""
+        """The bit mask of the nemesis thread; 0 if there is none."""
         return 1 << len(self.processes) - 1 if self.processes[-1] == NEMESIS else 0
 
     def only(self, threads: int) -> Context:
-        """The same for these threads alone."""
+        """Return a copy that is restricted to the threads in this bit mask."""
         return Context(self.time_us, self.free & threads, self.all & threads, self.processes, self.dice)
 
     def at(self, time_us: int) -> Context:
-        """The same at another time."""
+        """Return a copy with a different time."""
         return Context(time_us, self.free, self.all, self.processes, self.dice)
 
     def some_free(self) -> int:
-        """A free thread, each as likely; -1 where there is none."""
+        """Return an idle thread, chosen uniformly at random; -1 if there is none."""
         free = self.free
         count = free.bit_count()
         if count <= 1:
@@ -151,14 +150,20 @@ Answer: TypeAlias = "tuple[Event | Pending, Generator]"
 
 @runtime_checkable
 class Generator(Protocol):
-    """See the module."""
+    """An immutable value that decides which operation comes next; see docs/own-workload.md.
+
+    Its methods return a new generator instead of modifying this one, so a caller may discard a result and call again.
+    """
 
     def op(self, context: Context) -> Answer | None:
-        """The next operation; changes nothing."""
+        """Return the next operation and the generator that follows it, without modifying this generator.
+
+        Return `(PENDING, generator)` if no operation is ready yet, and None if the generator is exhausted.
+        """
         ...
 
     def update(self, context: Context, event: Event) -> Generator:
-        """The generator after the event: an operation that began, or a completion."""
+        """Return the generator that results from an event, which is an invocation or a completion."""
         ...
 
 
@@ -221,12 +226,12 @@ class Ask(Quiet):
 
 
 def ask(f: str, key: Any = None, value: Any = None) -> Ask:
-    """One operation, once."""
+    """Return a generator of a single operation."""
     return Ask(f, key, value)
 
 
 def sleep(seconds: float) -> Ask:
-    """Keeps one thread busy for so long.
+    """Return a generator that keeps one thread busy for `seconds`.
 
     >>> sleep(2.0).op(Context.start(1))[0].kind
     'sleep'
@@ -235,7 +240,9 @@ def sleep(seconds: float) -> Ask:
 
 
 def log(message: str) -> Ask:
-    """Prints a line when a live run (`run.by_generator`) comes to it; nothing of it is in the history, nor in a plan.
+    """Return a generator that prints a message during a live run, that is, `splitbrain.run(..., generator=...)`.
+
+    The message is not recorded in the history or in a plan.
 
     >>> log("half way").op(Context.start(1))[0].value
     'half way'
@@ -393,10 +400,17 @@ Liftable: TypeAlias = Any  # see "What counts as a generator"
 
 
 def lift(thing: Liftable) -> Generator:
-    """The thing as a generator; see the module.
+    """Convert a value to a generator.
+
+    - None produces no operations.
+    - A dict with `f`, and optionally `key` and `value`, produces one operation.
+    - A list, a tuple or an iterator of generators runs them in order.
+    - A function is called for a new generator whenever the last is exhausted, until it returns None. It receives the
+      `Context` if it requires an argument.
+    - An object with `op` and `update` is returned unchanged.
 
     Raises:
-        TypeError: it is none of the things that count as a generator.
+        TypeError: the value is none of these.
 
     >>> lift({"f": "read", "key": "x"})
     ask('read', 'x', None)

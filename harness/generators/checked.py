@@ -70,7 +70,7 @@ def _wrong(event: Any, context: Context) -> str | None:
 
 
 def validate(generator: Liftable) -> Generator:
-    """The same, every operation looked at; a wrong one, or a failure, is a `GeneratorError` that names it.
+    """Wrap a generator so that an invalid operation or an exception raises a descriptive `GeneratorError`.
 
     >>> from splitbrain.harness.generators import ask, quick
     >>> class Wrong:
@@ -94,14 +94,14 @@ def problems(
     nemesis_fs: frozenset[str] = frozenset(),
     ops_max: int = 20_000,
 ) -> list[str]:
-    """What is wrong with a generator, in sentences; empty if nothing was found.
+    """Simulate a generator, and return a message for each problem found; an empty list if there are none.
 
     Args:
-        generator: a generator that was not asked before.
-        concurrency: how many clients to simulate.
-        client_fs: operations that clients can do; None for any.
-        nemesis_fs: operations that only the nemesis can do.
-        ops_max: how many operations to look at, at most.
+        generator: a generator that has not been used yet.
+        concurrency: the number of clients to simulate.
+        client_fs: the operations that clients support; None for any.
+        nemesis_fs: the operations that only the nemesis supports.
+        ops_max: the maximum number of operations to examine.
 
     >>> from splitbrain.harness.generators import ask, clients, nemesis, on_threads, repeat, limit
     >>> problems(limit(9, clients(repeat(ask("read")))), client_fs=frozenset({"read"}))

@@ -33,7 +33,7 @@ def _keyed(key: Any, make: Callable[[Any], Liftable]) -> Generator:
 
 
 def sequential_keys(keys: Iterable[Any], make: Callable[[Any], Liftable]) -> Generator:
-    """All threads work on one key, then all on the next.
+    """Run the generator `make(key)` for each key in turn, with all threads working on the same key.
 
     >>> from splitbrain.harness.generators import ask, quick, repeat
     >>> [event.key for event in quick(sequential_keys(["x", "y"], lambda key: repeat(ask("read"), 2)))]
@@ -177,9 +177,9 @@ class _Keys:
 
 
 def concurrent_keys(size: int, keys: Iterable[Any], make: Callable[[Any], Liftable]) -> Generator:
-    """Groups of `size` clients, each group on a key of its own; whose key is exhausted takes the next one.
+    """Split the clients into groups of `size`, each of which runs the generator `make(key)` on its own key.
 
-    The number of clients must be a multiple of `size`.
+    A group whose generator is exhausted takes the next key. The number of clients must be a multiple of `size`.
 
     >>> from splitbrain.harness.generators import ask, quick, repeat
     >>> events = quick(concurrent_keys(2, ["x", "y", "z"], lambda key: repeat(ask("read"), 2)), concurrency=4)

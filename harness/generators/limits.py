@@ -41,7 +41,7 @@ class _Limit:
 
 
 def limit(count: int, generator: Liftable) -> Generator:
-    """At most so many operations.
+    """Limit a generator to at most `count` operations.
 
     >>> from splitbrain.harness.generators import ask
     >>> from splitbrain.harness.generators.simulate import quick
@@ -52,7 +52,7 @@ def limit(count: int, generator: Liftable) -> Generator:
 
 
 def once(generator: Liftable) -> Generator:
-    """At most one operation.
+    """Limit a generator to at most one operation.
 
     >>> from splitbrain.harness.generators import ask
     >>> from splitbrain.harness.generators.simulate import quick
@@ -87,7 +87,7 @@ class _Repeat:
 
 
 def repeat(generator: Liftable, count: int = -1) -> Generator:
-    """The first operation again and again, for ever or `count` times: the generator stays as it is.
+    """Repeat a generator's first operation forever, or `count` times. The generator does not advance.
 
     >>> from splitbrain.harness.generators import ask
     >>> from splitbrain.harness.generators.simulate import quick
@@ -122,7 +122,7 @@ class _Cycle:
 
 
 def cycle(generator: Liftable, count: int = -1) -> Generator:
-    """The whole generator again and again, for ever or `count` times.
+    """Repeat a whole generator forever, or `count` times.
 
     >>> from splitbrain.harness.generators import ask
     >>> from splitbrain.harness.generators.simulate import quick
@@ -174,11 +174,10 @@ def _processes(context: Context) -> frozenset[int | str]:
 
 
 def process_limit(count: int, generator: Liftable) -> Generator:
-    """Ends when more than so many processes could have done its operations.
+    """Stop a generator when more than `count` processes could have performed its operations.
 
-    Where there are more threads than that from the start, so many of them do all of it. Each operation of unknown
-    outcome costs a process; with few processes a history has few such operations open at the same time, which is what
-    makes checking costly.
+    If there are more than `count` threads, only the first `count` are used. Each ``info`` outcome consumes a process,
+    so this bounds the number of concurrent indeterminate operations, which make checking expensive.
 
     >>> from splitbrain.harness.generators import ask
     >>> from splitbrain.harness.generators.simulate import after_ms, simulate
@@ -209,7 +208,7 @@ class _ConcurrencyLimit:
 
 
 def concurrency_limit(count: int, generator: Liftable) -> Generator:
-    """Waits while so many threads are busy.
+    """Block a generator while `count` or more threads are busy.
 
     >>> from splitbrain.harness.generators import ask
     >>> from splitbrain.harness.generators.simulate import simulate
@@ -243,7 +242,7 @@ class _UntilOk:
 
 
 def until_ok(generator: Liftable) -> Generator:
-    """Until one of its own operations succeeds.
+    """Run a generator until one of its own operations succeeds.
 
     >>> from splitbrain.harness.generators import ask
     >>> from splitbrain.harness.generators.simulate import simulate

@@ -105,9 +105,10 @@ class _Reserve:
 
 
 def reserve(*parts: Any) -> Generator:
-    """So many threads for each generator, the rest for the last: ``reserve(5, writes, 10, cas, reads)``.
+    """Reserve a number of threads for each generator, and give the remaining threads to the last.
 
-    Threads are counted among those that there are, so that each group of `concurrent_keys` can reserve of its own.
+    An example is ``reserve(5, writes, 10, cas, reads)``. Threads are counted within the current context, so each group
+    of `concurrent_keys` can divide its own threads.
 
     >>> from splitbrain.harness.generators import ask, limit, repeat
     >>> from splitbrain.harness.generators.simulate import quick

@@ -35,17 +35,17 @@ OPS_MAX = 5_000_000
 
 
 class GeneratorError(ValueError):
-    """What a generator asks for cannot be; the message names it."""
+    """An error in a generator: it raised, blocked forever, did not end, or produced an invalid operation."""
 
 
 def at_once(event: Event, context: Context) -> tuple[int, Kind, Any]:
-    """Every operation succeeds in no time."""
+    """Complete an operation immediately with ``ok``; for the `complete` argument of `simulate`."""
     del context
     return 0, "ok", event.value
 
 
 def after_ms(latency_ms: float, kind: Kind = "ok") -> Complete:
-    """Every operation ends so after the same time."""
+    """Return a `complete` function for `simulate` that completes each operation with `kind` after `latency_ms`."""
 
     def complete(event: Event, context: Context) -> tuple[int, Kind, Any]:
         del context
@@ -58,7 +58,7 @@ TEN_MS = after_ms(10)
 
 
 def imperfect(event: Event, context: Context) -> tuple[int, Kind, Any]:
-    """Within 20 ms: three of four succeed, one of eight fails, one of eight ends with an unknown outcome."""
+    """Complete an operation within 20 ms, at random with ``ok`` (3/4), ``fail`` (1/8) or ``info`` (1/8)."""
     lot = context.dice.random()
     kind: Kind = "ok" if lot < 0.75 else "fail" if lot < 0.875 else "info"
     return 1 + context.dice.below(20_000), kind, event.value
@@ -74,19 +74,19 @@ def simulate(
     until_us: int | None = None,
     ops_max: int = OPS_MAX,
 ) -> list[Event]:
-    """Everything that happens: operations and their completions, in order of time.
+    """Run a generator without a cluster, and return all invocations and completions in order of time.
 
     Args:
-        generator: see `harness.generators.base.lift`.
-        concurrency: threads of clients.
-        seed: where chance comes from.
-        nemesis: whether there is a thread of the nemesis.
-        complete: how each operation ends.
-        until_us: no operation begins at or after this time; those that have begun end.
-        ops_max: more operations than these are an error.
+        generator: a generator, or any value that `lift` accepts.
+        concurrency: the number of client threads.
+        seed: the seed of the random number generator.
+        nemesis: whether to add a nemesis thread.
+        complete: a function that returns the latency in microseconds, the outcome and the value of each operation.
+        until_us: no operation starts at or after this time; operations in flight still complete.
+        ops_max: the maximum number of operations; exceeding it is an error.
 
     Raises:
-        GeneratorError: it waits for what cannot come, asks for what cannot be done, or does not end.
+        GeneratorError: the generator blocks forever, uses a busy or nonexistent thread, or exceeds `ops_max`.
     """
     run = _Run(lift(generator), Context.start(concurrency, seed=seed, nemesis=nemesis), complete)
     begun = 0
@@ -178,6 +178,6 @@ class _Run:
 
 
 def quick(generator: Any, *, concurrency: int = 2, seed: int = 0) -> list[Event]:
-    """The operations that a generator asks for if each succeeds at once."""
+    """Return the invocations that a generator produces if every operation succeeds immediately."""
     events = simulate(generator, concurrency=concurrency, seed=seed, nemesis=False, complete=at_once)
     return [event for event in events if event.kind == "invoke"]

@@ -52,7 +52,7 @@ class _On:
 
 
 def on_threads(threads: Threads, generator: Liftable) -> Generator:
-    """Done by these threads only (numbers, or a function that says which); it knows of no others.
+    """Restrict a generator to some threads, given as numbers or as a predicate. It sees no other threads.
 
     >>> from splitbrain.harness.generators import ask, repeat
     >>> from splitbrain.harness.generators.simulate import quick
@@ -72,7 +72,7 @@ def _nemesis(context: Context) -> int:
 
 
 def clients(generator: Liftable, nemesis_generator: Liftable = None) -> Generator:
-    """Done by clients; the nemesis does the second one, if there is one.
+    """Run a generator on the client threads, and optionally `nemesis_generator` on the nemesis thread.
 
     >>> from splitbrain.harness.generators import ask
     >>> from splitbrain.harness.generators.simulate import simulate
@@ -84,7 +84,7 @@ def clients(generator: Liftable, nemesis_generator: Liftable = None) -> Generato
 
 
 def nemesis(generator: Liftable, client_generator: Liftable = None) -> Generator:
-    """Done by the nemesis; clients do the second one, if there is one.
+    """Run a generator on the nemesis thread, and optionally `client_generator` on the client threads.
 
     >>> from splitbrain.harness.generators import ask
     >>> nemesis(ask("kill")).op(Context.start(2))[0].process
@@ -158,9 +158,9 @@ def soonest(answer: Answer, best: Answer | None) -> int:
 
 
 def any_of(*generators: Liftable, weights: Iterable[int] | None = None) -> Generator:
-    """Whichever comes soonest; of those that come at the same time one by chance, in proportion to the weights.
+    """Take each operation from the generator whose next one is earliest. Break ties at random, using `weights`.
 
-    All are told of everything.
+    Every generator receives every update.
 
     >>> from splitbrain.harness.generators import ask, delay, repeat
     >>> from splitbrain.harness.generators.simulate import simulate
@@ -185,7 +185,7 @@ def _weights(weights: Iterable[int] | None, count: int) -> tuple[int, ...]:
 
 
 def shortest_any(*generators: Liftable) -> Generator:
-    """As `any_of`, but it ends as soon as one of them does.
+    """Combine generators like `any_of`, but stop as soon as one of them is exhausted.
 
     >>> from splitbrain.harness.generators import ask, repeat, delay
     >>> from splitbrain.harness.generators.simulate import quick
@@ -260,7 +260,7 @@ class _Each:
 
 
 def each_thread(generator: Liftable) -> Generator:
-    """Every thread does the whole generator for itself.
+    """Run an independent copy of the generator on each thread.
 
     >>> from splitbrain.harness.generators import ask
     >>> from splitbrain.harness.generators.simulate import quick
@@ -271,7 +271,7 @@ def each_thread(generator: Liftable) -> Generator:
 
 
 def each_process(generator: Liftable) -> Generator:
-    """As `each_thread`, but a thread begins anew when its process has ended with an unknown outcome.
+    """Run an independent copy of the generator for each process: a thread starts over after an ``info`` outcome.
 
     >>> from splitbrain.harness.generators import ask, limit
     >>> from splitbrain.harness.generators.simulate import after_ms, simulate
@@ -354,9 +354,9 @@ def drawn(lot: float, weights: tuple[int, ...]) -> int:
 
 
 def mix(*generators: Liftable, weights: Iterable[int] | None = None) -> Generator:
-    """Each operation from one of them, drawn by the weights; until all are exhausted. All are told of everything.
+    """Take each operation from a generator chosen at random, using `weights`, until all are exhausted.
 
-    One that waits holds up nobody: another takes its turn.
+    If the chosen generator has no operation ready, another takes its turn. Every generator receives every update.
 
     >>> from splitbrain.harness.generators import ask, limit, repeat
     >>> from splitbrain.harness.generators.simulate import quick
@@ -391,7 +391,7 @@ class _FlipFlop:
 
 
 def flip_flop(first: Liftable, second: Liftable) -> Generator:
-    """One of the first, one of the second, one of the first, until one of them is exhausted.
+    """Alternate between the operations of two generators, until one of them is exhausted.
 
     >>> from splitbrain.harness.generators import ask, repeat
     >>> from splitbrain.harness.generators.simulate import quick
@@ -419,7 +419,7 @@ class _Synchronize:
 
 
 def synchronize(generator: Liftable) -> Generator:
-    """Begins when all threads are free. One operation that hangs holds up everything behind this.
+    """Start a generator once all threads are idle. A single hanging operation therefore blocks it.
 
     >>> from splitbrain.harness.generators import ask
     >>> from splitbrain.harness.generators.simulate import simulate
@@ -431,7 +431,7 @@ def synchronize(generator: Liftable) -> Generator:
 
 
 def phases(*generators: Liftable) -> Generator:
-    """One after the other, each when everything of the one before has ended.
+    """Run generators in order, starting each after all operations of the previous one have completed.
 
     >>> from splitbrain.harness.generators import ask
     >>> from splitbrain.harness.generators.simulate import simulate
@@ -442,7 +442,7 @@ def phases(*generators: Liftable) -> Generator:
 
 
 def then(second: Liftable, first: Liftable) -> Generator:
-    """`first`, and when everything of it has ended, `second`.
+    """Run `first`, wait for all its operations to complete, and then run `second`.
 
     >>> from splitbrain.harness.generators import ask
     >>> from splitbrain.harness.generators.simulate import quick

@@ -47,7 +47,7 @@ class _TimeLimit:
 
 
 def time_limit(seconds: float, generator: Liftable) -> Generator:
-    """No operation so long after the first one, or later.
+    """Stop a generator `seconds` after its first operation. No operation starts at or after that time.
 
     >>> from splitbrain.harness.generators import ask, repeat
     >>> from splitbrain.harness.generators.simulate import simulate
@@ -96,7 +96,7 @@ class _Spaced:
 
 
 def stagger(seconds: float, generator: Liftable) -> Generator:
-    """So long between operations on average, drawn between nothing and twice that; for all threads together.
+    """Space operations `seconds` apart on average, over all threads. Each gap is uniform from 0 to twice that.
 
     >>> from splitbrain.harness.generators import ask, limit, repeat
     >>> from splitbrain.harness.generators.simulate import simulate
@@ -109,7 +109,7 @@ def stagger(seconds: float, generator: Liftable) -> Generator:
 
 
 def delay(seconds: float, generator: Liftable) -> Generator:
-    """So long between operations, from the first one on; late ones catch up.
+    """Schedule operations at fixed intervals of `seconds`, starting with the first. Late operations catch up.
 
     >>> from splitbrain.harness.generators import ask, repeat
     >>> from splitbrain.harness.generators.simulate import simulate
@@ -163,9 +163,9 @@ class _CycleTimes:
 
 
 def cycle_times(*windows: tuple[float, Liftable]) -> Generator:
-    """By the clock: so many seconds of the first, so many of the second, and so on, round and round.
+    """Cycle through `(seconds, generator)` windows, running each generator for the duration of its window.
 
-    Each goes on where it was when its turn comes again.
+    Each generator resumes where it left off. The cycle ends when the current generator is exhausted.
 
     >>> from splitbrain.harness.generators import ask, repeat, time_limit
     >>> from splitbrain.harness.generators.simulate import simulate
@@ -217,10 +217,10 @@ class _Cache:
 
 
 def cache(seconds: float, generator: Liftable) -> Generator:
-    """For operations that are costly to make: one that was shown and not done is shown again for so long.
+    """Cache an operation that was produced but not performed, for up to `seconds`, to avoid computing it again.
 
-    A combinator that takes the soonest of several asks all of them each time. What is shown again is for a thread that
-    is free then, and not before then.
+    Combinators such as `any_of` poll all their generators each time, and discard all operations but one. When a cached
+    operation is reused, it is assigned to an idle thread, and to a time that is not in the past.
 
     >>> from splitbrain.harness.generators import any_of, ask, limit, repeat
     >>> from splitbrain.harness.generators.simulate import simulate

@@ -52,7 +52,7 @@ class _Map:
 
 
 def map_ops(change: Callable[[Event], Event], generator: Liftable) -> Generator:
-    """Every operation as the function makes it.
+    """Transform each operation of a generator with the function `change`.
 
     >>> from splitbrain.harness.generators import ask, quick
     >>> quick(map_ops(lambda event: msgspec.structs.replace(event, key="y"), ask("read", "x")))[0].key
@@ -62,7 +62,7 @@ def map_ops(change: Callable[[Event], Event], generator: Liftable) -> Generator:
 
 
 def f_map(names: Mapping[str, str], generator: Liftable) -> Generator:
-    """Operations under other names, so that several generators can be told apart.
+    """Rename operations according to `names`, for example to distinguish those of several generators.
 
     >>> from splitbrain.harness.generators import ask, quick
     >>> quick(f_map({"start": "start-partition"}, ask("start")))[0].f
@@ -72,7 +72,7 @@ def f_map(names: Mapping[str, str], generator: Liftable) -> Generator:
 
 
 def filter_ops(keep: Callable[[Event], bool], generator: Liftable) -> Generator:
-    """Only the operations for which the function says so.
+    """Keep only the operations for which `keep` returns true.
 
     >>> from splitbrain.harness.generators import ask, quick
     >>> [event.value for event in quick(filter_ops(lambda e: e.value % 2, (ask("add", None, n) for n in range(6))))]
@@ -93,7 +93,7 @@ class _Deaf(Quiet):
 
 
 def ignore_updates(generator: Liftable) -> Generator:
-    """It is told of nothing.
+    """Wrap a generator so that it receives no updates about invocations and completions.
 
     >>> from splitbrain.harness.generators import ask, quick, until_ok, repeat, limit
     >>> len(quick(limit(3, ignore_updates(until_ok(repeat(ask("read")))))))
@@ -121,7 +121,7 @@ class _OnUpdate:
 
 
 def on_update(function: OnUpdate, generator: Liftable) -> Generator:
-    """What it becomes when something happens is what the function says, of it, the context and the event.
+    """Replace the generator with the result of `function(generator, context, event)` on each update.
 
     >>> from splitbrain.harness.generators import ask, quick, repeat
     >>> def stop(generator, context, event):
@@ -150,7 +150,7 @@ class _Trace:
 
 
 def trace(generator: Liftable, say: Callable[[str], object]) -> Generator:
-    """Says whatever the generator is asked and told, and what it answers.
+    """Log each call of a generator's `op` (with its result) and `update`, by passing a message to `say`.
 
     >>> from splitbrain.harness.generators import ask, quick
     >>> said = []
@@ -179,7 +179,7 @@ class _Later(Quiet):
 
 
 def later(make: Callable[[], Liftable]) -> Generator:
-    """Made only when an operation of it could be done, and once.
+    """Create a generator lazily: call `make` once, when an operation is first needed and a thread is idle.
 
     >>> from splitbrain.harness.generators import ask, quick
     >>> [event.f for event in quick([ask("a"), later(lambda: ask("b"))])]
@@ -224,7 +224,7 @@ class Promise:
 
 
 def promise() -> Promise:
-    """A generator that is given later, by `promise.give(generator)`; see `Promise`.
+    """Return a placeholder generator that blocks until its `give(generator)` method supplies the real one.
 
     >>> from splitbrain.harness.generators import ask, quick
     >>> later_on = promise()

@@ -43,16 +43,18 @@ BEYOND_S_MAX = 60.0  # a run waits for what is planned, so long after its time l
 
 
 class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """Everything that a run needs; see the module.
+    """The input of a run: its configuration, timed operations and faults, and network and disk conditions.
+
+    A plan is saved as JSON before the run starts. It can be edited, replayed and shrunk.
 
     Attributes:
-        ops: in order of time.
-        final: reads after everything was healed, in order, retried until they succeed.
-        liveness: what is to be shown of liveness before that; None where nothing is.
-        is_replay: the plan repeats a run on real nodes, so all its faults must be injected, in their order.
-        shares_operations: an operation whose worker is busy goes to any free one, so that clients stay on the same
-            keys when the system falls behind.
-        reads_every_node: the final reads cover only the keys that were used, and are repeated on each node.
+        ops: the client operations, in order of time.
+        final: the final reads. They run in order after all faults are healed, and are retried until they succeed.
+        liveness: the liveness check that precedes the final reads, or None.
+        is_replay: whether the plan replays a run on real nodes, so that all its faults must be injected, in order.
+        shares_operations: whether an operation whose worker is busy goes to any free worker, so that clients stay on
+            the same keys when the system falls behind.
+        reads_every_node: whether the final reads cover only the keys that were used, and are repeated on each node.
     """
 
     version: int
@@ -71,10 +73,10 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
 
 
 def draw(config: Config, seed: int | None = None) -> Plan:
-    """Make every choice for a run of this configuration.
+    """Generate a plan from a configuration, making the random choices of operations and faults.
 
     Raises:
-        ConfigError: an unknown workload or kind of fault.
+        ConfigError: the workload or a kind of fault is unknown.
     """
     chosen = seed if seed is not None else config.seed
     root = chosen if chosen is not None else fresh_seed()
@@ -190,10 +192,10 @@ def encode_for(plan: Plan, folder: Path) -> bytes:
 
 
 def read(path: str | Path) -> Plan:
-    """A stored plan.
+    """Read a plan from a file.
 
     Raises:
-        ConfigError: the file cannot be read, or is not a plan of this version.
+        ConfigError: the file cannot be read, or is not a valid plan of the supported version.
     """
     try:
         path = Path(path)

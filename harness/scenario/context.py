@@ -47,16 +47,17 @@ class Operation:
 
 
 class Sim:
-    """The argument of a scenario.
+    """The argument of a scenario, used to add nodes, control the network and record operations.
 
     Attributes:
         world: the hosts and the network.
         arg: the value of `--arg`, or None.
-        model: the name of the model that recorded operations must fit; None checks only the test itself.
+        model: the name of the model that recorded operations are checked against; None checks only the test itself.
         ops: the history so far.
-        claims: the outcome of the assertions.
-        capture: routes what the processes print and log.
-        expected_crashes, conditions, programs: the arguments of `expect_crash` and `always`, and the strings of `node`.
+        claims: the results of the assertions.
+        capture: the router for the printed and logged output of the processes.
+        expected_crashes, conditions: the arguments passed to `expect_crash` and to `always`.
+        programs: the programs that were passed to `node` as strings.
     """
 
     def __init__(self, world: World, arg: str | None = None) -> None:
@@ -76,13 +77,13 @@ class Sim:
         self, name: str, program: Callable[[Host], Coroutine[Any, Any, Any]] | str, *, args: Sequence[str] = (),
         env: Mapping[str, str] | None = None,
     ) -> Host:  # fmt: skip
-        """Add a host that runs a program at each start.
+        """Add a host that runs a program each time it starts.
 
         Args:
-            name: its host name.
-            program: an async function of the host, or a program as it is started in production:
+            name: the host name.
+            program: an async function that takes the `Host`, or the entry point used in production:
                 ``"package.module:main"``, ``"package.module"`` (as with ``python -m``) or ``"script.py"``.
-            args: its command line, `sys.argv[1:]`.
+            args: the command-line arguments, `sys.argv[1:]`.
             env: environment variables in addition to the test's.
         """
         if isinstance(program, str):
@@ -113,11 +114,11 @@ class Sim:
         return host
 
     def expect_crash(self, *errors: type[BaseException], node: str | None = None) -> None:
-        """Let nodes raise these exceptions without failing the test.
+        """Allow nodes to raise these exceptions without failing the test.
 
         Args:
-            errors: classes of exceptions; `SystemExit` stands for an exit code other than 0.
-            node: the one node that may; by default all.
+            errors: exception classes; `SystemExit` matches a nonzero exit code.
+            node: the only node that may raise them; by default any node.
         """
         given: tuple[Any, ...] = errors
         if not given or not all(
@@ -127,10 +128,10 @@ class Sim:
         self.expected_crashes.append(ExpectedCrash(errors, node))
 
     def isolate(self, *packages: str) -> None:
-        """Have each process of each node import these packages again, with classes of its own.
+        """Make each process of each node import its own copy of these packages, with separate classes.
 
         Raises:
-            ConfigError: one of them is not loaded.
+            ConfigError: one of the packages has not been imported.
         """
         for package in packages:
             if package not in sys.modules:
@@ -145,15 +146,15 @@ class Sim:
         return self.world.switch
 
     def stream(self, name: str) -> random.Random:
-        """A random stream of this seed for the test's own choices."""
+        """Return a random number generator for the test's own choices, derived from the seed and `name`."""
         return self.world.streams.stream(f"test/{name}")
 
     def partition(self, *groups: str | Collection[str], one_way: bool = False) -> None:
-        """Cut the links between hosts, or between groups of them, until `heal`; the test's own host is ``"test"``.
+        """Block the links between hosts or groups of hosts until `heal` is called. The test's own host is ``"test"``.
 
         Args:
-            groups: two or more.
-            one_way: nothing passes from the first to the others, and everything back.
+            groups: two or more host names, or collections of host names.
+            one_way: block only the traffic from each group to the groups listed after it.
         """
         links = self._links("partition", groups, one_way=one_way)
         self.world.network.control.cut.update(links)
@@ -161,18 +162,18 @@ class Sim:
         self._emit("partition", groups)
 
     def heal(self) -> None:
-        """End all that `partition` has cut."""
+        """Restore all links that `partition` has blocked."""
         self.world.network.control.cut.clear()
         self._emit("heal")
 
     def hold(self, *groups: str | Collection[str], one_way: bool = False) -> None:
-        """Let all messages between hosts wait until `release`; arguments as for `partition`."""
+        """Delay all messages between hosts until `release` is called. The arguments are those of `partition`."""
         self.world.network.control.hold(self._links("hold", groups, one_way=one_way))
         self.world.has_had_fault = True
         self._emit("hold", groups)
 
     def release(self, *groups: str | Collection[str]) -> None:
-        """Let messages arrive that `hold` has kept, in their order: those between these hosts, or all."""
+        """Deliver in order the messages that `hold` has delayed: those between the given hosts, or by default all."""
         control = self.world.network.control
         control.release(self._links("release", groups) if groups else list(control.held))
         self._emit("release", groups)
@@ -201,9 +202,9 @@ class Sim:
         self.world.emit("test", f"{what} {' | '.join(sides)}".rstrip())
 
     def always(self, condition: Callable[[], Any], what: str) -> None:
-        """Something must hold from now on, after every step of every program; `what` names it.
+        """Assert that a condition holds from now on, after every step of every program; `what` names the assertion.
 
-        The condition is a plain function without arguments that changes nothing, as
+        The condition must be a plain function without arguments or side effects, such as
         ``lambda: sum(node.leads for node in nodes) <= 1``.
         """
         if not isinstance(condition, types.FunctionType) or inspect.iscoroutinefunction(condition):
@@ -225,15 +226,15 @@ class Sim:
         world.checks = (*world.checks, check)
 
     async def eventually(self, condition: Callable[[], Any], *, within: float, every: float = 0.01) -> Any:
-        """Wait until a condition holds, an async one too, and return what it returned.
+        """Wait until a condition returns a true value, and return that value.
 
         Args:
-            condition: is called again and again. What it raises counts as no, while there is time.
-            within: virtual seconds.
-            every: virtual seconds between two calls.
+            condition: a plain or async function, which is polled. An exception counts as a false result.
+            within: the timeout, in virtual seconds.
+            every: the polling interval, in virtual seconds.
 
         Raises:
-            AssertionError: it never held.
+            AssertionError: the condition did not hold before the timeout.
         """
         return await eventually(condition, within=within, every=every)
 

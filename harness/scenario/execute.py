@@ -62,22 +62,22 @@ class ScenarioResult:
     """The verdict, history and injected faults of one seed.
 
     Attributes:
-        lines: why it is not valid.
+        lines: the reasons why the verdict is not `valid`.
         ops: the recorded history.
-        faults: how many were injected.
+        faults: the number of injected faults.
         notes: abnormal exits of programs, uncaught exceptions of their tasks, and warnings.
         trace: a digest of all callbacks that ran.
         events: the planned faults.
-        error: what a node raised unexpectedly, or else what the test raised.
-        crashed_at_us: when the node did.
-        model: the model of the history.
+        error: the unexpected exception of a node, or else the exception of the test.
+        crashed_at_us: the time at which the node raised that exception.
+        model: the name of the model for the history.
         reached: for each `splitbrain.sometimes` that the program reached, whether it ever held.
-        broken_at: where the first `splitbrain.always` failed.
-        checks: the source of the verdict and the lines.
+        broken_at: the source location of the first `splitbrain.always` that failed.
+        checks: the checks from which `valid` and `lines` are derived.
         nodes: the names of the nodes.
         injections: the faults that were injected.
-        late: the numbers of the events that were delayed.
-        orders: how many orders of events a search ran, this one included.
+        late: the sequence numbers of the events that were delayed.
+        orders: the number of schedules that a search ran, including this one.
     """
 
     seed: int
@@ -101,7 +101,7 @@ class ScenarioResult:
     crashed_at_us: int | None = field(default=None, repr=False, compare=False)
 
     def with_checks(self, checks: Sequence[Check]) -> ScenarioResult:
-        """Return this run with the verdict and the lines of these checks."""
+        """Return a copy whose verdict and lines are derived from these checks."""
         valid = merged(checks)
         # Beside a failure, it does not matter what else the run missed.
         shown = [
@@ -121,18 +121,19 @@ def run(  # noqa: PLR0913 - a released signature
     """Run and check one seed of a scenario.
 
     Args:
-        scenario: a function that takes a `Sim`, adds nodes and returns the test; or an async one that is the test.
-        seed: determines every random choice.
-        kinds: the kinds of fault, as for `splitbrain sim run --fault`.
-        limit_s: for how long faults are injected; by default this fits the length of the test.
-        arg: becomes `Sim.arg`.
-        events: inject these faults instead of drawing them.
-        watcher: records the run, and captures its output.
-        lateness: chooses the events to delay.
-        require_effect: the run is unknown if kinds are named and no fault is injected. One seed need not have them all.
+        scenario: a function that takes a `Sim`, adds nodes and returns the test; or an async function that is the test.
+        seed: the seed of all random choices.
+        kinds: the kinds of fault, as in `splitbrain sim run --fault`.
+        limit_s: the period during which faults are injected; by default it is fitted to the duration of the test.
+        arg: the value of `Sim.arg`.
+        events: faults to inject instead of random ones.
+        watcher: an observer that records the run and captures its output.
+        lateness: a schedule that chooses the events to delay.
+        require_effect: whether the verdict is unknown if `kinds` is given and no fault is injected. A single seed need
+            not inject every kind.
 
     Raises:
-        NotSimulated: a program used something that is not simulated.
+        NotSimulated: a program used a feature that the simulator does not support.
         ConfigError: a kind of fault is unknown.
     """
     check_kinds(kinds)

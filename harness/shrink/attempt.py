@@ -52,12 +52,13 @@ class Attempt:
 
 
 def attempt(plan: Plan, *, wanted: str = "", prepare: Callable[[Cluster], None] | None = None) -> Attempt:
-    """Run a plan and locate its violations.
+    """Run a plan in memory and locate its violations.
 
     Args:
-        plan: what to run.
-        wanted: `Violation.what` of the only violation of interest. An invariant or a crash then ends the run early.
-        prepare: called with the cluster before it starts.
+        plan: the plan to run.
+        wanted: the `Violation.what` of the violation to look for. If it is an invariant or a crash, the run stops at
+            the first violated invariant or the first crash, respectively.
+        prepare: a function that is called with the cluster before it starts.
     """
     crash = _FirstCrash(ends_run=wanted == CRASH)
 

@@ -47,15 +47,15 @@ def prepare(plan: Plan) -> Plan:
 
 
 def run(test: Config | Plan, *, store_in: str | Path | None = None, generator: Any = None) -> Run:
-    """Run a test against a cluster under faults, and judge what was recorded.
+    """Run a test against a cluster under faults, check the recorded history, and return the result.
 
     Args:
-        test: a configuration, from which a plan is drawn, or a plan.
-        store_in: the directory in which the run directory is made; by default that of the configuration.
-        generator: decides while the run goes on what clients ask, in the place of the plan's operations.
+        test: a plan, or a configuration from which to generate one.
+        store_in: the directory in which to create the run directory; by default `Config.store`.
+        generator: a generator that chooses client operations during the run, instead of the plan's operations.
 
     Raises:
-        SplitbrainError: the test names something that there is not, or the environment fails.
+        SplitbrainError: the test is invalid (`ConfigError`), or there is a problem with the environment (`SetupError`).
     """
     if isinstance(test, Config):
         test = draw(test if test.is_scenario else checked(test), changed_settings(test))

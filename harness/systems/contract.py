@@ -66,11 +66,11 @@ PANICS = (
 
 
 class Refused(Exception):
-    """The operation was refused before anything was done: it certainly did not happen, and never will."""
+    """An exception for an operation that was rejected before it had any effect, and can never take effect."""
 
 
 class Aborted(Exception):
-    """The operation was rolled back by a node that goes on serving: it did not happen, and never will."""
+    """An exception for an operation that was rolled back, and can never take effect. The node keeps serving."""
 
 
 class ClientContext:
@@ -99,7 +99,7 @@ def _client() -> ClientContext:
 
 
 def client_state() -> dict[str, Any]:
-    """Return a dictionary that belongs to the client of the current operation, and outlives its reconnections."""
+    """Return a dictionary that is private to the client of the current operation and survives reconnections."""
     return _client().state
 
 
@@ -113,10 +113,10 @@ class Node(NamedTuple):
 
     Attributes:
         name: n1, n2, ...
-        address: its IP address, for other nodes and for clients.
-        data: its directory, which is also the current one of its programs; it outlives kills.
-        nodes: the address of every node by name, this one included.
-        python: the Python there, for systems that are written in it.
+        address: the IP address at which other nodes and clients reach it.
+        data: the data directory, which is also the working directory of its programs. It survives kills.
+        nodes: the addresses of all nodes by name, including this one.
+        python: the Python interpreter on the node, for systems written in Python.
     """
 
     name: str
@@ -127,44 +127,46 @@ class Node(NamedTuple):
 
     @property
     def number(self) -> int:
-        """1 for the first node, 2 for the second, ..."""
+        """The position of the node in the cluster, counting from 1."""
         return list(self.nodes).index(self.name) + 1
 
     @property
     def first(self) -> str:
-        """The address of the first node, for systems in which one begins and the others join."""
+        """The address of the first node, for systems in which one node bootstraps the cluster and the others join."""
         return next(iter(self.nodes.values()))
 
 
 class System:
-    """What a user writes; see the module. Only `port`, `start`, `leads`, `connect` and some operations are needed.
+    """The base class of adapters, which define how to start a database's nodes and perform client operations.
 
-    `--system-option NAME=VALUE` sets any attribute of a subclass that is a string, a number or a boolean.
+    A subclass needs only `port`, `start`, `leads`, `connect` and the operations of a workload, such as `read`, `write`
+    and `cas`; see docs/own-system.md. `--system-option NAME=VALUE` sets any string, number or boolean attribute of it.
 
     Attributes:
-        name: how reports call it; by default the class's name in small letters.
-        port: where each node listens to clients. Faults of the network are proved by connections to it.
-        programs: files of this machine that nodes run, such as a server that was just built: `start` names them by
-            their names alone, wherever the node is.
-        packages: Debian packages that bring its programs. Images of nodes get them; elsewhere the error names them.
-        install: commands of the shell, as root, that bring its programs into an image where packages do not.
-        environment: variables for its programs.
-        search_path: directories in which its programs are looked for after those of the PATH.
-        user: whom its programs must be run as, if they refuse to be run as root.
-        refusals: exceptions of the driver that mean: refused before anything was done.
-        aborts: exceptions of the driver that mean: rolled back, by a node that goes on serving.
-        node_count: the only number of nodes that it supports, which is then the default; 0 for any.
-        roles: the role of each node, if they differ; their number is the `node_count`.
-        workload_defaults: for a workload, the options that describe what the system promises.
-        failover_s: how long it takes to replace a leader; 0 if it never does. None has it measured.
-        restart_s: how long it takes to serve clients again after a restart of all nodes. None has it measured.
-        ready_timeout_s: how long a new cluster may take until every node is ready and one leads.
-        look_timeout_s: how long `leads` may take.
-        keep: patterns of files in the directory of a node that are kept with the run, beside its output.
-        log_patterns: regular expressions; a line of a node's output that matches one makes the run invalid.
-        unfelt: faults that its programs cannot feel, as `--fault` names them, with the reason.
-        calls_kernel: its programs ask the kernel and not the C library for the time and for files, as all do that are
-            written in Go: faults that would need an `LD_PRELOAD` shim are rejected.
+        name: the name in reports; by default the class name in lowercase.
+        port: the client port of each node. Probes connect to it to verify that network faults took effect.
+        programs: local files to copy to the nodes, such as a server that you built. `start` refers to them by file
+            name alone, on any kind of cluster.
+        packages: the Debian packages that provide the programs. They are installed in node images; on other clusters,
+            the error for a missing program lists them.
+        install: shell commands, run as root, that install programs in an image if no package provides them.
+        environment: environment variables for the programs.
+        search_path: directories to search for programs after the PATH.
+        user: the user to run the programs as, if they cannot run as root.
+        refusals: driver exceptions that guarantee that the request was rejected before it had any effect.
+        aborts: driver exceptions that mean that the operation was rolled back and the node keeps serving.
+        node_count: the only supported number of nodes, which is then the default; 0 for any number.
+        roles: the role of each node, if the nodes differ. The number of roles overrides `node_count`.
+        workload_defaults: for each workload, the options that state the system's guarantees.
+        failover_s: the time needed to replace a leader; 0 if there is no failover. If None, it is measured.
+        restart_s: the time needed to serve clients again after all nodes restart. If None, it is measured.
+        ready_timeout_s: the timeout for a new cluster to have all nodes ready and a leader.
+        look_timeout_s: the timeout of `leads`.
+        keep: patterns of files in a node's directory to store with the run, in addition to the node's output.
+        log_patterns: regular expressions. The run is invalid if a line of a node's output matches one.
+        unfelt: faults that cannot affect the system, as a mapping from the `--fault` name to the reason.
+        calls_kernel: whether the programs bypass the C library for clock and file access, as Go programs do. Clock
+            faults then need ptrace and disk faults need FUSE; they are rejected where that is unavailable.
     """
 
     name: ClassVar[str] = ""
@@ -205,64 +207,65 @@ class System:
         return [address for address, own in zip(node.nodes.values(), self.roles, strict=True) if own == role]
 
     def files(self, node: Node) -> Mapping[str, str]:
-        """Files to be written below the node's directory before its first start: path and text."""
+        """Return the files to write in the node's directory before its first start, as a mapping from path to text."""
         del node
         return {}
 
     def prepare(self, node: Node) -> Sequence[Sequence[str]]:
-        """Command lines to be run to their end before the first start, one after the other; each until it succeeds."""
+        """Return commands to run in order before the node's first start. Each is retried until it succeeds."""
         del node
         return ()
 
     def start(self, node: Node) -> Sequence[str] | Sequence[Sequence[str]]:
-        """The command line of a node, or several, which live and die together. None may go to the background."""
+        """Return the node's command line, or several that start and stop together. All must stay in the foreground."""
         raise NotImplementedError
 
     def start_empty(self, node: Node) -> Sequence[str] | Sequence[Sequence[str]]:
-        """Like `start`, for all starts of a node after a fault has wiped it: it joins a cluster that exists."""
+        """Return the command lines that replace `start` once a fault has wiped the node; they must join the cluster."""
         return self.start(node)
 
     def form(self, node: Node) -> Any:
-        """Make one cluster of the nodes, which run: called once, with the first of them, and again while it raises."""
+        """Join the running nodes into a cluster. Called once with the first node, and retried while it raises."""
 
     def leads(self, node: Node) -> int | bool:
-        """Whether the node leads: its term if it has such, or True; raises while it is not ready to serve.
+        """Return the term or True if the node is the leader, and False otherwise. Raise until the node is ready.
 
-        Where every node serves alike, return True.
+        In a leaderless system, return True for every node.
         """
         raise NotImplementedError
 
     def digests(self, node: Node) -> Mapping[Any, Any]:
-        """What the node holds, by the position in the system's history at which it did: `{revision: hash}`.
+        """Return the node's state by position in the system's history, as `{revision: hash}`.
 
-        Nodes at one position must hold the same, and two that do not make the run invalid. So this must come from the
-        node itself, and position and state must belong together. In the place of a hash may stand the state, as a
-        mapping: then it is said which of its names differ. The first position is that of now. After it there may be
-        positions that all nodes choose alike, such as the last full hundred: they can be compared under load, and that
-        of now mostly at the end.
+        Two nodes with different states at the same position make the run invalid. Read from the node itself, and read
+        the position and the state atomically. If you return the state as a mapping instead of a hash, the report names
+        the keys that differ.
+
+        The first entry is the current position; it can usually be compared only at the end of the run. To allow
+        comparisons under load, add past positions that all nodes choose alike, such as the latest multiple of 100.
         """
         raise NotImplementedError
 
     def server_version(self, node: Node) -> str:
-        """The version that the node reports; it is stored with each run and each saved failure.
+        """Return the version that the node reports. It is stored with each run and each saved failure.
 
-        Without this method, digests of the `programs` stand for it.
+        If this method is not defined, digests of `programs` are stored instead.
         """
         raise NotImplementedError
 
     # -- clients --------------------------------------------------------------------------------------------------
 
     def connect(self, node: Node, timeout_s: float) -> Any:
-        """A new connection to that node, in which no answer is waited for longer than `timeout_s`."""
+        """Return a new connection to the node, on which every request times out after at most `timeout_s`."""
         raise NotImplementedError
 
     def close(self, connection: Any) -> Any:
-        """End a connection; by default by its method `close`, if it has one."""
+        """Close a connection. By default, call its `close` method if it has one."""
         close = getattr(connection, "close", None)
         return close() if close is not None else None
 
     def is_refusal(self, error: BaseException) -> bool:
-        """Whether the exception means: refused before anything was done. By default by its type."""
+        """Return whether the exception guarantees that the request had no effect. By default, its type decides."""
         return isinstance(error, (Refused, *self.refusals))
 
 

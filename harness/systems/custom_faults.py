@@ -106,17 +106,19 @@ def fault(
     destructive: bool = False,
     timeout_s: float = TIMEOUT_S,
 ) -> Any:
-    """Make a method `(self, node)` of a `System` a kind of fault; `--fault` names it with dashes for underscores.
+    """Mark a `System` method `(self, node)` as a kind of fault. Its `--fault` name has dashes in place of underscores.
 
     Args:
-        method: the method, if the decorator has no options.
-        aim: which nodes the method is called for: one, leader, minority, majority or all; or several of these, in turn.
-        choices: further arguments of the method, each with the values from which it is drawn. The plan stores them.
-        nodes_min: the smallest cluster on which the fault makes sense.
-        stops: the node may exit. It is killed after the method, and started again after the undo.
-        wipes: like `stops`, but the node comes back with an empty directory, by `System.start_empty`.
-        destructive: the fault destroys synced data, so it hits one node of the minority that such faults share.
-        timeout_s: the time limit for each call of the method, its undo and its probe.
+        method: the method, if the decorator is used without options.
+        aim: the nodes to call the method for: one, leader, minority, majority or all. Several are used in random order.
+        choices: further arguments of the method, each with the values to choose from at random. The plan stores the
+            chosen values.
+        nodes_min: the minimum cluster size for the fault.
+        stops: whether the node may exit. It is killed after the method, and restarted after the undo method.
+        wipes: like `stops`, but the node restarts with an empty directory, using `System.start_empty`.
+        destructive: whether the fault destroys synced data. It then hits one node of the minority to which all such
+            faults are confined.
+        timeout_s: the timeout of each call of the method, its undo method and its probe.
     """
 
     def mark(inject: Callable[..., Any]) -> FaultMethod:

@@ -98,18 +98,19 @@ def simulate(
     time_limit_s: float | None = None, search: int | None = None, system: type[System] | str | None = None,
     **settings: Any,
 ) -> Any:  # fmt: skip
-    """Run an async test in the simulator, once for each seed; it is given a `Sim` as the argument `sim`.
+    """Run an async test in the simulator, once for each seed. The test receives a `Sim` as its argument `sim`.
 
     Args:
-        test: the test; it adds nodes with `sim.node` before it first waits, and they start at once.
-        seeds: how many seeds to run; by default 100, and 1 with a `system`.
-        faults: kinds of fault, as `splitbrain sim run --fault` takes them; each must be injected in some seed.
-        time_limit_s: seconds of faults; by default they fit the time that the test takes, or with a `system` 20.
-        search: run every order of events in which at most so many are late, of one seed instead of many; a test that
-            is too long for that fails.
-        system: a class or a name, as `splitbrain run --system` takes it: the test asks a cluster of this system
-            instead of adding nodes. `sim` is a `harness.subjects.cluster_test.Running`.
-        settings: of that run, as ``cluster="docker"`` or ``nodes=5``; see `Config`.
+        test: the test. It must add its nodes with `sim.node` before it first awaits; they start immediately.
+        seeds: the number of seeds to run; by default 100, or 1 with a `system`.
+        faults: kinds of fault, as in `splitbrain sim run --fault`. Each must be injected in at least one seed.
+        time_limit_s: the period during which faults are injected; by default it is fitted to the duration of the test,
+            or is 20 with a `system`.
+        search: instead of many seeds, run every schedule of one seed in which at most this many events are delayed.
+            The test fails if it is too long for the search to finish.
+        system: a class or a name, as in `splitbrain run --system`. The test then adds no nodes, and sends requests to a
+            cluster of this system with `sim.ask(f, key, value)`; see docs/own-system.md.
+        settings: `Config` fields for a test with a `system`, such as ``cluster="docker"`` or ``nodes=5``.
     """
     if system is None and (unknown := [name for name in settings if name != "require_effect"]):
         raise ConfigError(

@@ -63,7 +63,7 @@ STEP_NS = 1_000
 
 
 def faults(nodes: Sequence[str], *, kinds: Sequence[str] | None = None) -> st.SearchStrategy[Fault]:
-    """One fault of some kind, hitting some of the nodes; the first of each kind's variants is the simplest."""
+    """Return a strategy for one fault on some of `nodes`. It shrinks toward the first variant of each kind."""
     return st.builds(
         _variant,
         st.sampled_from(_possible(nodes, kinds)),
@@ -90,7 +90,7 @@ def fault_plans(
     duration_ms: int = 5_000,
     max_size: int = FAULTS_MAX,
 ) -> tuple[FaultEvent, ...]:
-    """Fault events in order of time; they shrink to fewer, earlier, shorter and plainer ones."""
+    """Generate fault events in order of time. They shrink to fewer, earlier, shorter and simpler faults."""
     possible = _possible(nodes, kinds)
     if not possible or duration_ms < 2:
         return ()
@@ -132,11 +132,10 @@ def _trigger(fault: Fault, possible: Sequence[str], number: int) -> Trigger | No
 
 @st.composite
 def plans(draw: st.DrawFn, /, **settings: Any) -> Plan:
-    """Plans of short runs; `settings` are fields of `harness.config.Config` to hold fixed.
+    """Generate plans of short runs; `settings` are `Config` fields to hold fixed.
 
-    A plan is drawn piece by piece, so that Hypothesis shrinks it as one would by hand: fewer faults, operations,
-    nodes and clients, smaller gaps between them. Operations are those of the workload, in its order, some left out.
-    `test` may run a plan with `harness.shrink.attempt.attempt`.
+    A plan is built piece by piece, so that Hypothesis shrinks it to fewer faults, operations, nodes and clients, with
+    smaller gaps. The operations are a subsequence of the workload's. Run a plan with `splitbrain.strategies.attempt`.
     """
     config = msgspec.structs.replace(
         Config(time_limit_s=1.0, rate_hz=40.0, recovery_s=0.5, keys=2),
@@ -181,7 +180,7 @@ def _operations(draw: st.DrawFn, base: Plan) -> tuple[PlannedOp, ...]:
 
 @st.composite
 def valid_histories(draw: st.DrawFn) -> list[Op]:
-    """Lines of a history of registers with read, write and cas that is linearizable, and not empty."""
+    """Generate the events of a nonempty, linearizable history of registers with read, write and cas."""
     run = _AtomicRun()
     for _ in range(draw(st.integers(1, STEPS_MAX))):
         run.step(draw(st.integers(0, PROCESSES_MAX - 1)), draw)
@@ -190,7 +189,7 @@ def valid_histories(draw: st.DrawFn) -> list[Op]:
 
 @st.composite
 def broken_histories(draw: st.DrawFn) -> list[Op]:
-    """A valid history in which one successful read saw a value that nobody ever wrote."""
+    """Generate a history that is valid except for one successful read of a value that was never written."""
     lines = draw(valid_histories())
     reads = [op.index for op in lines if _is_read(op)]
     if not reads:

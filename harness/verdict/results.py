@@ -23,12 +23,12 @@ from splitbrain.harness.record import store
 
 
 class CheckResult(msgspec.Struct, frozen=True, kw_only=True):
-    """One check of a run.
+    """The result of one check of a run.
 
     Attributes:
-        name: such as `linearizable`, `stats` or `harness`; docs/workloads.md lists them.
+        name: the name of the check, such as `linearizable`, `stats` or `harness`; docs/verdicts.md lists them.
         valid: `valid`, `invalid` or `unknown`.
-        lines: the reasons, for people.
+        lines: the human-readable explanation.
     """
 
     name: str
@@ -37,16 +37,16 @@ class CheckResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FaultResult(msgspec.Struct, frozen=True, kw_only=True):
-    """One fault of a run.
+    """The outcome of one fault of a run.
 
     Attributes:
-        kind: what `--fault` calls it.
-        description: one line, with the nodes that it hit.
-        start_s, stop_s: when it was in force, in seconds of the run; None where it was not injected.
-        overlapped_ops: how many operations were under way meanwhile.
-        proof: `proved`, `unproved` or another word of `nemesis.live.proof`.
-        evidence: what a probe found.
-        caused: what the cluster did meanwhile and shortly after, by kind.
+        kind: the name of the fault, as in `--fault`.
+        description: a one-line description that names the affected nodes.
+        start_s, stop_s: when the fault was active, in seconds since the start of the run; None if it was not injected.
+        overlapped_ops: the number of operations that were in flight while it was active.
+        proof: `proved` (a probe saw the effect), `refuted` (the effect was absent) or `unproved` (no evidence).
+        evidence: the observations of the probes.
+        caused: the number of cluster events of each kind, such as elections, during the fault and up to 1 s after it.
     """
 
     id: str
@@ -61,20 +61,20 @@ class FaultResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Run(msgspec.Struct, frozen=True, kw_only=True):
-    """A run that is over.
+    """The result of a finished run.
 
     Attributes:
-        valid: `valid`, `invalid` or `unknown`: the worst of its checks.
-        seed: the root of its random choices.
-        directory: where it is stored.
-        ops, ok, fail, info: how many operations there were, and how they ended.
-        faults: what became of each fault.
-        checks: what was checked, and what came of it.
-        sim_seconds: length of the run on the cluster's clock.
-        wall_seconds: how long running and checking took.
-        history_sha256: digest of the history; equal for equal runs of the simulator.
-        bug: the seeded bug that the system had, or None.
-        signature: identifies the kind of failure; empty for a valid run, and for one of an earlier release.
+        valid: `valid`, `invalid` or `unknown`: the worst result of its checks.
+        seed: the seed of all its random choices.
+        directory: the run directory.
+        ops, ok, fail, info: the total number of operations, and the number with each outcome.
+        faults: the outcome of each fault.
+        checks: the result of each check.
+        sim_seconds: the duration of the run on the cluster's clock.
+        wall_seconds: the real time spent running and checking.
+        history_sha256: a digest of the history; identical simulated runs have the same digest.
+        bug: the seeded bug that was enabled in the system, or None.
+        signature: the failure signature; empty for a valid run, and for a run stored by an earlier release.
     """
 
     valid: Valid
@@ -98,25 +98,25 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def history(self) -> History:
-        """What clients asked, and what they were told."""
+        """The history of client operations, read from the run directory."""
         return read_history(self.directory / store.HISTORY)
 
     @property
     def plan(self) -> Plan:
-        """The plan that was performed."""
+        """The plan that was executed, read from the run directory."""
         return plans.read(self.directory / store.PLAN)
 
     @property
     def report(self) -> str:
-        """The report for people."""
+        """The human-readable report, read from the run directory."""
         return (self.directory / store.REPORT).read_text(encoding="utf-8")
 
 
 def read_run(directory: str | Path) -> Run:
-    """The run that a run directory holds.
+    """Read the result of a run from its directory.
 
     Raises:
-        ConfigError: the directory holds no finished run.
+        ConfigError: the directory does not contain a finished run.
     """
     file = Path(directory) / store.RESULTS
     try:

@@ -36,16 +36,17 @@ _REMEDY = 'let operations(self, settings, random) yield operations such as ask("
 
 
 class Workload:
-    """See the module.
+    """The base class of user-defined workloads, selected with ``--workload FILE.py:CLASS``; see docs/own-workload.md.
 
     Attributes:
-        name: what reports call it; by default the class's name in small letters.
-        summary: what it asks and what it finds, in a sentence.
-        contract: the workload of splitbrain whose operations it asks for, if it does.
-        model: name of the model that its histories are linearizable to; "" where `checkers` decide alone.
-        options: what a user may set with `--option NAME=VALUE`, each with its default or as an `Option`.
-        faults: kinds of fault that it brings, whatever others are asked for.
-        final: the operation that is asked once of each key at the end; "" for none.
+        name: the name in reports; by default the class name in lowercase.
+        summary: one sentence that describes the operations and the anomalies that they detect.
+        contract: the built-in workload whose operations this one uses. If empty, each operation calls the `System`
+            method of the same name.
+        model: the name of the model for the linearizability check; "" to run only `checkers`.
+        options: the options that `--option NAME=VALUE` can set, each as its default value or as an `Option`.
+        faults: kinds of fault that are always injected, in addition to the requested ones.
+        final: the operation to perform once on each key at the end of the run; "" for none.
     """
 
     name: str = ""
@@ -62,10 +63,10 @@ class Workload:
             cls.name = cls.__name__.lower()
 
     def operations(self, settings: Settings, random: random.Random) -> Any:
-        """What clients ask, without a rate and without an end: a generator, see `splitbrain.generators`.
+        """Return an endless generator of client operations, without rate limiting; see `splitbrain.generators`.
 
         Raises:
-            ConfigError: the class has no method of that name.
+            ConfigError: the subclass does not override this method.
         """
         del settings, random
         raise ConfigError(f"the workload {type(self).__name__} has no method operations; {_REMEDY}")
@@ -73,7 +74,7 @@ class Workload:
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Operations in order of time, and those at the end; by default made of `operations`."""
+        """Return the operations in order of time, and the final operations. By default, expand `operations`."""
         asked = self.operations(settings, streams.stream("workload/own"))
         if asked is None:  # who wants none, because a generator drives the run, returns an empty list
             raise ConfigError(f"operations of the workload {type(self).__name__} returned None; {_REMEDY}")
@@ -82,6 +83,6 @@ class Workload:
         return ops, finals(keys, config, self.final)
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """What decides, beside the model."""
+        """Return the checkers to run in addition to the model."""
         del settings
         return ()

@@ -66,21 +66,24 @@ DRIFT_PPM_MAX = 1_000_000_000
 
 
 class Partition(AnyFault, frozen=True, kw_only=True, tag_field="fault", tag="partition"):
-    """Some nodes do not hear some others.
+    """A network partition, which blocks the links between some nodes.
 
     Attributes:
-        topology: the shape. `halves`, `one`, `minority-third`, `leader`, `leader-in-minority`,
-            `leader-in-majority` and `trigger` cut `nodes` off from the rest; the word says how they were drawn, and
-            for some that the leader, or the node that set the fault off, is one of them. In `primaries` every node
-            that thinks it leads is alone. In `majorities-ring` all nodes stand in ring order. In `bridge` the first
-            of `nodes` hears both sides and the others are one side. In `leader-unheard` the first of `nodes`, or the
-            leader, is not heard by the others of them, and everything else passes. `leader-with-new` cuts off the
-            leader and as many others as make a majority of the voters after a change of membership, new ones first;
-            `leader-with-strangers` the leader and all who do not vote then. `custom` takes the grudge as written.
-        nodes: the drawn names.
-        hearing: what passes between `nodes` and the rest: `none`, or one direction only, so that `nodes`
-            are `deaf` (are heard but do not hear) or `mute` (hear but are not heard).
-        grudge: for `custom`: node to the nodes it does not hear from.
+        topology: the shape of the partition.
+            `halves`, `one`, `minority-third`, `leader`, `leader-in-minority`, `leader-in-majority` and `trigger` cut
+            `nodes` off from the rest. The name records how `nodes` was chosen; the current leader or the triggering
+            node is among them if the name says so.
+            `primaries` isolates each node that claims to be leader.
+            `majorities-ring` arranges all nodes in a ring, so that each reaches a different majority.
+            `bridge` lets the first of `nodes` reach both sides; the rest of `nodes` form one side.
+            `leader-unheard` drops only the messages from the leader (or the first of `nodes`) to the rest of `nodes`.
+            `leader-with-new` cuts off the leader and enough others for a majority of the voters after a membership
+            change, new voters first; `leader-with-strangers` cuts off the leader and all non-voters after that change.
+            `custom` blocks the links in `grudge`.
+        nodes: the names of the chosen nodes.
+        hearing: `none` blocks both directions between `nodes` and the rest; `deaf` blocks only the traffic to `nodes`,
+            and `mute` only the traffic from them.
+        grudge: for `custom`, a mapping from each node to the nodes whose messages it drops.
     """
 
     topology: Topology
@@ -110,15 +113,15 @@ class Partition(AnyFault, frozen=True, kw_only=True, tag_field="fault", tag="par
 
 
 class Kill(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="kill"):
-    """The processes die at once (SIGKILL) and are started again when the fault heals."""
+    """A fault that kills the processes (SIGKILL). They are restarted when the fault heals."""
 
 
 class Pause(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="pause"):
-    """The processes stand still (SIGSTOP) and do not know it; they run on when the fault heals."""
+    """A fault that suspends the processes without warning (SIGSTOP). They resume when the fault heals."""
 
 
 class Slow(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="slow"):
-    """The processes take `factor` times as long for everything."""
+    """A fault that makes the processes `factor` times slower."""
 
     factor: float
 
@@ -129,7 +132,7 @@ class Slow(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="slow"):
 
 
 class Crash(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="crash"):
-    """Each process dies when it next gets to `point`, and is started again when the fault heals."""
+    """A fault that kills each process when it next reaches `point`. The process is restarted when the fault heals."""
 
     point: CrashPoint
 
@@ -146,12 +149,18 @@ class Degrading(Aimed, frozen=True, kw_only=True):
     is_between: bool = False
 
     def rule(self) -> LinkRule:
-        """What is wrong with each link concerned."""
+        """Return the rule to apply to each affected link."""
         raise NotImplementedError
 
 
 class Latency(Degrading, frozen=True, kw_only=True, tag_field="fault", tag="latency"):
-    """Messages take longer: `delay_ms` one way, and jitter on top; see `nemesis.target.LinkRule`."""
+    """A fault that delays each message by `delay_ms` (one way) plus random jitter.
+
+    Attributes:
+        jitter_ms, distribution: `uniform` jitter ranges from 0 to `jitter_ms`. The other distributions have the mean
+            `jitter_ms` / 2 and the standard deviation `jitter_ms` / 4.
+        correlation: the correlation between the jitter of consecutive messages, from 0 to 1.
+    """
 
     delay_ms: float
     jitter_ms: float = 0.0
@@ -165,7 +174,7 @@ class Latency(Degrading, frozen=True, kw_only=True, tag_field="fault", tag="late
         require_probability("latency", self.correlation, "correlation")
 
     def rule(self) -> LinkRule:
-        """What is wrong with each link concerned."""
+        """Return the rule to apply to each affected link."""
         return LinkRule(
             delay_ms=self.delay_ms,
             jitter_ms=self.jitter_ms,
@@ -185,7 +194,7 @@ class Chance(Degrading, frozen=True, kw_only=True):
 
 
 class Loss(Chance, frozen=True, kw_only=True, tag_field="fault", tag="loss"):
-    """Messages are lost; with a correlation in bursts, the share being the same."""
+    """A fault that drops messages. `correlation` groups the losses into bursts without changing the loss rate."""
 
     correlation: float = 0.0
 
@@ -194,20 +203,20 @@ class Loss(Chance, frozen=True, kw_only=True, tag_field="fault", tag="loss"):
         require_probability("loss", self.correlation, "correlation")
 
     def rule(self) -> LinkRule:
-        """What is wrong with each link concerned."""
+        """Return the rule to apply to each affected link."""
         return LinkRule(loss=self.probability, loss_correlation=self.correlation)
 
 
 class Duplicate(Chance, frozen=True, kw_only=True, tag_field="fault", tag="duplicate"):
-    """Messages arrive twice."""
+    """A fault that delivers messages twice."""
 
     def rule(self) -> LinkRule:
-        """What is wrong with each link concerned."""
+        """Return the rule to apply to each affected link."""
         return LinkRule(duplicate=self.probability)
 
 
 class Reorder(Chance, frozen=True, kw_only=True, tag_field="fault", tag="reorder"):
-    """Messages overtake those before them: all take `delay_ms` longer but the ones chosen, which do not."""
+    """A fault that delays messages by `delay_ms`; with `probability`, one skips the delay and overtakes others."""
 
     delay_ms: float = 20.0
 
@@ -217,28 +226,28 @@ class Reorder(Chance, frozen=True, kw_only=True, tag_field="fault", tag="reorder
         require_not_negative("reorder", "delay_ms", self.delay_ms)
 
     def rule(self) -> LinkRule:
-        """What is wrong with each link concerned."""
+        """Return the rule to apply to each affected link."""
         return LinkRule(delay_ms=self.delay_ms, reorder=self.probability)
 
 
 class Corrupt(Chance, frozen=True, kw_only=True, tag_field="fault", tag="corrupt"):
-    """Messages arrive with a bit flipped; where TCP or UDP carry them, their checksum makes that a loss."""
+    """A fault that flips a bit in messages. Over TCP or UDP, such a packet fails its checksum and is dropped."""
 
     def rule(self) -> LinkRule:
-        """What is wrong with each link concerned."""
+        """Return the rule to apply to each affected link."""
         return LinkRule(corrupt=self.probability)
 
 
 class Reset(Chance, frozen=True, kw_only=True, tag_field="fault", tag="reset"):
-    """Messages break the connections that carry them."""
+    """A fault that resets the connection that carries a message, with `probability` for each message."""
 
     def rule(self) -> LinkRule:
-        """What is wrong with each link concerned."""
+        """Return the rule to apply to each affected link."""
         return LinkRule(reset=self.probability)
 
 
 class Rate(Degrading, frozen=True, kw_only=True, tag_field="fault", tag="rate"):
-    """Each link passes no more than `rate_kbit` kilobits per second."""
+    """A fault that limits each link's bandwidth to `rate_kbit` kilobits per second."""
 
     rate_kbit: float
 
@@ -247,7 +256,7 @@ class Rate(Degrading, frozen=True, kw_only=True, tag_field="fault", tag="rate"):
         require_above_zero("rate", "rate_kbit", self.rate_kbit)
 
     def rule(self) -> LinkRule:
-        """What is wrong with each link concerned."""
+        """Return the rule to apply to each affected link."""
         return LinkRule(rate_kbit=self.rate_kbit)
 
 
@@ -255,12 +264,12 @@ class ClockFault(Aimed, frozen=True, kw_only=True):
     """A fault of the clocks of the nodes hit."""
 
     def rule(self) -> ClockRule:
-        """What is wrong with the clocks of each node hit."""
+        """Return the rule to apply to the clocks of each affected node."""
         raise NotImplementedError
 
 
 class ClockSkew(ClockFault, frozen=True, kw_only=True, tag_field="fault", tag="clock"):
-    """The wall clocks of the nodes jump by `offset_ms`, and back when the fault heals."""
+    """A fault that shifts the nodes' wall clocks by `offset_ms` until it heals."""
 
     offset_ms: float
 
@@ -269,12 +278,12 @@ class ClockSkew(ClockFault, frozen=True, kw_only=True, tag_field="fault", tag="c
         require_number("clock", "offset_ms", self.offset_ms)
 
     def rule(self) -> ClockRule:
-        """What is wrong with the clocks of each node hit."""
+        """Return the rule to apply to the clocks of each affected node."""
         return ClockRule(offset_ms=self.offset_ms)
 
 
 class ClockStrobe(ClockFault, frozen=True, kw_only=True, tag_field="fault", tag="clock-strobe"):
-    """The wall clocks jump by `delta_ms` and back again, each way every `period_ms`."""
+    """A fault that shifts the wall clocks by `delta_ms` and back, with one jump every `period_ms`."""
 
     delta_ms: float
     period_ms: float
@@ -286,12 +295,12 @@ class ClockStrobe(ClockFault, frozen=True, kw_only=True, tag_field="fault", tag=
         require_not_negative("clock-strobe", "period_ms", self.period_ms)
 
     def rule(self) -> ClockRule:
-        """What is wrong with the clocks of each node hit."""
+        """Return the rule to apply to the clocks of each affected node."""
         return ClockRule(strobe_ms=self.delta_ms, strobe_period_ms=self.period_ms)
 
 
 class ClockDrift(ClockFault, frozen=True, kw_only=True, tag_field="fault", tag="clock-drift"):
-    """The wall clocks run fast by `drift_ppm`, slow below zero; with `timers` so do time-outs."""
+    """A fault that speeds up the wall clocks by `drift_ppm`, or slows them if negative; with `timers`, timeouts too."""
 
     drift_ppm: float
     timers: bool = False
@@ -305,14 +314,14 @@ class ClockDrift(ClockFault, frozen=True, kw_only=True, tag_field="fault", tag="
             )
 
     def rule(self) -> ClockRule:
-        """What is wrong with the clocks of each node hit."""
+        """Return the rule to apply to the clocks of each affected node."""
         return ClockRule(drift_ppm=self.drift_ppm, timer_drift_ppm=self.drift_ppm if self.timers else 0.0)
 
 
 class Disk(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="disk"):
-    """The disks of the nodes are slow to sync, fail to sync, are full, stand still, or write to wrong places.
+    """A fault that delays or fails syncs, fails writes as on a full disk, stalls the disk, or misdirects writes.
 
-    A node may well stop when its disk fails, and should; it is started again when the fault heals.
+    A node may exit when its disk fails, which is correct behavior. It is restarted when the fault heals.
     """
 
     sync_delay_ms: float = 0.0
@@ -333,15 +342,17 @@ class Disk(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="disk"):
             )
 
     def rule(self) -> DiskRule:
-        """What is wrong with each disk concerned."""
+        """Return the rule to apply to each affected disk."""
         return DiskRule(self.sync_delay_ms, self.sync_error, self.write_error, self.stalled, self.misdirect)
 
 
 class PowerLoss(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="power-loss"):
-    """The machines lose power: what was not synced is gone, and with `torn_write` the beginning of it stays.
+    """A power failure, which kills the nodes and discards unsynced data. They are restarted when the fault heals.
 
-    They are started again when the fault heals. With `before_sync`, the power fails just before that sync from now,
-    counting only the files that match `path`.
+    Attributes:
+        torn_write: the probability that the beginning of the first lost write survives.
+        before_sync: if n > 0, the power fails just before the nth sync from now.
+        path: a file name pattern; `before_sync` counts only syncs of matching files.
     """
 
     torn_write: float = 0.0
@@ -358,16 +369,16 @@ class PowerLoss(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="power-
             )
 
     def rule(self) -> DiskRule:
-        """What is wrong with each disk concerned."""
+        """Return the rule to apply to each affected disk."""
         return DiskRule(
             lose_unsynced=True, torn_write=self.torn_write, before_sync=self.before_sync, sync_path=self.path
         )
 
 
 class LyingDisk(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="lying-disk"):
-    """Syncs say that they are done and did nothing; when the fault heals, the machines lose power and are started.
+    """A fault that makes syncs report success without persisting data. When it heals, the nodes lose power and restart.
 
-    No system that relies on its disk survives this on enough nodes: it shows what a system relies on.
+    No system that relies on its disks survives this on enough nodes; the fault shows what a system relies on.
     """
 
     probability: float = 1.0
@@ -377,15 +388,18 @@ class LyingDisk(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="lying-
         require_probability("lying-disk", self.probability)
 
     def rule(self) -> DiskRule:
-        """What is wrong with each disk concerned."""
+        """Return the rule to apply to each affected disk."""
         return DiskRule(lying_sync=self.probability, lose_unsynced=True)
 
 
 class DiskDamage(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="disk-damage"):
-    """The processes die, what lies on their disks is damaged, and they are started again when the fault heals.
+    """A fault that kills the processes and damages their files. They are restarted when the fault heals.
 
     Attributes:
-        damage, amount, places, path: see `nemesis.target.Damage`.
+        damage: `bit-flip` inverts bits; `truncate` removes the end of a file.
+        amount: the number of bits to flip, or of bytes to remove.
+        places: for `bit-flip`, the position of each bit, as a fraction (0 to 1) of the total size of the files.
+        path: a file name pattern, such as `*.wal`; empty for all files.
     """
 
     damage: DamageKind
@@ -404,19 +418,17 @@ class DiskDamage(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="disk-
             )
 
     def what(self) -> Damage:
-        """What happens to each disk concerned."""
+        """Return the damage to apply to each affected disk."""
         return Damage(self.damage, self.amount, self.places, self.path)
 
 
 class Membership(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="membership"):
-    """The cluster changes while it runs.
+    """A change of the membership or leadership of a running cluster.
 
     Attributes:
-        change: `remove` takes the nodes out, and adds them again when the fault heals; `replace` does the same and
-            lets them forget their disks in between, so that new nodes come in their places; `transfer` hands
-            leadership to the first of the nodes, once.
-        is_hasty: whoever asks for a change asks for another one at once, while the first is open; a system is to refuse
-            that.
+        change: `remove` removes the nodes, and adds them again when the fault heals; `replace` also wipes their disks
+            in between, so that they return as new nodes; `transfer` transfers leadership to the first of `nodes`, once.
+        is_hasty: whether to request a second change while the first is pending. A correct system rejects it.
     """
 
     change: Change
@@ -424,17 +436,17 @@ class Membership(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="membe
 
 
 class Upgrade(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="upgrade"):
-    """The nodes are shut down, and start with the `new` or the `old` version when the fault heals. They keep it."""
+    """A fault that shuts the nodes down. When it heals, they restart with the `new` or `old` version, and keep it."""
 
     to: Version = "new"
 
 
 class Custom(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="custom"):
-    """A fault that the system's adapter defines is injected on each node, and undone when it heals.
+    """A fault defined by the system's adapter. It is injected on each of `nodes`, and undone when it heals.
 
     Attributes:
-        name: as `--fault` has it.
-        arguments: those of the adapter's method, after the node.
+        name: the name of the fault, as in `--fault`.
+        arguments: the arguments of the adapter's method that follow the node.
     """
 
     name: str

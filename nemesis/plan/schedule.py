@@ -70,16 +70,17 @@ DOWN_SHARE = 0.1  # of the time that a rolling restart has for each node
 
 
 class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """One fault and when it is in force.
+    """A fault and the period during which it is active.
 
     Attributes:
-        id: unique in the plan, such as `kill-3`.
-        start_ms: when it is injected, from the start of the run.
-        stop_ms: when it is healed.
-        fault: what goes wrong.
-        when: for a reactive fault: what sets it off. The times above then say while it is armed.
-        kind: what `--fault` calls it, or whoever wrote it; see `kind_of`.
-        leader: in a replay, the node that led when this fault was recorded; its role goes to the current leader.
+        id: a name that is unique in the plan, such as `kill-3`.
+        start_ms: the time of injection, measured from the start of the run.
+        stop_ms: the time at which the fault is healed.
+        fault: the fault to inject.
+        when: the trigger of a reactive fault. `start_ms` and `stop_ms` are then the period during which it is armed.
+        kind: the label by which results group faults: the `--fault` name, or any other. If empty, it is derived from
+            `id` or `fault`.
+        leader: in a replay, the leader at the time that the fault was recorded; the current leader takes its place.
     """
 
     id: str

@@ -9,15 +9,15 @@ from splitbrain.nemesis.target import EventKind
 
 
 class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """When to inject, and for how long.
+    """The cluster event that triggers a reactive fault, and the duration of each injection.
 
     Attributes:
-        on: what the cluster does. For `leader`, who leads when the fault is armed counts as well.
-        hold_ms: how long the fault stays in force each time.
-        delay_ms: how long after the event it is injected.
-        times: at most so often while it is armed.
-        skip: so many of these events pass first.
-        until_next: the next of these events ends it, if that comes before `hold_ms` is over.
+        on: the kind of event. `leader` also matches a node that is already leader when the fault is armed.
+        hold_ms: how long the fault stays active each time.
+        delay_ms: the delay between the event and the injection.
+        times: the maximum number of injections while the fault is armed.
+        skip: the number of matching events to ignore first.
+        until_next: whether the next matching event ends the fault, if it occurs before `hold_ms` has elapsed.
     """
 
     on: EventKind

@@ -199,19 +199,19 @@ class SimProcess(PatchedProcess):
 
 
 class Host(NetHost):
-    """One simulated machine.
+    """A simulated machine.
 
     Attributes:
-        name, address: the name and the IPv4 address by which other hosts reach it.
-        storage: a dictionary that survives kills; each change is durable at once.
-        files: its disk, on which only synced data is certain to survive a kill.
-        clock: its clocks.
-        exits: how each incarnation of its program ended.
-        crash_point: the point at which the program is to die, once.
-        held: whether its callbacks must pass `admit`.
-        on_end: is called with the way in which an incarnation ended.
-        has_had_disk_fault: whether its disk was ever made to fail, or damaged.
-        waited: how often a callback waited for a slow program.
+        name, address: the host name and the IPv4 address by which other hosts reach it.
+        storage: a dictionary that survives kills; each change is immediately durable.
+        files: the disk, on which only synced data is guaranteed to survive a kill.
+        clock: the wall clock and the monotonic clock.
+        exits: how each incarnation of the program ended.
+        crash_point: the point at which the program will crash, once; None if no crash is armed.
+        held: whether callbacks must pass `admit` before they run.
+        on_end: a callback that receives a description of how each incarnation ended.
+        has_had_disk_fault: whether a fault has ever made the disk fail, or damaged it.
+        waited: the number of times that a callback had to wait because the program was slow.
     """
 
     def __init__(self, world: HostWorld, name: str, address: str, program: Program | None) -> None:
@@ -260,7 +260,7 @@ class Host(NetHost):
 
     @property
     def skew_us(self) -> int:
-        """The offset of its wall clock, in addition to that of faults."""
+        """The offset of the wall clock, in addition to any offset caused by faults."""
         return self.clock.skew_us
 
     @skew_us.setter
@@ -268,7 +268,7 @@ class Host(NetHost):
         self.clock.skew_us = skew_us
 
     def start(self) -> None:
-        """Start the program, unless it runs."""
+        """Start the program, unless it is already running."""
         if self.process is None and self._program is not None:
             self.process = SimProcess(self)
             self.world.emit(self.name, "starts")
@@ -321,7 +321,7 @@ class Host(NetHost):
         self._end("killed")
 
     def signal(self, number: int, process: SimProcess | None = None) -> None:
-        """Send a signal to the program, or to one of its children; without a handler, SIGTERM ends it."""
+        """Send a signal to the program or to one of its child processes. An unhandled SIGTERM ends the process."""
         process = process or self.process
         if process is not None:
             self.world.has_had_fault = process.was_signalled = True
@@ -375,12 +375,12 @@ class Host(NetHost):
     # -- scheduling -------------------------------------------------------------------------------------------
 
     def pause(self) -> None:
-        """Stop the program, like SIGSTOP."""
+        """Suspend the program, like SIGSTOP."""
         if self.process is not None:
             self.paused = self.held = self.world.has_had_fault = True
 
     def resume(self) -> None:
-        """Continue the program, like SIGCONT; its queued callbacks run in order."""
+        """Resume the program, like SIGCONT. Its queued callbacks run in order."""
         if self.paused:
             self.paused = False
             self._drain_in(0)
@@ -392,7 +392,7 @@ class Host(NetHost):
         self._drain_in(0)
 
     def admit(self, process: SimProcess, handle: asyncio.Handle) -> bool:
-        """Whether a callback of a held host may run now; if not, queue it."""
+        """Return whether a callback of a held host may run now; if not, queue it."""
         now_us = self.world.loop.now_us
         if not (self.paused or self.inbox or now_us < self._busy_until_us):
             self._busy_until_us = now_us + self._event_us

@@ -33,32 +33,42 @@ Values = dict[str, Any]
 
 
 class OneKey:
-    """See the module."""
+    """A mixin that derives registers, sets, queues, counters, unique IDs and locks from versioned single-key requests.
+
+    Define `find` (a versioned read), `put_at` (a conditional write) and, for registers, `write`. An update that loses a
+    race is tried up to 30 times, and then raises `Refused`. Writing None must make a key read as absent.
+    """
 
     _owners: ClassVar[weakref.WeakKeyDictionary[Any, str]] = weakref.WeakKeyDictionary()
 
     def find(self, db: Any, key: str) -> tuple[Any, Any]:
-        """Its value (None where it is absent) and its version."""
+        """Return the key's value (None if it is absent) and its version."""
         raise NotImplementedError
 
     def put_at(self, db: Any, key: str, value: Any, version: Any) -> bool:
-        """Write it, if it still has that version."""
+        """Write the value if the key still has this version, and return whether it did."""
         raise NotImplementedError
 
     def look(self, db: Any, keys: Sequence[str]) -> Mapping[str, tuple[Any, Any]]:
-        """Value and version of each key, at one point in time: here of one key."""
+        """Atomically read the keys, and return `{key: (value, version)}`. The default supports only one key."""
         (key,) = keys
         return {key: self.find(db, key)}
 
     def put_if(self, db: Any, writes: Mapping[str, Any], versions: Mapping[str, Any]) -> bool:
-        """Write all or nothing, if every key in `versions` still has that version: here of one key."""
+        """Atomically apply `writes` if each key in `versions` still has its version, and return whether all did.
+
+        The default supports only one key.
+        """
         ((key, value),) = writes.items()
         return self.put_at(db, key, value, versions[key])
 
     def change(
         self, db: Any, keys: Sequence[str], make: Callable[[Values], tuple[Values | None, Any]]
     ) -> Any:
-        """Write what `make` makes of the values, and return what it says; None for no writes: nothing is written."""
+        """Read the keys, pass their values to `make`, and apply its writes conditionally, retrying after a conflict.
+
+        `make` returns `(writes, result)`, and this method returns `result`. If `writes` is None, nothing is written.
+        """
         for _ in range(TRIES):
             seen = self._seen(db, keys)
             writes, said = make({key: value for key, (value, _) in seen.items()})
@@ -119,12 +129,12 @@ class OneKey:
         return self._owners.setdefault(db, uuid.uuid4().hex)
 
     def acquire(self, db: Any, key: str) -> bool:
-        """The name of the connection, where there is none."""
+        """Acquire the lock for this connection; return False if it is already held."""
         name = self._owner(db)
         return bool(self.change(db, [key], lambda had: (None, False) if had[key] else ({key: name}, True)))
 
     def release(self, db: Any, key: str) -> bool:
-        """Only the one that is there by this connection."""
+        """Release the lock; return False if this connection does not hold it."""
         name = self._owner(db)
         return bool(
             self.change(db, [key], lambda had: ({key: None}, True) if had[key] == name else (None, False))
@@ -132,7 +142,10 @@ class OneKey:
 
 
 class Guarded(OneKey):
-    """See the module."""
+    """A mixin that adds transactions and bank transfers to `OneKey`, for a system with atomic multi-key requests.
+
+    Define `look` (a versioned read of several keys) and `put_if` (a conditional write of several keys).
+    """
 
     # -- transactions -----------------------------------------------------------------------------------------------
 

@@ -21,24 +21,27 @@ from splitbrain.harness.systems.contract import Refused
 
 
 class Leases:
-    """See the module."""
+    """A mixin that derives the workload `lease` from `grant`, `put_with`, `keep_alive`, `revoke` and `read`.
+
+    A lease belongs to the connection that requested it.
+    """
 
     _held: ClassVar[weakref.WeakKeyDictionary[Any, tuple[str, Any]]] = weakref.WeakKeyDictionary()
 
     def grant(self, db: Any, ttl_ms: int) -> Any:
-        """A new lease."""
+        """Create and return a lease that lasts at least `ttl_ms`."""
         raise NotImplementedError
 
     def put_with(self, db: Any, key: str, value: Any, lease: Any) -> None:
-        """Write a key that is gone when the lease is."""
+        """Write a key that is deleted when the lease ends."""
         raise NotImplementedError
 
     def keep_alive(self, db: Any, lease: Any) -> bool:
-        """Let it last as long again."""
+        """Renew the lease for its full TTL; return False if it has already ended."""
         raise NotImplementedError
 
     def revoke(self, db: Any, lease: Any) -> None:
-        """End it."""
+        """Revoke the lease."""
         raise NotImplementedError
 
     def hold(self, db: Any, key: str, ttl_ms: int) -> str:

@@ -15,7 +15,7 @@ from typing import Any
 
 
 class Transactions:
-    """Derives the workloads `append`, `wr`, `bank` and `set` from statements on single keys."""
+    """A mixin that derives the workloads `append`, `wr`, `bank` and `set` from single-key statements."""
 
     def transaction(self, db: Any) -> AbstractContextManager[Any]:
         """Return a context manager for one transaction."""

@@ -24,12 +24,12 @@ BODILESS = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """What a client asks.
+    """An HTTP request received by the `http` service.
 
     Attributes:
-        query: what follows the question mark.
-        headers: by their names in small letters.
-        parts: of the path, as named in the route: for ``/users/{name}``, `parts["name"]`.
+        query: the query parameters, by name.
+        headers: the headers, by lowercase name.
+        parts: the path parameters of the route: `parts["name"]` for ``/users/{name}``.
     """
 
     method: str
@@ -40,7 +40,7 @@ class Request:
     parts: Mapping[str, str]
 
     def json(self) -> Any:
-        """The body."""
+        """Return the body, parsed as JSON."""
         return json.loads(self.body)
 
 
@@ -48,15 +48,16 @@ Answer = Any
 
 
 def http(routes: Mapping[str, Answer], *, port: int = PORT) -> Callable[[Host], Coroutine[Any, Any, None]]:
-    """A server of these routes.
+    """Return a program for `Sim.node` that serves these HTTP routes.
 
     Args:
-        routes: by method and path, as ``"GET /users/{name}"``, what is answered: bytes, a text, a value for JSON, or a
-            status with one of these, as ``(503, "busy")``. Or a function of the `Request` that returns this.
-        port: where it listens.
+        routes: a mapping from method and path, such as ``"GET /users/{name}"``, to a response. A response is a body
+            (bytes, a string or a JSON value), a status and a body, such as ``(503, "busy")``, or a function that takes
+            the `Request` and returns one of these.
+        port: the port to listen on.
 
     Raises:
-        ConfigError: a route is none.
+        ConfigError: a route does not consist of a method and a path.
     """
     known = [(_pattern(route), answer) for route, answer in routes.items()]
 

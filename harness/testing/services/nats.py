@@ -20,7 +20,7 @@ NOBODY = b"NATS/1.0 503\r\n\r\n"
 
 
 def nats(*, port: int = PORT) -> Callable[[Host], Coroutine[Any, Any, None]]:
-    """A NATS server without JetStream."""
+    """Return a program for `Sim.node` that runs a NATS server without JetStream."""
 
     async def serve(host: Host) -> None:
         clients: dict[_Client, None] = {}  # in the order in which they came

@@ -36,11 +36,11 @@ PUSHED = frozenset(
 
 
 def redis(*, port: int = PORT, durable: bool = False) -> Callable[[Host], Coroutine[Any, Any, None]]:
-    """A Redis server.
+    """Return a program for `Sim.node` that runs a Redis server.
 
     Args:
-        port: where it listens.
-        durable: what it has answered outlives a kill, as with ``appendfsync always``; otherwise nothing does.
+        port: the port to listen on.
+        durable: whether acknowledged writes survive a kill, as with ``appendfsync always``. Otherwise all data is lost.
 
     Raises:
         ConfigError: fakeredis is not installed.
