@@ -15,6 +15,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Protocol
 
+from splitbrain.checkers.budget import OverBudget
 from splitbrain.checkers.compiled.arrays import indexes_of
 from splitbrain.checkers.compiled.passes import OK
 from splitbrain.checkers.events import prefers_columns
@@ -271,9 +272,25 @@ class _Check:
             self.data.look(place)
         if wrong:
             self.data.look_at_keys()
+        ruled_out = frozenset[str]().union(*map(forbids, self.models)) - allowed
+        try:
+            return self._verdict_by_cycles(ruled_out, allowed, notes=notes, searches=searches)
+        except OverBudget as error:
+            if not (bad := self._forbidden(ruled_out)):
+                raise
+            verdict = self._judged(bad, None, ruled_out, allowed)
+            note = f"the list of anomalies may be incomplete, because the check {error}"
+            return replace(verdict, notes=(*verdict.notes, note))
+
+    def _forbidden(self, ruled_out: frozenset[str]) -> dict[str, list[Anomaly]]:
+        """Return the anomalies found so far that the models rule out."""
+        return {name: found for name, found in self.findings.examples.items() if name in ruled_out}
+
+    def _verdict_by_cycles(
+        self, ruled_out: frozenset[str], allowed: frozenset[str], *, notes: bool, searches: bool
+    ) -> Verdict:
         levels = dict.fromkeys(map(level_of, self.models if searches else ()))
         undecided: NotDecided | None = None
-        ruled_out = frozenset[str]().union(*map(forbids, self.models)) - allowed
         if any(name.startswith(CYCLES) for name in allowed):
             return self._verdict_allowing_cycles(ruled_out, allowed)
         for level in levels:
@@ -281,7 +298,7 @@ class _Check:
                 self._explain(violations(self.versions, level, self.meter), ruled_out)
             except NotDecided as bound:
                 undecided = bound
-        bad = {name: found for name, found in self.findings.examples.items() if name in ruled_out}
+        bad = self._forbidden(ruled_out)
         if notes and searches and not bad and _STRONGEST not in levels:
             self._look_for_allowed()
         return self._judged(bad, undecided, ruled_out, allowed)
@@ -306,7 +323,7 @@ class _Check:
                 continue
             self._explain(found, frozenset())
             hidden = hidden or (name if found else "")
-        bad = {name: found for name, found in self.findings.examples.items() if name in ruled_out}
+        bad = self._forbidden(ruled_out)
         if not bad and not hidden:
             self._look_for_allowed()
         verdict = self._judged(bad, undecided, ruled_out, allowed)

@@ -120,6 +120,22 @@ class Step(msgspec.Struct, frozen=True):
     circle: tuple[Edge, ...]
 
 
+class _Settled(msgspec.Struct):
+    """A choice that is impossible. Its cycle is searched only if a proof needs it, since most proofs need few.
+
+    Attributes:
+        choice: the impossible order of two transactions.
+        edges: the append-only list of the edges of the state that settled it.
+        count: how many of them were known at that time.
+        step: the choice with its cycle, once that is known.
+    """
+
+    choice: Pair
+    edges: Sequence[Edge] = ()
+    count: int = 0
+    step: Step | None = None
+
+
 class Answer(msgspec.Struct):
     """Whether a part fits.
 
@@ -168,8 +184,8 @@ def _search(state: _State, *, begins: bool = False, depth: int = 0) -> Answer:
         return answer
     if state.explains:
         # The other side; that this one fails is shown by the last circle, with what it rests on.
-        state.settled += [step for step in answer.proof[:-1] if step not in state.settled]
-        state.settled.append(Step(pair, answer.proof[-1].circle))
+        for step in (*answer.proof[:-1], Step(pair, answer.proof[-1].circle)):
+            state.record(step)
     state.choose(pair[::-1])
     return _search(state, depth=depth + 1)
 
@@ -196,7 +212,7 @@ class _State:
         self.meter = meter
         self.left: dict[Pair, None] = dict.fromkeys(part.choices)
         self.edges: list[Edge] = []
-        self.settled: list[Step] = []
+        self.settled: list[_Settled] = []
         self.fixed = frozenset(part.edges)
         split = kind == Kind.SNAPSHOT  # each transaction is two nodes, where it begins and where it commits
         self.after = [0] * (2 * part.size if split else part.size)
@@ -316,7 +332,7 @@ class _State:
 
     def _settle(self, impossible: Pair, pair: Pair) -> None:
         if self.explains:
-            self.settled.append(Step(impossible, self.circle(list(self.part.link(*impossible)))))
+            self.settled.append(_Settled(impossible, self.edges, len(self.edges)))
         self.choose(pair)
 
     def order(self) -> list[int]:
@@ -326,35 +342,45 @@ class _State:
 
     # -- proofs -----------------------------------------------------------------------------------------------
 
-    def circle(self, edges: Sequence[Edge]) -> tuple[Edge, ...]:
-        """The plainest forbidden circle that goes through one of the edges, which close one."""
+    def record(self, step: Step) -> None:
+        """Add a step from the proof of a choice that was tried and failed, unless it is recorded."""
+        assert step.choice is not None, "the last step of that proof gets the choice that was tried"
+        if not any(one.choice == step.choice and self._step(one) == step for one in self.settled):
+            self.settled.append(_Settled(step.choice, step=step))
+
+    def _step(self, settled: _Settled) -> Step:
+        if settled.step is None:
+            closing = list(self.part.link(*settled.choice))
+            settled.step = Step(settled.choice, self.circle(closing, settled.edges[: settled.count]))
+        return settled.step
+
+    def circle(self, edges: Sequence[Edge], others: Sequence[Edge] | None = None) -> tuple[Edge, ...]:
+        """The simplest forbidden cycle through one of the edges, which close one with `others` (by default, all)."""
+        others = self.edges if others is None else others
         known: dict[int, list[Edge]] = {}
-        for edge in (*self.edges, *edges):
+        for edge in (*others, *edges):
             known.setdefault(edge.first, []).append(edge)
         found = [circle for edge in edges if (circle := _circle(known, edge, self.kind, self.fixed))]
-        self.meter.step(len(self.edges))
+        self.meter.step(len(others))
         return min(found, key=lambda one: (_chosen(one, self.fixed), len(one)))
 
     def proof(self, failed: Pair) -> list[Step]:
         """The circles that show that neither side of a choice is possible, after all that they rest on."""
         sides = [Step(pair, self.circle(list(self.part.link(*pair)))) for pair in (failed, failed[::-1])]
         sides.sort(key=lambda step: (_chosen(step.circle, self.fixed), len(step.circle)))
-        return _needed([*self.settled, *sides], self.part, self.fixed)
+        kept = [sides[1]]
+        wanted = _rests_on(sides[1], self.part, self.fixed)
+        assert sides[0].choice is not None
+        for settled in reversed([*self.settled, _Settled(sides[0].choice, step=sides[0])]):
+            if settled.choice[::-1] in wanted:
+                step = self._step(settled)
+                wanted |= _rests_on(step, self.part, self.fixed) - {settled.choice}
+                kept.append(step)
+        return kept[::-1]
 
 
 def _chosen(circle: Sequence[Edge], fixed: frozenset[Edge]) -> int:
     return sum(edge not in fixed for edge in circle)
-
-
-def _needed(steps: list[Step], part: Part, fixed: frozenset[Edge]) -> list[Step]:
-    """The last step, and those before it that settled a choice on which it rests, directly or not."""
-    kept = [steps[-1]]
-    wanted = _rests_on(steps[-1], part, fixed)
-    for step in reversed(steps[:-1]):
-        if step.choice is not None and step.choice[::-1] in wanted:
-            wanted |= _rests_on(step, part, fixed) - {step.choice}
-            kept.append(step)
-    return kept[::-1]
 
 
 def _rests_on(step: Step, part: Part, fixed: frozenset[Edge]) -> set[Pair]:
@@ -387,6 +413,7 @@ def _circle(
     import networkx as nx  # noqa: PLC0415 - only a cycle is worth the import
 
     # A node is a transaction and the state of `_follow`, so that every path is one that the kind forbids.
+    # `graph.edges` is avoided: it makes a reference cycle, and the garbage collector is paused during a check.
     source = (start.second, 1 if start.kind == RW else 0)
     graph = nx.DiGraph()
     graph.add_nodes_from((source, _CLOSED))
@@ -395,7 +422,7 @@ def _circle(
         for anti in (0, 1):
             then = _follow(kind, anti, edge)
             ends = (edge.first, anti), (edge.second, then)
-            if then >= 0 and (not graph.has_edge(*ends) or weight < graph.edges[ends]["weight"]):
+            if then >= 0 and (not graph.has_edge(*ends) or weight < graph[ends[0]][ends[1]]["weight"]):
                 graph.add_edge(*ends, weight=weight, edge=edge)
     graph.add_edge((start.first, 0), _CLOSED, weight=0)
     if not (kind == Kind.SNAPSHOT and start.kind == RW):  # else two anti-dependencies would be adjacent
@@ -404,7 +431,7 @@ def _circle(
         path = nx.dijkstra_path(graph, source, _CLOSED)
     except nx.NetworkXNoPath:
         return ()
-    return (start, *(graph.edges[ends]["edge"] for ends in pairwise(path[:-1])))
+    return (start, *(graph[first][second]["edge"] for first, second in pairwise(path[:-1])))
 
 
 def _is_pair(one: Edge, other: Edge, kind: Kind) -> bool:

@@ -344,7 +344,9 @@ class _Look(msgspec.Struct):
         start, out = self.graph.start, self.graph.out
         component = digraphs.from_successors({node: out[start[node] : start[node + 1]] for node in nodes})
         origins = nodes[:: max(1, len(nodes) // _STARTS_MAX)]
-        self.meter.step(len(nodes) + component.number_of_edges())
+        self.meter.step(
+            len(nodes) + sum(map(len, component.adj.values()))
+        )  # `size` would make a reference cycle
         return digraphs.shortest_cycle(component, origins)
 
     def with_one_miss(self, nodes: Sequence[int]) -> Iterator[list[int]]:
