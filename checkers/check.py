@@ -404,8 +404,8 @@ def _note_on_rivals(history: History, rivals: Sequence[Rival], request: _Request
         if validity == "unknown":
             notes = notes or [
                 (
-                    f"use {option_of(rival.target)} {rival.meaning}; a quick check with that option was "
-                    "inconclusive"
+                    f"use {option_of(rival.target)} {rival.meaning}. The verdict may differ with that "
+                    "option; a quick trial was inconclusive"
                 )
             ]
         elif validity not in {rival.against, None}:

@@ -17,7 +17,7 @@ _MEANINGS = {
     "G-nonadjacent": "a dependency cycle with several missed writes (rw edges), no two of them consecutive",
     "G2-item": "a dependency cycle in which several transactions miss writes, as in write skew",
     "G2": "two inserts succeeded, although each required the other's row to be absent",
-    "OTV": "observed transaction vanishes, where transaction B follows transaction A but misses one of A's writes",
+    "OTV": "a transaction missed a write of an earlier transaction (OTV stands for observed transaction vanishes)",
     "fractured-read": "a transaction saw only some writes of another",
     "lost-update": "two transactions read the same version of a key, and both wrote that key",
     "unexpected-element": "a read of a value that no transaction wrote",
@@ -71,8 +71,8 @@ _MEANINGS = {
     "int-nonmonotonic-send": "the offsets of one transaction's messages did not increase",
 }
 _ORDERS = {
-    "-process": ". The suffix -process means that the cycle includes the order of one client's transactions",
-    "-realtime": ". The suffix -realtime means that the cycle includes real-time order",
+    "-process": ". The suffix -process means that the anomaly relies on the order of one client's transactions",
+    "-realtime": ". The suffix -realtime means that the anomaly relies on real-time order",
 }
 _SPAN = re.compile(r"\[(\d+)\.\.(\d+)\]")
 _OPEN_SPAN = re.compile(r"\[(\d+)\.\.\]")
@@ -100,7 +100,7 @@ def meaning(checker: str, anomaly: str, *, with_suffix: bool = True) -> str:
     >>> meaning("list-append", "G1a"), meaning("linearizable", "stale read")
     ('a read of an aborted write', '')
     >>> meaning("list-append", "G0-realtime")
-    'a cycle of writes that overwrite each other. The suffix -realtime means that the cycle includes real-time order'
+    'a cycle of writes that overwrite each other. The suffix -realtime means that the anomaly relies on real-time order'
     """
     order = next((suffix for suffix in _ORDERS if anomaly.endswith(suffix)), "")
     text = _MEANINGS.get(f"{checker} {anomaly}") or _MEANINGS.get(anomaly.removesuffix(order))

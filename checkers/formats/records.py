@@ -84,8 +84,8 @@ _WHOLE = ("index", "time_ns", "revision")
 #: The process of an operation of which nobody said whose it is, until `with_processes` has looked at all of them.
 _NOBODY = ""
 ALONE = (
-    "the history has no invoke events, so most violations of real-time order cannot be detected. Each "
-    "operation may have begun as soon as its process finished the previous one"
+    "the history has no invoke events, so start times are unknown. Each operation is assumed to begin "
+    "when its process finished the previous one. The check will miss most violations of real-time order"
 )
 
 TRANSACTIONS_ALONE = f"{ALONE}; transactions are checked with that limitation"

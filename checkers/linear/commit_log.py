@@ -40,6 +40,7 @@ from splitbrain.checkers.history import History, HistoryError, Op
 from splitbrain.checkers.linear import Budget, check_linearizable
 from splitbrain.checkers.models import Model, Register
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
+from splitbrain.checkers.words import counted
 
 CHECKER = "linearizable-with-log"
 _BLIND = frozenset({"write", "put"})
@@ -215,9 +216,9 @@ def check_with_log(
         notes=(
             *verdict.notes,
             (
-                "of the operations with an unknown outcome, the committed log shows that "
-                f"{narrower.left_out} never took effect, and that {narrower.bounded} took effect by the "
-                "time of their commit"
+                "the committed log settles some unknown outcomes: "
+                f"{counted(narrower.left_out, 'operation')} never took effect, and "
+                f"{counted(narrower.bounded, 'operation')} took effect at a known commit time or earlier"
             ),
         ),
     )

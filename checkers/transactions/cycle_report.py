@@ -42,7 +42,7 @@ def told(
         lines[0] = f"cycle {_arrows(main[:_MEMBERS_MAX], names).rpartition(' ')[0]} ... ({len(main)} steps)"
     if len(proof) > 1:
         lines[0] += (
-            " (the order of the writes is unknown, but every order gives a cycle; one order is assumed here)"
+            " (the history does not show which write came first, but every possible order gives a cycle)"
         )
     lines += [f"{names[place]} = {shown(everyone[place])}" for place in members[:_MEMBERS_MAX]]
     known: set[Edge] = set()
@@ -98,8 +98,8 @@ def _settled(
     later, earlier = (names[place] for place in step.choice)
     lines = [
         (
-            f"the assumed order is that {earlier} wrote key {key} before {later}. If {later} wrote it "
-            f"first, there is an alternative cycle: {_arrows(step.circle, names)}"
+            f"this example assumes that {earlier} wrote key {key} before {later} did. The opposite order "
+            f"gives an alternative cycle: {_arrows(step.circle, names)}"
         )
     ]
     for edge in step.circle:

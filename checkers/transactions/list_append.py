@@ -262,7 +262,7 @@ class Lists:
         place, order = self.longest(edge.why)
         span = self.everyone[place].call.span
         if later not in order:
-            return f" (transaction {span} read a list that has {show_value(earlier)} but not {show_value(later)})"
+            return f" (evidence: transaction {span} saw {show_value(earlier)} without {show_value(later)})"
         return "" if place in (edge.first, edge.second) else f" (transaction {span} read them in this order)"
 
     def _neighbours(self, edge: Edge, wrote: Mapping[Any, Any], writes: Mapping[Any, Any]) -> tuple[Any, Any]:

@@ -110,11 +110,8 @@ class _Sessions:
         known = self._read.get(place, last)
         if values[: len(last.values)] != last.values:
             gone = [value for value in last.values if value not in there]
-            change = f"lacks {some(gone)}" if gone else "has its values reordered"
-            what = (
-                f"{change}, compared with the previous read of that process (previous: "
-                f"{_end(last.values)}; now: {_end(values)})"
-            )
+            change = f"lacks {some(gone)}, which" if gone else "reorders values that"
+            what = f"{change} the same process had read (previous read: {_end(last.values)}; now: {_end(values)})"
             self._note("monotonic-reads", call, what)
         elif known is last:
             known = seen
@@ -155,7 +152,7 @@ class _Sessions:
         later, earlier = some([value]), some(missing)
         cause = f"the process that appended {later} had {verb} {earlier} first"
         self._note(
-            name, call, f"contains {later}, but {earlier} is missing or comes after {later}, although {cause}"
+            name, call, f"does not have {earlier} before {later}. That order is required, because {cause}"
         )
 
     def _note(self, name: str, call: Call, what: str) -> None:

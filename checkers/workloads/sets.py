@@ -167,7 +167,7 @@ def _follow(
         f"{measure}, in ms: " + "  ".join(f"p{q} {_quantile(found, q):.1f}" for q in (50, 95, 100))
         for measure, found in (
             ("time until an added element was visible to all reads", stable_ms),
-            ("age of lost elements at the last read that missed them", lost_ms),
+            ("time from adding a lost element until the last read without it", lost_ms),
         )
         if any(found) and timed
     ]

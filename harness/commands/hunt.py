@@ -141,7 +141,7 @@ def told(outcome: HuntResult) -> str:
     )
     if outcome.by_history is not None and outcome.by_history != first:
         line += (
-            f"\n    from the client history alone, it was found at seed {outcome.by_history.seed}, after "
+            f"\n    the bug first showed in the client history at seed {outcome.by_history.seed}, after "
             f"{outcome.by_history.seconds:g} s"
         )
     if outcome.size is not None:
@@ -157,8 +157,8 @@ def _last_line(summary: dict[str, object]) -> str:
     missed = summary["missed"]
     assert isinstance(missed, list), "names"
     line = (
-        f"{summary['dead']} of {summary['bugs']} bugs found, {summary['by_history']} of them from the client "
-        "history alone (without Raft's internal invariants)"
+        f"{summary['dead']} of {summary['bugs']} bugs found, {summary['by_history']} of them visible to "
+        "clients (found without Raft's internal invariants)"
     )
     if summary["dead"]:
         line += (

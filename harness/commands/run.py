@@ -244,14 +244,14 @@ def _add_fault_options(add: AddArgument, defaults: configs.Config) -> None:
         help=(
             "require every kind of fault to take effect in every run; otherwise the verdict is unknown. "
             "By default, each kind named with --fault must take effect in at least one run. "
-            "--no-require-effect requires neither an effect nor a failover"
+            "--no-require-effect turns off this check and the failover check"
         ),
     )  # fmt: skip
     add(
         "--require-failover", action=argparse.BooleanOptionalAction, default=None,
         help=(
-            "require a failover in every run in which faults hit the leader; otherwise the verdict is "
-            "unknown. By default, a sweep needs a failover in only one of its runs"
+            "in every run where faults hit the leader, another node must take over. If none does, the "
+            "verdict is unknown. By default, one failover in a whole sweep is enough"
         ),
     )  # fmt: skip
     add(

@@ -59,16 +59,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--as-stated", action="store_true",
         help=(
-            "use the same configuration for every seed (default: each seed randomizes the settings that you do "
-            "not set, see docs/sweeps.md)"
+            "use the same configuration for every seed. Without this flag, each seed picks random values "
+            "for the options that you omit; see docs/sweeps.md"
         ),
     )  # fmt: skip
     add(
         "--swarm",
         action="store_true",
         help=(
-            "for each seed, randomize only the kinds of fault and the load (operation rate, clients and "
-            "keys), instead of all settings"
+            "vary only two things between seeds: the load (operation rate, clients and keys) and the "
+            "kinds of fault"
         ),
     )
     add(

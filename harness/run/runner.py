@@ -405,8 +405,8 @@ class _Worker:
         for op in ops:
             if tried := await self._read_finally(op):
                 self._runner.result.problems.append(
-                    f"the system did not recover after all faults were healed: the final {op.f} of key {op.key} did "
-                    f"not succeed in {tried}"
+                    f"the faults were healed, but the system did not recover. The final {op.f} of key "
+                    f"{op.key} did not succeed in {tried}"
                 )
                 return  # the next ones would wait as long for the same reason
 

@@ -77,7 +77,7 @@ def first_divergence(
         for run in passing(rerun, seed, failed.events)
     )
     references = list(itertools.islice(others, PASSING_SEEDS))
-    return _compare(changes, references, "a seed that passes") if len(references) > 1 else None
+    return _compare(changes, references, "a passing run") if len(references) > 1 else None
 
 
 def _compare(
@@ -90,7 +90,9 @@ def _compare(
         (reference,) = expected
         if change is None or (change.text, change.location) != reference:
             note = (
-                f"does this instead: {reference[0]}" if reference is not None else "never reaches this step"
+                f"continues differently, with {reference[0]}"
+                if reference is not None
+                else "never reaches this step"
             )
             return Divergence(min(index, len(changes) - 1), f"{name} {note}")
     return None

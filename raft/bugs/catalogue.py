@@ -262,7 +262,10 @@ _ALL = (
     ),
     Bug(
         name="lease-too-long",
-        summary="a leader's read lease lasts longer than its followers wait before they elect another leader",
+        summary=(
+            "a leader's read lease is longer than the election timeout, so a new leader can be elected "
+            "during the lease"
+        ),
         breaks=("SR",),
         needs=("P", "D", "Z"),
         reference="tikv/tikv#964; sofastack/sofa-jraft#34; thesis 6.4.1",

@@ -143,7 +143,10 @@ CLIENTS = (
     ),
     Bug(
         name="answered-by-index",
-        summary="a write is reported as successful when another leader's entry is applied at the same log index",
+        summary=(
+            "another leader's entry replaces a write in the log, but the lost write is still reported as "
+            "successful"
+        ),
         breaks=("LW",),
         needs=("P",),
         reference="section 5.3",

@@ -268,8 +268,8 @@ MEMBERSHIP = (
     Bug(
         name="transfer-outlasts-reads",
         summary=(
-            "while clients keep reading, a failed leadership transfer is never aborted, so all writes "
-            "are rejected"
+            "continuous reads keep a failed leadership transfer from being aborted, and the leader "
+            "rejects all writes during a transfer"
         ),
         breaks=("LV",),
         needs=("M", "P"),

@@ -158,8 +158,7 @@ READS = (
     Bug(
         name="read-then-confirm",
         summary=(
-            "a node reads the value before leadership is confirmed and the read index is applied, and later "
-            "returns that old value"
+            "a node reads the value first and confirms its leadership afterwards, so it can return an old value"
         ),
         breaks=("SR",),
         needs=("P", "C"),

@@ -270,8 +270,8 @@ REPLICATION = (
     Bug(
         name="purged-prefix-taken-for-conflict",
         summary=(
-            "a follower treats a delayed AppendEntries that starts before its snapshot as a conflict, and removes "
-            "all entries after the snapshot"
+            "a delayed AppendEntries starts inside the purged (compacted) prefix of a follower's log. "
+            "The follower takes this for a conflict, and removes its remaining entries"
         ),
         breaks=("LW",),
         needs=("D",),
@@ -377,8 +377,8 @@ REPLICATION = (
     Bug(
         name="durable-index-kept",
         summary=(
-            "new entries that replace truncated ones are treated as synced, because the truncated entries were "
-            "synced"
+            "after a node replaces synced entries with new ones, it treats the new entries as synced "
+            "before they are on disk"
         ),
         breaks=("LW",),
         needs=("P", "C"),
@@ -387,7 +387,7 @@ REPLICATION = (
     ),
     Bug(
         name="entry-cache-stale",
-        summary="a leader sends outdated entries, because its entry cache was not truncated when its log was",
+        summary="a node truncates its log but not its entry cache, so as leader it sends outdated entries",
         breaks=("DV", "LW"),
         needs=("P",),
         reference="cockroachdb/cockroach#63302",

@@ -470,7 +470,7 @@ def _start(window: _Window, shown: Sequence[Operation], model: Model) -> list[st
         return [TABLE_HEADINGS[len(shown) == 1]]
     starts = " or ".join(show(start, _VALUE_CHARS) for start in window.starts)
     if model.name == "mutex":
-        starts = " or ".join("locked" if bool(start) else "unlocked" for start in window.starts)
+        starts = " or ".join("`locked`" if bool(start) else "`unlocked`" for start in window.starts)
     noun = "value" if isinstance(model, Register) else "state"
     index, start = window.after.complete_index, window.after.ret
     assert start is not None, "a window starts at a completion"
@@ -593,10 +593,7 @@ def _dead_ends(
         item for one in misfits[:1] for item in one.items() if all(item in other.items() for other in misfits)
     ]
     lines += [
-        (
-            f"  {other} cannot come before [{failing.invoke_index}] either, because the model rejects it "
-            f"there: {reason}"
-        )
+        (f"  placing {other} before [{failing.invoke_index}] is impossible too: {reason}")
         for other, reason in always[:_REASONS_SHOWN]
     ]
     return _Reasons(lines, (), lines, list(paths))
@@ -635,7 +632,7 @@ def _dead_end(reason: str, path: Sequence[Operation]) -> str:
     line = f"  {reason}" if path else f"  if placed before any change of state: {reason}"
     for count in range(1, min(len(path), _STEPS_SHOWN) + 1):
         earlier = "a sequence that ends with " if count < len(path) else ""
-        steps = " then ".join(f"[{step.invoke_index}] ({call_text(step)})" for step in reversed(path[:count]))
+        steps = " and ".join(f"[{step.invoke_index}] ({call_text(step)})" for step in reversed(path[:count]))
         longer = f"  if placed after {earlier}{steps}: {reason}"
         if len(longer) > _LINE_CHARS:
             break

@@ -181,7 +181,7 @@ def _saturate(facts: _Facts) -> bool:
     for reader, writer, other in [] if found else pairs:
         if reader in reach.get(other, ()):
             text = (
-                f"[{other}] must come before {_name(writer)}: [{reader}] came after both, and saw "
+                f"[{other}] must come before {_name(writer)}: otherwise [{reader}] could not have seen "
                 f"{_value_of(writer)}"
             )
             found |= facts.edge(other, writer, "forced", text, facts.path(other, reader))

@@ -90,8 +90,8 @@ def check_log(history: History, *, whole: bool = False) -> Verdict:
         else "no message was polled, and no send returned an offset: there is nothing to check"
     ) or unread
     early = (
-        f"the history shows {counted(book.early, 'message')} being polled before being sent; check for clock "
-        "skew between clients"
+        f"for {counted(book.early, 'message')}, the poll has an earlier time than the send; check for "
+        "clock skew between clients"
     )
     notes = [early] if book.early else []
     return findings.verdict(NAME, len(turns), len(book.logs), cause, notes)
@@ -164,11 +164,12 @@ def _look_for_lost(book: Book, between: Mapping[tuple[str, object], Between], fi
         where = f"offset {offset}" if offset is not None else f"an unknown offset below {before}"
         sentence = (
             f"operation {sender.call.span} sent message {some([message])} to key {key} at {where}, but no "
-            f"poll returned it. Polls had passed that position: {end[1]} polled offset {end[0]}"
+            f"poll returned it. A later offset was polled: {end[1]} polled offset {end[0]}"
         )
         if sender.call.status != "ok":
             sentence += (
-                ". The send did take effect, because another message of the same transaction was polled"
+                ". The sender's outcome is unknown, but its transaction committed, because another of "
+                "its messages was polled"
             )
         at = max(sender.call.complete.index, end[1].call.complete.index)
         findings.add("lost-write", at, sentence)
@@ -188,10 +189,7 @@ def _look_at_commits(book: Book, findings: Findings) -> None:
                 for message in book.logs[key][offset]
                 if _is_unread(book, key, message, turn)
             ]
-            what = (
-                f"never polled, although the committed offset had moved past that position, to {end} ({turn} "
-                "read this offset)"
-            )
+            what = f"never polled, but skipped by the committed offset ({turn} saw committed offset {end})"
             findings.several("commit-ahead", skipped, key, turn.call.complete.index, what)
 
 

@@ -338,6 +338,5 @@ def test_who_cannot_rescue_a_stuck_operation_is_told_with_the_reason():
     told = "\n".join(verdict.lines())
     assert verdict.figure.summary.startswith("process 2 read 7 while the value was 17, whatever")
     assert (
-        "[4] (cas 15 to 7) cannot come before [5] either, because the model rejects it there: "
-        "expected 15 while the value was 17" in told
+        "placing [4] (cas 15 to 7) before [5] is impossible too: expected 15 while the value was 17" in told
     )

@@ -292,7 +292,7 @@ def test_the_order_of_versions_follows_from_other_keys_and_is_explained():
     assert (verdict.valid, verdict.violated) == ("invalid", ("repeatable-read",))
     assert "G2-item: cycle T1 -[rw]-> T2 -[rw]-> T1" in told
     assert "T1 read key x as 1, and T2 overwrote it with 2" in told
-    assert "T3 wrote key x before T2. If T2 wrote it first, there is an alternative cycle: T" in told
+    assert "T3 wrote key x before T2 did. The opposite order gives an alternative cycle: T" in told
     assert "T3 precedes T1: T3 wrote 1 to key x, which T1 read" in told
     assert check_rw_register(SKEW, model="snapshot-isolation").valid == "valid"
 

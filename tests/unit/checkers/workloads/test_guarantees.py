@@ -67,7 +67,7 @@ def test_writes_follow_all_that_was_read(later):
     rows.append(appends(3, 30, "x", 9))
     verdict = check("session", *rows, reads(2, 40, "x", *later), guarantees="writes-follow-reads")
     assert found(verdict) == ([] if later == [2, 1, 3] else ["writes-follow-reads"])
-    assert all("but 1 is missing or comes after" in line for line in verdict.evidence)
+    assert all("does not have 1 before" in line for line in verdict.evidence)
 
 
 def test_other_sessions_may_see_old_states():

@@ -63,7 +63,7 @@ def test_the_story_of_a_race_marks_where_it_parts_from_a_seed_that_passes():
     assert "assert purse.balance == 40" in failure.place[-2]
     assert failure.place[-1].startswith("    where purse.balance = ")
     marked = [
-        line for line in failure.story if "a seed that passes does this instead: self.balance = " in line
+        line for line in failure.story if "a passing run continues differently, with self.balance = " in line
     ]
     assert len(marked) == 1
     assert "self.balance = " in marked[0]

@@ -30,7 +30,7 @@ def test_an_order_that_no_seed_has_is_found_and_explained():
         splitbrain.simulate(search=1)(reply_before_timeout)()
     story = "\n".join(caught.value.__notes__)
     assert "reacts 5 ms late" in story
-    assert "<== the run without delayed events does this instead: seen = ['answer']" in story
+    assert "<== the run without delayed events continues differently, with seen = ['answer']" in story
 
 
 def test_what_is_not_covered_is_no_pass(monkeypatch):
