@@ -187,6 +187,8 @@ class Verdict:
             return f"violates {self.model}{found}"
         if self.model and self.checker.startswith("linearizable"):
             return f"not {self.checker}{found}"
+        if self.checker == "multi-register" and self.model and self._has_reason:
+            return f"not linearizable{found}"
         return f"{self.checker} check failed{found}" if self._has_reason else self.checker
 
     @property

@@ -41,9 +41,7 @@ def told(
     if len(members) > _MEMBERS_MAX:
         lines[0] = f"cycle {_arrows(main[:_MEMBERS_MAX], names).rpartition(' ')[0]} ... ({len(main)} steps)"
     if len(proof) > 1:
-        lines[0] += (
-            " (the history does not show which write came first, but every possible order gives a cycle)"
-        )
+        lines[0] += " (the reads do not reveal the order of the writes, but every order gives a cycle)"
     lines += [f"{names[place]} = {shown(everyone[place])}" for place in members[:_MEMBERS_MAX]]
     known: set[Edge] = set()
     for edge in main[:_MEMBERS_MAX]:

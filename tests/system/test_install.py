@@ -123,7 +123,7 @@ def test_the_main_job_in_an_empty_environment(wheel, tmp_path, source, which):
     pip = [python, "-m", "pip", "install", "-q"]
     call(*pip, OTHERS[0], cwd=tmp_path)
     call(*pip, wheel if source == "wheel" else f"git+file://{ROOT}", cwd=tmp_path)
-    assert "the checkers are compiled" in call(command, "warmup", cwd=tmp_path)
+    assert "the checkers are already compiled" in call(command, "warmup", cwd=tmp_path)
     assert "VALID" in call(command, "run", "--time-limit", "5", "--seed", "1", cwd=tmp_path)
     commit = call("git", "rev-parse", "HEAD", cwd=ROOT).strip()
     assert json.loads((tmp_path / "store/latest/version.json").read_text())["commit"] == commit

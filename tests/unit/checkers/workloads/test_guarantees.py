@@ -208,6 +208,7 @@ def test_multi_register_groups_are_apart():
     )
     assert torn.valid == "invalid"
     assert torn.failing_keys == ('"g"',)
+    assert torn.lines()[0].startswith("invalid: not linearizable with model multi-register")
     assert torn.at
 
 
