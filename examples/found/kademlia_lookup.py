@@ -29,7 +29,7 @@ def scenario(sim: Sim) -> Callable[[], Awaitable[None]]:
         await asyncio.sleep(0.0 if host.name == NAMES[0] else 0.1)
         others = [(sim.world.hosts[name].address, PORT) for name in NAMES[:2] if name != host.name]
         while not await server.bootstrap(others):
-            print("nobody has answered")
+            print("no node has answered")
         servers[host.name] = server
         await asyncio.Event().wait()
 

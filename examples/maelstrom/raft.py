@@ -48,7 +48,7 @@ class Raft:
     async def submit(self, src, request):
         """Commit a request through the leader, and return the reply."""
         if self.leader is None:
-            raise Error(UNAVAILABLE, "nobody leads")
+            raise Error(UNAVAILABLE, "no leader is known")
         if self.leader != self.node.id:
             if src in self.node.ids:
                 raise Error(UNAVAILABLE, "another node leads")

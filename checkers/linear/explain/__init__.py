@@ -630,10 +630,11 @@ def _path(problem: Problem, trail: Trail | None) -> list[Operation]:
 def _dead_end(reason: str, path: Sequence[Operation]) -> str:
     """Describe one failed placement, with as many of the operations before it as fit in a line."""
     line = f"  {reason}" if path else f"  if placed before any change of state: {reason}"
-    for count in range(1, min(len(path), _STEPS_SHOWN) + 1):
-        earlier = "a sequence that ends with " if count < len(path) else ""
-        steps = " and ".join(f"[{step.invoke_index}] ({call_text(step)})" for step in reversed(path[:count]))
-        longer = f"  if placed after {earlier}{steps}: {reason}"
+    steps = [f"[{step.invoke_index}] ({call_text(step)})" for step in path[:_STEPS_SHOWN]]
+    shortest = [f"[{step.invoke_index}]" for step in path[:1]]
+    for shown in [shortest, *(steps[:count] for count in range(1, len(steps) + 1))] if path else ():
+        earlier = "a sequence that ends with " if len(shown) < len(path) else ""
+        longer = f"  if placed after {earlier}{' and '.join(reversed(shown))}: {reason}"
         if len(longer) > _LINE_CHARS:
             break
         line = longer

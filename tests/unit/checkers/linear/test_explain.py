@@ -104,6 +104,9 @@ def test_what_leads_to_a_dead_end_is_told(monkeypatch):
     lines = [Op(n, n + 1, process, kind, f, None, value) for n, (process, kind, f, value) in enumerate(rows)]
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
     assert "  if placed after a sequence that ends with [1] (push 1): returned 8 instead of 1" in evidence
+    monkeypatch.setattr(explain, "_LINE_CHARS", 75)
+    evidence = check_linearizable(lines, "stack", algorithm="search").evidence
+    assert "  if placed after a sequence that ends with [1]: returned 8 instead of 1" in evidence
     monkeypatch.setattr(explain, "_LINE_CHARS", 40)
     evidence = check_linearizable(lines, "stack", algorithm="search").evidence
     assert "  returned 8 instead of 1" in evidence, "where there is no room for the path"
