@@ -344,9 +344,8 @@ class _Look(msgspec.Struct):
         start, out = self.graph.start, self.graph.out
         component = digraphs.from_successors({node: out[start[node] : start[node + 1]] for node in nodes})
         origins = nodes[:: max(1, len(nodes) // _STARTS_MAX)]
-        self.meter.step(
-            len(nodes) + sum(map(len, component.adj.values()))
-        )  # `size` would make a reference cycle
+        # `number_of_edges` would make a reference cycle, and the garbage collector is paused during a check.
+        self.meter.step(len(nodes) + sum(map(len, component.adj.values())))
         return digraphs.shortest_cycle(component, origins)
 
     def with_one_miss(self, nodes: Sequence[int]) -> Iterator[list[int]]:

@@ -593,7 +593,7 @@ def _dead_ends(
         item for one in misfits[:1] for item in one.items() if all(item in other.items() for other in misfits)
     ]
     lines += [
-        (f"  placing {other} before [{failing.invoke_index}] is impossible too: {reason}")
+        f"  placing {other} before [{failing.invoke_index}] is impossible too: {reason}"
         for other, reason in always[:_REASONS_SHOWN]
     ]
     return _Reasons(lines, (), lines, list(paths))
@@ -629,10 +629,13 @@ def _path(problem: Problem, trail: Trail | None) -> list[Operation]:
 
 def _dead_end(reason: str, path: Sequence[Operation]) -> str:
     """Describe one failed placement, with as many of the operations before it as fit in a line."""
-    line = f"  {reason}" if path else f"  if placed before any change of state: {reason}"
+    if not path:
+        return f"  if placed before any change of state: {reason}"
     steps = [f"[{step.invoke_index}] ({call_text(step)})" for step in path[:_STEPS_SHOWN]]
-    shortest = [f"[{step.invoke_index}]" for step in path[:1]]
-    for shown in [shortest, *(steps[:count] for count in range(1, len(steps) + 1))] if path else ():
+    index_only = [f"[{path[0].invoke_index}]"]
+    prefixes = [steps[: last + 1] for last in range(len(steps))]
+    line = f"  {reason}"
+    for shown in (index_only, *prefixes):
         earlier = "a sequence that ends with " if len(shown) < len(path) else ""
         longer = f"  if placed after {earlier}{' and '.join(reversed(shown))}: {reason}"
         if len(longer) > _LINE_CHARS:

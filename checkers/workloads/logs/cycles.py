@@ -134,8 +134,7 @@ def _told(events: Sequence[_Event]) -> str:
         n for n, event in enumerate(events) if event.kind == "end"
     )  # there is one, or nobody polled anything
     events = [*events[start:], *events[:start], events[start]]
-    links: list[str] = []
-    names: dict[str, str] = {}  # by the span of the operation
+    steps: list[tuple[_Event, _Event, _Event | None]] = []
     last = events[0]
     mark = None
     for event, following in zip(events[1:], [*events[2:], events[0]], strict=True):
@@ -146,13 +145,14 @@ def _told(events: Sequence[_Event]) -> str:
             continue  # somebody else's, between two others
         assert last.turn is not None
         assert event.turn is not None
-        calls = last.turn.call, event.turn.call
-        if mark is not None or calls[0] is not calls[1]:
-            links.append("" if len(links) >= _SHOWN else _link(last, event, mark, names))
+        if mark is not None or last.turn.call is not event.turn.call:
+            steps.append((last, event, mark))
         last, mark = event, None
-    more = f". The cycle has {counted(len(links) - _SHOWN, 'more step')}" if len(links) > _SHOWN else ""
+    names: dict[str, str] = {}  # by the span of the operation
+    links = [_link(*step, names) for step in steps[:_SHOWN]]
+    more = f". The cycle has {counted(len(steps) - _SHOWN, 'more step')}" if len(steps) > _SHOWN else ""
     legend = ", ".join(f"{name} = {span}" for span, name in names.items())
-    return f"these operations form a dependency cycle: {legend}. {'. '.join(links[:_SHOWN])}{more}"
+    return f"these operations form a dependency cycle: {legend}. {'. '.join(links)}{more}"
 
 
 def _link(first: _Event, second: _Event, mark: _Event | None, names: dict[str, str]) -> str:
