@@ -21,7 +21,7 @@ run: $(VENV)/.run       ## a fault-injected run of the reference Raft in the sim
 docker: $(VENV)/.run    ## the same store in five containers, under partitions and latency by tc
 	$(BIN)/splitbrain run --cluster docker --fault partition --fault partition-leader --fault latency --time-limit 30 $(ARGS)
 
-test: $(VENV)/.dev      ## every feature, in at most five minutes on two cores
+test: $(VENV)/.dev      ## every feature, in about seven minutes on two cores
 	$(PYTEST) -n $(JOBS) --dist worksteal -m "not system and not long" $(ARGS)
 
 test-system: $(VENV)/.dev  ## real processes, containers, databases and a browser; run nothing beside it

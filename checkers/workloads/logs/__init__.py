@@ -164,7 +164,7 @@ def _look_for_lost(book: Book, between: Mapping[tuple[str, object], Between], fi
         where = f"offset {offset}" if offset is not None else f"an unknown offset below {before}"
         sentence = (
             f"operation {sender.call.span} sent message {some([message])} to key {key} at {where}, but no "
-            f"poll returned it. A later offset was polled: {end[1]} polled offset {end[0]}"
+            f"poll returned it. Polls reached at least that far: {end[1]} polled offset {end[0]}"
         )
         if sender.call.status != "ok":
             sentence += (
