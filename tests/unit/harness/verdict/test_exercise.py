@@ -15,6 +15,7 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.command_line import command_of
 from splitbrain.harness.config import Config
+from splitbrain.harness.nightly import trials
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.subjects import fitting, single_run
 from splitbrain.harness.subjects.base import Result
@@ -140,6 +141,20 @@ def test_the_failover_alone_can_be_waived(capsys):
     assert cli.main(["run", "--seed", "1", *FLAGS, "--no-require-failover"]) == 0
     assert cli.main(["sweep", "--seeds=1", "--jobs=1", "--as-stated", *FLAGS, "--no-require-failover"]) == 0
     assert cli.main(["run", "--seed=7", "--nodes=3", "--time-limit=1", "--require-failover"]) == 2
+
+
+def test_the_rerun_command_names_the_failover_requirement_only_if_a_run_would_not_derive_it():
+    derived = single_run.draw(Config(seed=1)).config
+    assert derived.require_failover
+    assert command_of(derived, 1) == "splitbrain run --seed 1"
+    short = single_run.draw(Config(seed=1, time_limit_s=1.0, require_failover=True)).config
+    assert command_of(short, 1) == "splitbrain run --seed 1 --time-limit 1 --require-failover"
+
+
+def test_a_trial_of_a_saved_failure_needs_no_failover():
+    plan = single_run.draw(Config(seed=1))
+    assert requirements.requires_failover(plan.config)
+    assert not requirements.requires_failover(trials.task_of(plan).plan.config)
 
 
 def test_the_same_system_passes_once_the_faults_fit_it():
