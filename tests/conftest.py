@@ -1,4 +1,4 @@
-"""Shared configuration: the tiers, the rule for skips, and the settings of Hypothesis."""
+"""Shared configuration: the tiers, the rule for skips, the command fixture, and the settings of Hypothesis."""
 
 import gc
 import itertools
@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+
+from tests.support.command import run_command
 
 #: In CI a skip is a failure, unless its message matches one of these patterns. The value says why it is allowed.
 ALLOWED_SKIPS = {
@@ -50,6 +52,12 @@ def collect_garbage_of_system_tests(request):
     yield
     if request.config.getoption("markexpr").startswith("system"):
         gc.collect()
+
+
+@pytest.fixture(scope="session")
+def cli():
+    """Run a command in this process: `cli("run", "--seed", 1, cwd=tmp_path)` returns a `CommandResult`."""
+    return run_command
 
 
 @pytest.fixture
