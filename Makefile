@@ -27,9 +27,18 @@ test: $(VENV)/.dev      ## every feature, in about seven minutes on two cores
 test-system: $(VENV)/.dev  ## real processes, containers, databases and a browser; run nothing beside it
 	$(PYTEST) -m "system and not long" $(ARGS)
 
+# PART=2/4 runs the second of four parts. RESUME=1 leaves out the tests that have passed, according to the journal.
+LONG = -p tests.parts --journal=build/long-tests.tsv $(if $(PART),--part=$(PART)) $(if $(RESUME),--resume) $(ARGS)
+.PHONY: test-long-unit test-long-system
+
 test-long: $(VENV)/.dev    ## full seed counts, brute-force comparisons, mutants, the lowest versions of dependencies
-	$(PYTEST) -n $(JOBS) --dist worksteal -m "long and not system" $(ARGS)
-	$(PYTEST) -m "long and system" $(ARGS)
+	$(MAKE) --no-print-directory --keep-going --jobs=1 test-long-unit test-long-system
+
+test-long-unit: $(VENV)/.dev    ## the half of test-long that needs only Python
+	$(PYTEST) -n $(JOBS) --dist worksteal -m "long and not system" $(LONG)
+
+test-long-system: $(VENV)/.dev  ## the half of test-long that needs an idle Linux machine
+	$(PYTEST) -m "long and system" $(LONG)
 
 test-corpus: $(VENV)/.dev  ## other projects' histories, which are not in this repository: make test-corpus CORPUS=DIR
 	$(if $(CORPUS),,$(error give the folder of the histories: make test-corpus CORPUS=DIR))
