@@ -6,22 +6,34 @@ BIN    := $(VENV)/bin
 JOBS   ?= auto
 ARGS   ?=
 PYTEST := $(BIN)/python -m pytest
+INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint constraints.txt
+# Options for a sub-make that builds two targets at once, and waits for both even if one fails.
+TOGETHER := --no-print-directory --silent --jobs=2 --keep-going
 
-# An installation compiles these; once they have changed, checks run interpreted until the next one.
+# Without cached bytecode, every process that a test starts would compile all that it imports.
+unexport PYTHONDONTWRITEBYTECODE
+
+# Once these have changed, checks run interpreted until make has compiled them again.
 KERNELS := $(wildcard checkers/compiled/*.py)
 
 CORE_TESTS := $(foreach part,elections log membership options progress quorum reads replication snapshots stability \
   scenarios,$(wildcard tests/unit/raft/test_$(part).py)) splitbrain/raft/core
 
-.PHONY: run docker test test-system test-long test-corpus cover check site format clean
+.PHONY: run verdict constraints docker test test-system test-long test-corpus cover check site format clean
 
 run: $(VENV)/.run       ## a fault-injected run of the reference Raft in the simulator, checked
-	$(BIN)/splitbrain run $(ARGS)
+	@$(MAKE) $(TOGETHER) verdict $(VENV)/.kernels
 
-docker: $(VENV)/.run    ## the same store in five containers, under partitions and latency by tc
+# The first run does not wait for the compiler: its history is short enough for interpreted checkers.
+verdict: $(VENV)/.run
+	$(info $(BIN)/splitbrain run $(ARGS))
+	@$(BIN)/splitbrain run $(ARGS)
+	@test -e $(VENV)/.kernels || echo "The run is complete. Waiting for the checkers to compile, for later runs ..." >&2
+
+docker: $(VENV)/.kernels  ## the same store in five containers, under partitions and latency by tc
 	$(BIN)/splitbrain run --cluster docker --fault partition --fault partition-leader --fault latency --time-limit 30 $(ARGS)
 
-test: $(VENV)/.dev      ## every feature, in about seven minutes on two cores
+test: $(VENV)/.dev      ## every feature
 	$(PYTEST) -n $(JOBS) --dist worksteal -m "not system and not long" $(ARGS)
 
 test-system: $(VENV)/.dev  ## real processes, containers, databases and a browser; run nothing beside it
@@ -61,19 +73,40 @@ format: $(VENV)/.dev
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
 
+constraints: | $(BIN)/python  ## pin what pyproject.toml has gained; ARGS=--upgrade moves every pin to the newest version
+	$(INSTALL) uv
+	$(BIN)/uv pip compile pyproject.toml --extra dev --universal --python-version 3.11 --quiet --no-annotate \
+	  --custom-compile-command "make constraints" --output-file constraints.txt $(ARGS)
+
 clean:
 	rm -rf $(VENV) build *.egg-info .pytest_cache .mypy_cache .ruff_cache .import_linter_cache
 
 $(BIN)/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
 	  { echo "splitbrain needs Python 3.11 or newer; set PYTHON=/path/to/python3.11"; exit 1; }
+	@echo "Creating $(VENV) ..." >&2
 	@$(PYTHON) -m venv $(VENV) || \
 	  { rm -rf $(VENV); echo "python3 -m venv failed; on Debian and Ubuntu: apt-get install python3-venv"; exit 1; }
 
-$(VENV)/.run: pyproject.toml $(KERNELS) | $(BIN)/python
-	$(BIN)/python -m pip install --quiet -e .
+$(VENV)/.run: pyproject.toml constraints.txt | $(BIN)/python
+	@echo "Installing splitbrain and its dependencies into $(VENV) ..." >&2
+	@$(INSTALL) --no-compile cython hatchling packaging setuptools
+	@SPLITBRAIN_INTERPRETED=1 $(INSTALL) --no-build-isolation --editable .
 	@touch $@
 
-$(VENV)/.dev: pyproject.toml $(KERNELS) | $(BIN)/python
-	$(BIN)/python -m pip install --quiet -e '.[dev]'
-	@touch $@ $(VENV)/.run
+# MAKEFLAGS would limit gcc to this make's jobs.
+$(VENV)/.kernels: $(VENV)/.run $(KERNELS)
+	@echo "Compiling the checkers, once; this takes up to a minute ..." >&2
+	@rm -f $@
+	@MAKEFLAGS= $(BIN)/python hatch_build.py
+	@touch $@
+
+# The constraints list everything that the extra `dev` needs, so there is nothing to resolve.
+$(VENV)/.tools: $(VENV)/.run
+	@echo "Installing the development tools into $(VENV) ..." >&2
+	@$(INSTALL) --no-compile --no-deps --requirement constraints.txt
+	@touch $@
+
+$(VENV)/.dev: $(VENV)/.run $(KERNELS)
+	@$(MAKE) $(TOGETHER) $(VENV)/.kernels $(VENV)/.tools
+	@touch $@
