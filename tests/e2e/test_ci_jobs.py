@@ -1,6 +1,5 @@
 """The shell steps of the action and of the workflows, with a local remote and mocks of other programs."""
 
-import contextlib
 import os
 import re
 import shutil
@@ -10,8 +9,6 @@ from pathlib import Path
 
 import pytest
 import yaml
-
-from splitbrain.harness.cli import main
 
 ROOT = Path(__file__).parents[2]
 SIDE = "splitbrain-failures/main"
@@ -33,7 +30,8 @@ def git(folder, *words):
 class Project:
     """A remote repository with one commit."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, cli):
+        self.cli = cli
         self.folder, self.remote, self.clones = folder, folder / "remote.git", 0
         git(folder, "init", "--bare", "--initial-branch=main", self.remote)
         git(folder, "init", "--initial-branch=main", "user")
@@ -61,15 +59,24 @@ class Project:
     def job(self):
         """Return the folder of failures of a new clone, restored."""
         failures = self.clone() / "failures"
-        assert main(["failures", "restore", str(failures)]) == 0
+        assert self.cli("failures", "restore", failures).returncode == 0
         return failures
+
+    def publish(self, failures, *options, code=0, **changes):
+        """Write the changes, publish the folder, and assert the exit code."""
+        for name, text in changes.items():
+            (failures / name).mkdir(parents=True, exist_ok=True)
+            (failures / name / "failure.json").write_text(text)
+        result = self.cli("failures", "publish", failures, *options)
+        assert result.returncode == code, result.stderr
+        return result
 
     def calls(self, start):
         return [line for line in (self.folder / "calls").read_text().splitlines() if line.startswith(start)]
 
 
 @pytest.fixture
-def project(tmp_path, monkeypatch):
+def project(cli, tmp_path, monkeypatch):
     (tmp_path / "bin").mkdir()
     for name, script in MOCKS.items():
         (tmp_path / "bin" / name).write_text(f'#!/bin/sh\necho "{name} $*" >> "$CALLS"\n{script}\n')
@@ -78,14 +85,7 @@ def project(tmp_path, monkeypatch):
     monkeypatch.setenv("CALLS", str(tmp_path / "calls"))
     monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}{os.pathsep}{os.environ['PATH']}")
     monkeypatch.setenv("GITHUB_STEP_SUMMARY", str(tmp_path / "summary"))
-    return Project(tmp_path)
-
-
-def publish(failures, *options, **changes):
-    for name, text in changes.items():
-        (failures / name).mkdir(parents=True, exist_ok=True)
-        (failures / name / "failure.json").write_text(text)
-    return main(["failures", "publish", str(failures), *options])
+    return Project(tmp_path, cli)
 
 
 def contents(failures):
@@ -96,9 +96,11 @@ def contents(failures):
 def test_jobs_of_a_matrix_keep_each_others_failures(project, is_protected):
     if is_protected:
         project.protect()
-    assert publish(project.job()) == publish(project.job(), a="1", b="1") == 0
+    project.publish(project.job())
+    project.publish(project.job(), a="1", b="1")
     first, second = project.job(), project.job()
-    assert publish(first, a="2", c="1") == publish(second, b="2") == 0
+    project.publish(first, a="2", c="1")
+    project.publish(second, b="2")
     assert contents(project.job()) == {"a": "2", "b": "2", "c": "1"}
     assert bool(contents(project.clone() / "failures")) is not is_protected
     assert len(project.calls("gh pr create")) == is_protected
@@ -106,12 +108,12 @@ def test_jobs_of_a_matrix_keep_each_others_failures(project, is_protected):
 
 @pytest.mark.long
 def test_the_user_s_changes_win_over_waiting_ones(project):
-    publish(project.job(), "--pull-request", a="1", b="1")
+    project.publish(project.job(), "--pull-request", a="1", b="1")
     git(project.user, "pull", "origin", SIDE)
     project.commit()
-    publish(project.job())
+    project.publish(project.job())
     assert SIDE not in git(project.remote, "branch"), "a merged branch must not bring removed failures back"
-    publish(project.job(), "--pull-request", a="2", b="2", c="1")
+    project.publish(project.job(), "--pull-request", a="2", b="2", c="1")
     shutil.rmtree(project.user / "failures/a")
     project.commit()
     assert contents(project.job()) == {"b": "2", "c": "1"}
@@ -125,15 +127,15 @@ def test_the_user_s_changes_win_over_waiting_ones(project):
 
 
 @pytest.mark.long
-def test_failures_that_cannot_be_kept_fail_the_job(project, capsys):
+def test_failures_that_cannot_be_kept_fail_the_job(project):
     project.protect()
     (project.folder / "bin/gh").write_text("#!/bin/sh\necho not permitted >&2; exit 1\n")
-    assert publish(project.job(), a="1") == 0
-    assert "open a pull request for it yourself (gh pr: not permitted)" in capsys.readouterr().out
+    result = project.publish(project.job(), a="1")
+    assert "open a pull request for it yourself (gh pr: not permitted)" in result.stdout
     (project.remote / "hooks/update").write_text("#!/bin/sh\nexit 1\n")
-    assert publish(project.job(), a="2") == 255
-    assert "give the job permission to write" in capsys.readouterr().err
-    assert publish(project.folder / "failures") == 254
+    result = project.publish(project.job(), a="2", code=255)
+    assert "give the job permission to write" in result.stderr
+    project.publish(project.folder / "failures", code=254)
 
 
 def steps_of(source, project):
@@ -143,8 +145,7 @@ def steps_of(source, project):
         values = {f"inputs.{name}": told["default"] for name, told in action["inputs"].items()}
         return action["runs"]["steps"], values | {"inputs.install": "one\ntwo>=2\n"}
     if source == "init":
-        with contextlib.chdir(project.user):
-            main(["init", "mydb"])
+        assert project.cli("init", "mydb", cwd=project.user).returncode == 0
         shutil.copy(project.user / "splitbrain.toml", project.user / "mydb.toml")
         project.commit()
         text = (project.user / ".github/workflows/mydb-nightly.yml").read_text()

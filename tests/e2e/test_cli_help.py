@@ -9,26 +9,20 @@ import sys
 import pytest
 
 from splitbrain.harness import systems
-from splitbrain.harness.cli import main, parser
+from splitbrain.harness.cli import parser
 from splitbrain.harness.commands import COMMANDS, GROUPS
 from splitbrain.nemesis.plan.kinds import KINDS
 
 
-def help_of(capsys, *words):
-    with pytest.raises(SystemExit):
-        main([*words, "--help"])
-    return capsys.readouterr().out
-
-
-def test_each_command_is_listed_once_in_a_group_within_80_columns(capsys):
-    text = help_of(capsys)
+def test_each_command_is_listed_once_in_a_group_within_80_columns(cli):
+    text = cli("--help").stdout
     assert re.findall(r"^    (\w+) ", text, re.MULTILINE) == list(COMMANDS)
     assert all(f"\n{group}:\n" in text for group in GROUPS)
     assert max(map(len, text.partition("options:")[0].splitlines())) < 80
 
 
-def test_the_options_of_run_are_grouped_and_do_not_list_every_fault(capsys):
-    text = help_of(capsys, "run")
+def test_the_options_of_run_are_grouped_and_do_not_list_every_fault(cli):
+    text = cli("run", "--help").stdout
     assert text.startswith("usage: splitbrain run [OPTION ...]")
     assert "--fault-interval" in text.partition("\nfaults:\n")[2].partition("\nchecks:\n")[0]
     assert "succession-unnoticed" not in text
@@ -70,31 +64,30 @@ def test_a_duration_takes_a_unit_and_a_bare_number_keeps_its_own(words, name, va
         ("hunt --bug zzzz", "see `splitbrain bugs`"),
     ],
 )
-def test_a_mistake_gets_a_short_message(capsys, words, message):
-    try:
-        code = main(words.split())
-    except SystemExit as stop:
-        code = stop.code
-    error = capsys.readouterr().err
+def test_a_mistake_gets_a_short_message(cli, words, message):
+    code, _, error = cli(*words.split())
     assert code == 254
     assert message in error
     assert len(error) < 200
 
 
 @pytest.mark.parametrize(("command", "names"), [("faults", list(KINDS)), ("systems", list(systems.names()))])
-def test_a_list_describes_every_name_even_on_a_narrow_terminal(capsys, monkeypatch, command, names):
+def test_a_list_describes_every_name_even_on_a_narrow_terminal(cli, monkeypatch, command, names):
     monkeypatch.setenv("COLUMNS", "20")
-    assert main([command]) == 0
-    assert sorted(re.findall(r"^  (\S+) +\S", capsys.readouterr().out, re.MULTILINE)) == sorted(names)
-    assert main([command, "--json"]) == 0
-    assert [row["name"] for row in json.loads(capsys.readouterr().out) if row["summary"]] == names
+    result = cli(command)
+    assert result.returncode == 0
+    assert sorted(re.findall(r"^  (\S+) +\S", result.stdout, re.MULTILINE)) == sorted(names)
+    result = cli(command, "--json")
+    assert result.returncode == 0
+    assert [row["name"] for row in json.loads(result.stdout) if row["summary"]] == names
 
 
-def test_latest_names_the_newest_run_of_the_store(capsys, monkeypatch, tmp_path):
+def test_latest_names_the_newest_run_of_the_store(cli, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
-    assert main(["run", "--time-limit", "500ms", "--fault", "none", "--seed", "7"]) == 0
-    assert main(["replay", "latest"]) == 0
-    assert "seed 7: replaying store/latest" in capsys.readouterr().out
+    assert cli("run", "--time-limit", "500ms", "--fault", "none", "--seed", "7").returncode == 0
+    result = cli("replay", "latest")
+    assert result.returncode == 0
+    assert "seed 7: replaying store/latest" in result.stdout
 
 
 @pytest.mark.parametrize(

@@ -8,16 +8,14 @@ from pathlib import Path
 import pytest
 
 from splitbrain.checkers.linear.commit_log import encode_log, read_log
-from splitbrain.harness.cli import main
 
 SHORT = ("--time-limit=8", "--seed=3", "--nodes=3")
 WRITTEN_ONCE = ("--unique-values", "--option=cas=false")
 
 
-def run(capsys, tmp_path, *options):
-    code = main(["run", "--store", str(tmp_path), "--json", *SHORT, *options])
-    out, err = capsys.readouterr()
-    return code, json.loads(out.splitlines()[-1]) if out else {}, err
+def run(cli, tmp_path, *options):
+    result = cli("run", "--store", tmp_path, "--json", *SHORT, *options)
+    return result.returncode, result.json if result.stdout else {}, result.stderr
 
 
 def checks_of(summary):
@@ -26,22 +24,23 @@ def checks_of(summary):
 
 
 @pytest.mark.parametrize("depth", ["fast", "whole"])
-def test_a_run_stores_its_log_and_changes_nothing_else(capsys, tmp_path, depth):
-    code, plain, _ = run(capsys, tmp_path, f"--depth={depth}", "--time-limit=3")
+def test_a_run_stores_its_log_and_changes_nothing_else(cli, tmp_path, depth):
+    code, plain, _ = run(cli, tmp_path, f"--depth={depth}", "--time-limit=3")
     assert code == 0
-    code, logged, _ = run(capsys, tmp_path, f"--depth={depth}", "--time-limit=3", "--with-log")
+    code, logged, _ = run(cli, tmp_path, f"--depth={depth}", "--time-limit=3", "--with-log")
     assert code == 0
     assert plain["history_sha256"] == logged["history_sha256"]
     assert checks_of(logged)["linearizable-with-log"] is True
     assert "linearizable-with-log" not in checks_of(plain)
 
 
-def test_a_log_that_lacks_what_clients_saw(capsys, tmp_path):
+def test_a_log_that_lacks_what_clients_saw(cli, tmp_path):
     """The mutant: the same log without one entry, of a write that was answered."""
-    _, summary, _ = run(capsys, tmp_path, "--with-log")
+    _, summary, _ = run(cli, tmp_path, "--with-log")
     directory = tmp_path / summary["run_dir"]
-    assert main(["check", str(directory), "--with-log"]) == 0
-    assert "valid: linearizable-with-log" in capsys.readouterr().out
+    result = cli("check", directory, "--with-log")
+    assert result.returncode == 0
+    assert "valid: linearizable-with-log" in result.stdout
     log = read_log(directory / "log.jsonl")
     lines = [json.loads(line) for line in (directory / "history.jsonl").read_text().splitlines()[1:]]
 
@@ -52,23 +51,25 @@ def test_a_log_that_lacks_what_clients_saw(capsys, tmp_path):
     lost = next(place for place, request in enumerate(log) if is_acknowledged_write(request.op))
     broken = [type(r)(r.op, r.client, r.seq) if place == lost else r for place, r in enumerate(log)]
     (directory / "log.jsonl").write_bytes(encode_log(broken))
-    assert main(["check", str(directory)]) == 0
-    assert main(["check", str(directory), "--with-log"]) == 1
-    assert "not in the committed log: 1" in capsys.readouterr().out
+    assert cli("check", directory).returncode == 0
+    result = cli("check", directory, "--with-log")
+    assert result.returncode == 1
+    assert "not in the committed log: 1" in result.stdout
 
 
-def test_check_needs_a_log(capsys, tmp_path):
-    _, summary, _ = run(capsys, tmp_path)
-    assert main(["check", summary["run_dir"], "--with-log"]) == 254
-    assert "a run stores its committed log with `run --with-log`" in capsys.readouterr().err
+def test_check_needs_a_log(cli, tmp_path):
+    _, summary, _ = run(cli, tmp_path)
+    result = cli("check", summary["run_dir"], "--with-log")
+    assert result.returncode == 254
+    assert "a run stores its committed log with `run --with-log`" in result.stderr
 
 
-def test_online_ends_the_run_early(capsys, tmp_path):
-    code, summary, _ = run(capsys, tmp_path, *WRITTEN_ONCE, "--online")
+def test_online_ends_the_run_early(cli, tmp_path):
+    code, summary, _ = run(cli, tmp_path, *WRITTEN_ONCE, "--online")
     assert code == 0
     assert checks_of(summary)["online"] is True
     code, summary, _ = run(
-        capsys, tmp_path, *WRITTEN_ONCE, "--online", "--bug=read-before-own-commit", "--time-limit=30",
+        cli, tmp_path, *WRITTEN_ONCE, "--online", "--bug=read-before-own-commit", "--time-limit=30",
         "--nodes=5", "--seed=1",
     )  # fmt: skip
     assert code == 1
@@ -88,7 +89,7 @@ def test_online_ends_the_run_early(capsys, tmp_path):
         (("--with-log", "--workload=bank"), "has none"),
     ],
 )
-def test_what_cannot_be(capsys, tmp_path, options, says):
-    code, _, err = run(capsys, tmp_path, *options)
+def test_what_cannot_be(cli, tmp_path, options, says):
+    code, _, err = run(cli, tmp_path, *options)
     assert code == 254
     assert says in err

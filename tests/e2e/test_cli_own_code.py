@@ -55,48 +55,43 @@ class Plain:
 """
 
 
-def splitbrain(*args, cwd):
-    command = [sys.executable, "-m", "splitbrain", *map(str, args)]
-    return subprocess.run(command, capture_output=True, text=True, check=False, timeout=200, cwd=cwd)
-
-
 @pytest.fixture
 def mine(tmp_path):
     (tmp_path / "mine.py").write_text(MINE)
     return tmp_path
 
 
-def run(cwd, *args):
-    done = splitbrain("run", "--time-limit", "3", "--seed", "1", "--json", *args, cwd=cwd)
-    return done.returncode, json.loads(done.stdout.splitlines()[-1]) if done.stdout else None, done.stderr
+def run(cli, cwd, *args):
+    done = cli("run", "--time-limit", "3", "--seed", "1", "--json", *args, cwd=cwd)
+    return done.returncode, done.json if done.stdout else None, done.stderr
 
 
-def test_a_run_by_file_is_replayed_and_checked_from_anywhere(mine, tmp_path_factory):
+def test_a_run_by_file_is_replayed_and_checked_from_anywhere(cli, mine, tmp_path_factory):
     elsewhere = tmp_path_factory.mktemp("elsewhere")
-    code, summary, said = run(mine, "--workload", "mine.py:Hot", "--checker", "mine.py:Fine")
+    code, summary, said = run(cli, mine, "--workload", "mine.py:Hot", "--checker", "mine.py:Fine")
     assert (code, summary["valid"]) == (0, True), said
     assert "-raft-Hot-seed1" in summary["run_dir"]
     run_dir = mine / summary["run_dir"]
-    assert "byte for byte the same" in splitbrain("replay", run_dir, cwd=elsewhere).stdout
-    assert splitbrain("check", run_dir, cwd=elsewhere).returncode == 0
-    found = splitbrain("check", run_dir, "--checker", mine / "mine.py:NoThree", cwd=elsewhere)
+    assert "byte for byte the same" in cli("replay", run_dir, cwd=elsewhere).stdout
+    assert cli("check", run_dir, cwd=elsewhere).returncode == 0
+    found = cli("check", run_dir, "--checker", mine / "mine.py:NoThree", cwd=elsewhere)
     assert (found.returncode, "read returned 3" in found.stdout) == (1, True), found.stderr
 
 
 @pytest.mark.long
-def test_a_file_that_has_moved_is_found_where_one_stands(mine, tmp_path_factory):
+def test_a_file_that_has_moved_is_found_where_one_stands(cli, mine, tmp_path_factory):
     """As with an artifact of CI."""
-    _, summary, _ = run(mine, "--workload", "mine.py:Hot")
+    _, summary, _ = run(cli, mine, "--workload", "mine.py:Hot")
     run_dir, here = mine / summary["run_dir"], tmp_path_factory.mktemp("here")
     (mine / "mine.py").rename(here / "mine.py")
-    assert splitbrain("replay", run_dir, cwd=here).returncode == 0
-    lost = splitbrain("replay", run_dir, cwd=mine)
+    assert cli("replay", run_dir, cwd=here).returncode == 0
+    lost = cli("replay", run_dir, cwd=mine)
     assert (lost.returncode, "there is no file" in lost.stderr) == (254, True)
 
 
-def test_a_config_file_names_what_lies_beside_it(mine, tmp_path_factory):
+def test_a_config_file_names_what_lies_beside_it(cli, mine, tmp_path_factory):
     (mine / "test.toml").write_text('workload = "mine.py:Hot"\ncheckers = ["mine.py:NoThree", "set"]\n')
-    code, summary, said = run(tmp_path_factory.mktemp("elsewhere"), "--config", mine / "test.toml")
+    code, summary, said = run(cli, tmp_path_factory.mktemp("elsewhere"), "--config", mine / "test.toml")
     assert (code, summary["valid"]) == (1, False), said
     assert "  read returned 3" in summary["explanation"]
 
@@ -104,8 +99,8 @@ def test_a_config_file_names_what_lies_beside_it(mine, tmp_path_factory):
 @pytest.mark.parametrize(
     ("checker", "says"), [("Forgetful", "returned NoneType"), ("Crashing", "ZeroDivisionError")]
 )
-def test_a_checker_that_says_nothing_is_no_pass(mine, checker, says):
-    code, summary, _ = run(mine, "--checker", f"mine.py:{checker}")
+def test_a_checker_that_says_nothing_is_no_pass(cli, mine, checker, says):
+    code, summary, _ = run(cli, mine, "--checker", f"mine.py:{checker}")
     assert (code, summary["valid"]) == (2, "unknown")
     assert says in "\n".join(summary["explanation"])
 
@@ -136,15 +131,15 @@ def test_a_file_may_have_the_name_of_the_library_that_it_uses(tmp_path):
         (("--system", "nope"), "unknown system 'nope'"),
     ],
 )
-def test_what_cannot_be_had_is_one_sentence_before_the_run(mine, args, says):
-    code, _, said = run(mine, *args)
+def test_what_cannot_be_had_is_one_sentence_before_the_run(cli, mine, args, says):
+    code, _, said = run(cli, mine, *args)
     assert (code, len(said.splitlines())) == (254, 1), said
     assert says in said
     assert not (mine / "store").exists()
 
 
 @pytest.mark.long
-def test_the_example_of_the_page_does_what_the_page_says(tmp_path):
+def test_the_example_of_the_page_does_what_the_page_says(cli, tmp_path):
     """A copy of it finds nothing wrong with a correct store, and a 3 where one is read."""
     blocks = re.findall(r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
     (tmp_path / "mine.py").write_text("\n\n".join(blocks))
@@ -152,12 +147,12 @@ def test_the_example_of_the_page_does_what_the_page_says(tmp_path):
     assert len(commands) == 3
     for command in commands:
         short = ("--time-limit", "5") if command.startswith("run") else ()
-        done = splitbrain(*command.split(), *short, cwd=tmp_path)
+        done = cli(*command.split(), *short, cwd=tmp_path)
         assert done.returncode == 0, (command, done.stdout, done.stderr)
     read = {"process": 0, "f": "read"}
     lines = [read | {"type": "invoke"}, read | {"type": "ok", "value": 3}]
     (tmp_path / "wrong.jsonl").write_text("".join(json.dumps(line) + "\n" for line in lines))
-    found = splitbrain("check", "wrong.jsonl", "--checker", "mine.py:NoThree", cwd=tmp_path)
+    found = cli("check", "wrong.jsonl", "--checker", "mine.py:NoThree", cwd=tmp_path)
     assert (found.returncode, "a read returned 3 (index 0)" in found.stdout) == (1, True), found.stderr
 
 

@@ -16,7 +16,6 @@ import pytest
 
 from splitbrain.harness import commands
 from splitbrain.harness import plan as plans
-from splitbrain.harness.cli import main
 from splitbrain.harness.commands import bugs
 from splitbrain.harness.config import Config
 
@@ -24,24 +23,14 @@ TWO_PORTS = ["--node", "a@b:23", "--node", "a@c:24=10.0.0.1"]
 SHORT = ["--time-limit", "8", "--rate", "60"]
 
 
-def splitbrain(capsys, *args):
-    """Run a command in this process: exit code, last line of standard output as JSON if it is, all of stderr."""
-    try:
-        code = main(list(args))
-    except SystemExit as leave:
-        code = leave.code
-    out, err = capsys.readouterr()
-    return code, out, err
+def run_json(cli, tmp_path, *args):
+    result = cli("run", "--store", tmp_path / "store", "--json", *args)
+    return result.returncode, result.json, result.stderr
 
 
-def run_json(capsys, tmp_path, *args):
-    code, out, err = splitbrain(capsys, "run", "--store", str(tmp_path / "store"), "--json", *args)
-    return code, json.loads(out.splitlines()[-1]), err
-
-
-def test_a_run_of_the_correct_system_is_valid_and_stored(capsys, tmp_path):
+def test_a_run_of_the_correct_system_is_valid_and_stored(cli, tmp_path):
     """Verdict, figures, and a directory with everything needed to look again."""
-    code, result, err = run_json(capsys, tmp_path, "--seed", "7", *SHORT)
+    code, result, err = run_json(cli, tmp_path, "--seed", "7", *SHORT)
     assert code == 0, err
     assert result["valid"] is True
     assert result["seed"] == 7
@@ -67,9 +56,9 @@ def test_a_run_of_the_correct_system_is_valid_and_stored(capsys, tmp_path):
     assert (tmp_path / "store" / "latest").resolve() == run_dir.resolve()
 
 
-def test_the_seed_is_printed_first_and_last(capsys, tmp_path):
+def test_the_seed_is_printed_first_and_last(cli, tmp_path):
     """So that nobody has to look for it."""
-    code, out, _ = splitbrain(capsys, "run", "--store", str(tmp_path), "--seed", "11", *SHORT)
+    code, out, _ = cli("run", "--store", tmp_path, "--seed", "11", *SHORT)
     assert code == 0
     lines = out.strip().splitlines()
     assert lines[0].startswith("seed 11")
@@ -77,17 +66,17 @@ def test_the_seed_is_printed_first_and_last(capsys, tmp_path):
 
 
 @pytest.mark.parametrize("faults", [["none"], ["partition"], ["kill", "pause"], ["latency"]])
-def test_faults_are_those_that_were_asked_for(capsys, tmp_path, faults):
+def test_faults_are_those_that_were_asked_for(cli, tmp_path, faults):
     """Nothing else happens to the cluster."""
     options = [word for name in faults for word in ("--fault", name)]
-    code, result, err = run_json(capsys, tmp_path, "--seed", "3", *SHORT, *options)
+    code, result, err = run_json(cli, tmp_path, "--seed", "3", *SHORT, *options)
     assert code == 0, err
     events = json.loads((Path(result["run_dir"]) / "results.json").read_text())["fault_events"]
     assert {event["kind"] for event in events} == set(faults) - {"none"}
     assert all(event["stop_s"] is not None for event in events)
 
 
-def run_in_process(tmp_path, hash_seed, *args):
+def run_in_subprocess(tmp_path, hash_seed, *args):
     env = os.environ | {"PYTHONHASHSEED": str(hash_seed)}
     done = subprocess.run(
         [sys.executable, "-m", "splitbrain", "run", "--json", "--store", str(tmp_path), *args],
@@ -101,18 +90,18 @@ def run_in_process(tmp_path, hash_seed, *args):
 @pytest.mark.long
 def test_two_processes_with_different_hash_seeds_record_the_same_bytes(tmp_path, bug):
     """One root seed fixes everything."""
-    a = run_in_process(tmp_path / "a", 1, "--seed", "7", "--time-limit", "20", *bug)
-    b = run_in_process(tmp_path / "b", 2, "--seed", "7", "--time-limit", "20", *bug)
+    a = run_in_subprocess(tmp_path / "a", 1, "--seed", "7", "--time-limit", "20", *bug)
+    b = run_in_subprocess(tmp_path / "b", 2, "--seed", "7", "--time-limit", "20", *bug)
     assert a["history_sha256"] == b["history_sha256"]
     assert a["explanation"] == b["explanation"]
-    c = run_in_process(tmp_path / "c", 1, "--seed", "8", "--time-limit", "20", *bug)
+    c = run_in_subprocess(tmp_path / "c", 1, "--seed", "8", "--time-limit", "20", *bug)
     assert c["history_sha256"] != a["history_sha256"]
 
 
-def test_replay_repeats_the_history(capsys, tmp_path):
+def test_replay_repeats_the_history(cli, tmp_path):
     """Byte for byte, and it says so."""
-    _, result, _ = run_json(capsys, tmp_path, "--seed", "5", *SHORT)
-    code, out, err = splitbrain(capsys, "replay", result["run_dir"], "--json")
+    _, result, _ = run_json(cli, tmp_path, "--seed", "5", *SHORT)
+    code, out, err = cli("replay", result["run_dir"], "--json")
     replayed = json.loads(out.splitlines()[-1])
     assert code == 0
     assert replayed["identical"] is True
@@ -120,13 +109,13 @@ def test_replay_repeats_the_history(capsys, tmp_path):
     assert "byte for byte the same" in err
 
 
-def test_replay_of_an_edited_plan_follows_the_edit_and_says_where_it_parts(capsys, tmp_path):
+def test_replay_of_an_edited_plan_follows_the_edit_and_says_where_it_parts(cli, tmp_path):
     """A plan is data: take all faults out, and the run has none."""
-    _, result, _ = run_json(capsys, tmp_path, "--seed", "5", *SHORT)
+    _, result, _ = run_json(cli, tmp_path, "--seed", "5", *SHORT)
     plan_file = Path(result["run_dir"]) / "plan.json"
     plan = json.loads(plan_file.read_text())
     plan_file.write_text(json.dumps(plan | {"faults": []}))
-    code, out, err = splitbrain(capsys, "replay", result["run_dir"], "--json")
+    code, out, err = cli("replay", result["run_dir"], "--json")
     replayed = json.loads(out.splitlines()[-1])
     assert replayed["faults"] == 0
     assert replayed["identical"] is False
@@ -134,13 +123,13 @@ def test_replay_of_an_edited_plan_follows_the_edit_and_says_where_it_parts(capsy
     assert code == 255
 
 
-def test_a_plan_alone_is_run_without_a_history_to_compare_with(capsys, tmp_path):
-    _, result, _ = run_json(capsys, tmp_path, "--seed", "5", *SHORT)
+def test_a_plan_alone_is_run_without_a_history_to_compare_with(cli, tmp_path):
+    _, result, _ = run_json(cli, tmp_path, "--seed", "5", *SHORT)
     edited = tmp_path / "edited.json"
     edited.write_text(
         json.dumps(json.loads((Path(result["run_dir"]) / "plan.json").read_text()) | {"faults": []})
     )
-    code, out, err = splitbrain(capsys, "replay", str(edited), "--store", str(tmp_path / "new"), "--json")
+    code, out, err = cli("replay", edited, "--store", tmp_path / "new", "--json")
     replayed = json.loads(out.splitlines()[-1])
     assert (code, replayed["faults"], replayed["identical"]) == (0, 0, None)
     assert "replay: " not in err
@@ -150,20 +139,20 @@ FAULT = {"id": "cut", "start_ms": 2000, "stop_ms": 4000}
 GRUDGE = {"fault": "partition", "topology": "custom", "grudge": {"n1": ["n2"], "n3": ["n1", "n2"]}}
 
 
-def test_faults_are_written_by_hand(capsys, tmp_path):
+def test_faults_are_written_by_hand(cli, tmp_path):
     """A grudge for two seconds; that it was in force is demanded and proved as of drawn faults."""
     plan = tmp_path / "faults.json"
     plan.write_text(json.dumps([FAULT | {"fault": GRUDGE}]))
     options = ("--seed", "5", *SHORT, "--fault-plan", str(plan), "--require-effect")
-    code, result, err = run_json(capsys, tmp_path, *options)
+    code, result, err = run_json(cli, tmp_path, *options)
     assert (code, result["faults"]) == (0, 1), err
     assert "1 fault planned (from a fault plan)" in err
     stored = json.loads((Path(result["run_dir"]) / "results.json").read_text())["fault_events"]
     assert [(event["id"], event["proof"]) for event in stored] == [("cut", "proved")]
-    assert splitbrain(capsys, "replay", result["run_dir"])[0] == 0
+    assert cli("replay", result["run_dir"]).returncode == 0
     never = {"fault": GRUDGE, "when": {"on": "snapshot-receiving", "hold_ms": 10}}
     plan.write_text(json.dumps([FAULT | never]))
-    code, _, err = run_json(capsys, tmp_path, *options)
+    code, _, err = run_json(cli, tmp_path, *options)
     assert (code, "fault cut had no effect" in err or "fault partition had no effect" in err) == (2, True), (
         err
     )
@@ -181,12 +170,12 @@ def test_faults_are_written_by_hand(capsys, tmp_path):
     ],
 )  # fmt: skip
 def test_faults_written_wrongly_are_refused_before_anything_is_made(
-    capsys, tmp_path, monkeypatch, events, sentence
+    cli, tmp_path, monkeypatch, events, sentence
 ):
     monkeypatch.chdir(tmp_path)
     plan = tmp_path / "faults.json"
     plan.write_text(events if isinstance(events, str) else json.dumps(events))
-    code, _, err = splitbrain(capsys, "run", "--fault-plan", str(plan))
+    code, _, err = cli("run", "--fault-plan", plan)
     assert code == 254
     assert sentence in err
     assert len(err.strip().splitlines()) == 1
@@ -208,12 +197,12 @@ def test_faults_written_wrongly_are_refused_before_anything_is_made(
         (lambda plan: plan["disk"].update(sync_us=5), "unknown field `sync_us` - at `$.disk`"),
     ],
 )  # fmt: skip
-def test_a_plan_edited_wrongly_is_refused(capsys, tmp_path, edit, sentence):
+def test_a_plan_edited_wrongly_is_refused(cli, tmp_path, edit, sentence):
     """Also what would have been run for days, or taken for a bug of splitbrain."""
     plan = json.loads(plans.encode(plans.draw(Config(time_limit_s=8, rate_hz=60, seed=5))))
     edit(plan)
     (tmp_path / "plan.json").write_text(json.dumps(plan))
-    code, _, err = splitbrain(capsys, "replay", str(tmp_path / "plan.json"), "--store", str(tmp_path / "new"))
+    code, _, err = cli("replay", tmp_path / "plan.json", "--store", tmp_path / "new")
     assert code == 254
     assert sentence in err
     assert len(err.strip().splitlines()) == 1
@@ -229,11 +218,11 @@ def test_a_plan_edited_wrongly_is_refused(capsys, tmp_path, edit, sentence):
         ("bank", {"f": "transfer", "key": "b", "value": {"from": 0, "to": 1}}, "(KeyError: 'amount'); fix the plan"),
     ],
 )  # fmt: skip
-def test_a_value_that_an_operation_cannot_have_is_the_plans_mistake(capsys, tmp_path, workload, op, sentence):
+def test_a_value_that_an_operation_cannot_have_is_the_plans_mistake(cli, tmp_path, workload, op, sentence):
     plan = json.loads(plans.encode(plans.draw(Config(time_limit_s=1, rate_hz=10, seed=5, workload=workload))))
     plan |= {"ops": [op | {"at_us": 0, "worker": 0}], "final": [], "faults": []}
     (tmp_path / "plan.json").write_text(json.dumps(plan))
-    code, _, err = splitbrain(capsys, "replay", str(tmp_path / "plan.json"), "--store", str(tmp_path / "new"))
+    code, _, err = cli("replay", tmp_path / "plan.json", "--store", tmp_path / "new")
     assert (code, "Traceback" in err) == (254, False)
     assert sentence in " ".join(err.split())
 
@@ -264,12 +253,10 @@ def test_a_value_that_an_operation_cannot_have_is_the_plans_mistake(capsys, tmp_
         (["replay", "/nonexistent"], 254, "the directory '/nonexistent' does not exist"),
     ],
 )
-def test_mistakes_get_one_sentence_and_the_right_exit_code(
-    capsys, tmp_path, monkeypatch, args, code, sentence
-):
+def test_mistakes_get_one_sentence_and_the_right_exit_code(cli, tmp_path, monkeypatch, args, code, sentence):
     """Thing, value and remedy; no traceback; nothing is left in the store."""
     monkeypatch.chdir(tmp_path)
-    got, _, err = splitbrain(capsys, *args)
+    got, _, err = cli(*args)
     assert got == code
     assert sentence in err
     assert "Traceback" not in err
@@ -277,26 +264,26 @@ def test_mistakes_get_one_sentence_and_the_right_exit_code(
     assert not (tmp_path / "store").exists()
 
 
-def test_an_unwritable_store_is_named(capsys, tmp_path):
+def test_an_unwritable_store_is_named(cli, tmp_path):
     """A store below a file cannot be made; the sentence says which and what to do."""
     (tmp_path / "file").write_text("")
-    code, _, err = splitbrain(capsys, "run", "--store", str(tmp_path / "file" / "store"), *SHORT)
+    code, _, err = cli("run", "--store", tmp_path / "file" / "store", *SHORT)
     assert code == 255
     assert "choose another with --store" in err
     assert "Traceback" not in err
 
 
-def test_a_run_too_short_to_test_anything_is_unknown(capsys, tmp_path):
+def test_a_run_too_short_to_test_anything_is_unknown(cli, tmp_path):
     """A kind of operation that never succeeded makes a verdict worthless, never valid."""
     code, result, _ = run_json(
-        capsys, tmp_path, "--seed", "1", "--time-limit", "0.004", "--rate", "40", "--fault", "none"
+        cli, tmp_path, "--seed", "1", "--time-limit", "0.004", "--rate", "40", "--fault", "none"
     )
     assert code == 2
     assert result["valid"] == "unknown"
 
 
 @pytest.mark.system
-def test_ctrl_c_keeps_the_history_checks_it_and_says_so(tmp_path):
+def test_ctrl_c_keeps_the_history_checks_it_and_says_so(cli, tmp_path):
     """An interrupted run is unknown, its history complete up to there, and checkable."""
     process = subprocess.Popen(
         [sys.executable, "-m", "splitbrain", "run", "--json", "--store", str(tmp_path), "--seed", "1",
@@ -317,14 +304,14 @@ def test_ctrl_c_keeps_the_history_checks_it_and_says_so(tmp_path):
     assert any("interrupted" in line for line in result["explanation"])
     assert "Traceback" not in err
     assert result["ops"] > 500
-    assert main(["check", str(files[0])]) == 2  # no verdict on the rest, which is not there
+    assert cli("check", files[0]).returncode == 2  # no verdict on the rest, which is not there
 
 
 @pytest.mark.parametrize(
     ("name", "told"), [("run", " before the run began; nothing was recorded"), ("check", ""), ("shrink", "")]
 )
 def test_an_interrupted_command_speaks_of_a_run_only_where_there_is_one(
-    capsys, monkeypatch, tmp_path, name, told
+    cli, monkeypatch, tmp_path, name, told
 ):
     """A check has recorded nothing."""
 
@@ -332,7 +319,7 @@ def test_an_interrupted_command_speaks_of_a_run_only_where_there_is_one(
         raise KeyboardInterrupt
 
     monkeypatch.setattr(commands.load(name), "main", interrupted)
-    code, _, err = splitbrain(capsys, name, *([str(tmp_path)] if name != "run" else []))
+    code, _, err = cli(name, *([tmp_path] if name != "run" else []))
     assert (code, err) == (2, f"splitbrain: interrupted{told}\n")
 
 
@@ -346,12 +333,12 @@ def test_an_interrupted_command_speaks_of_a_run_only_where_there_is_one(
 )
 @pytest.mark.parametrize("has_older", [True, False])
 def test_a_run_that_was_interrupted_before_it_began_leaves_nothing(
-    capsys, monkeypatch, tmp_path, moment, has_older
+    cli, monkeypatch, tmp_path, moment, has_older
 ):
     """While it is planned, while its directory is made, and before its first operation."""
     folder = tmp_path / "store"
     if has_older:
-        assert run_json(capsys, tmp_path, "--seed", "1", "--time-limit", "1", "--fault", "none")[0] == 0
+        assert run_json(cli, tmp_path, "--seed", "1", "--time-limit", "1", "--fault", "none")[0] == 0
     before = sorted(folder.glob("*")), (folder / "latest").resolve()
     module, _, name = moment.rpartition(".")
     real = getattr(importlib.import_module(module), name)
@@ -361,27 +348,27 @@ def test_a_run_that_was_interrupted_before_it_began_leaves_nothing(
         return real(*args, **options)
 
     monkeypatch.setattr(moment, interrupted)
-    code, _, err = splitbrain(capsys, "run", "--store", str(folder), *SHORT)
+    code, _, err = cli("run", "--store", folder, *SHORT)
     assert (code, err) == (2, "splitbrain: interrupted before the run began; nothing was recorded\n")
     assert before == (sorted(folder.glob("*")), (folder / "latest").resolve())
     assert folder.exists() == has_older
 
 
-def test_a_run_that_was_interrupted_after_it_began_says_where_it_is(capsys, monkeypatch, tmp_path):
+def test_a_run_that_was_interrupted_after_it_began_says_where_it_is(cli, monkeypatch, tmp_path):
     """Here its page is being made."""
 
     def interrupted(_execution):
         raise KeyboardInterrupt
 
     monkeypatch.setattr("splitbrain.harness.subjects.cluster.present", interrupted)
-    code, _, err = splitbrain(capsys, "run", "--store", str(tmp_path), "--seed", "1", *SHORT)
+    code, _, err = cli("run", "--store", tmp_path, "--seed", "1", *SHORT)
     (run_dir,) = tmp_path.glob("*-seed1")
     assert code == 2
     assert f"interrupted; what was recorded is kept in {run_dir}, and `splitbrain check {run_dir}`" in err
-    assert main(["check", str(run_dir)]) == 0
+    assert cli("check", run_dir).returncode == 0
 
 
-def test_sigterm_ends_a_command_as_ctrl_c_does_wherever_it_is(capsys, monkeypatch):
+def test_sigterm_ends_a_command_as_ctrl_c_does_wherever_it_is(cli, monkeypatch):
     """What it has made until then it takes away: a container that was tried, a library that was compiled."""
     cleaned = []
 
@@ -394,22 +381,22 @@ def test_sigterm_ends_a_command_as_ctrl_c_does_wherever_it_is(capsys, monkeypatc
 
     monkeypatch.setattr(bugs, "main", busy)
     before = signal.getsignal(signal.SIGTERM)
-    code, _, err = splitbrain(capsys, "bugs")
+    code, _, err = cli("bugs")
     assert (code, cleaned) == (2, [True])
     assert err == "splitbrain: interrupted\n"
     assert signal.getsignal(signal.SIGTERM) == before
 
 
-def test_bugs_are_listed(capsys):
+def test_bugs_are_listed(cli):
     """At least the six that every Raft has had."""
-    code, out, _ = splitbrain(capsys, "bugs", "--json")
+    code, out, _ = cli("bugs", "--json")
     names = {bug["name"] for bug in json.loads(out)}
     assert code == 0
     assert names >= {
         "stale-read", "vote-not-persisted", "commit-prior-term", "ack-before-majority",
         "truncate-without-conflict", "retry-not-deduped",
     }  # fmt: skip
-    code, out, _ = splitbrain(capsys, "bugs")
+    code, out, _ = cli("bugs")
     assert code == 0
     assert "commit-prior-term" in out
 
@@ -425,9 +412,9 @@ def test_bugs_are_listed(capsys):
     ],
 )
 def test_a_different_history_is_an_internal_error_only_within_one_version(
-    capsys, tmp_path, recorded_by, code, named
+    cli, tmp_path, recorded_by, code, named
 ):
-    _, result, _ = run_json(capsys, tmp_path, "--seed", "5", "--time-limit", "3")
+    _, result, _ = run_json(cli, tmp_path, "--seed", "5", "--time-limit", "3")
     history, version = (Path(result["run_dir"]) / name for name in ("history.jsonl", "version.json"))
     history.write_text(history.read_text().replace('"process":1,', '"process":91,'))
     stored = json.loads(version.read_text())
@@ -436,7 +423,7 @@ def test_a_different_history_is_an_internal_error_only_within_one_version(
     if recorded_by is not None:
         version.write_text(json.dumps(stored | recorded_by))
     # By the link, which the replay points at its own run.
-    replayed, out, err = splitbrain(capsys, "replay", str(tmp_path / "store/latest"), "--json")
+    replayed, out, err = cli("replay", tmp_path / "store/latest", "--json")
     summary = json.loads(out.splitlines()[-1])
     assert (replayed, summary["identical"], summary["same_version"]) == (code, False, named is None)
     assert ("another version of splitbrain recorded this run" in err) is (named is not None)

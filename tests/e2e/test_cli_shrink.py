@@ -1,12 +1,10 @@
 """`splitbrain shrink` as a user types it."""
 
-import json
 import subprocess
 import sys
 
 import pytest
 
-from splitbrain.harness import cli
 from splitbrain.harness.config import Config
 from splitbrain.harness.subjects import run_task, single_run
 from splitbrain.harness.subjects.base import Task
@@ -14,37 +12,26 @@ from splitbrain.harness.verdict.results import read_run
 from tests.tiers import found_within
 
 
-def splitbrain(*args, cwd):
-    command = [sys.executable, "-m", "splitbrain", *map(str, args)]
-    return subprocess.run(command, capture_output=True, text=True, cwd=cwd, timeout=540, check=False)
-
-
-def last_json(result):
-    return json.loads(result.stdout.splitlines()[-1])
-
-
 @pytest.fixture(scope="module")
-def failing(tmp_path_factory):
+def failing(cli, tmp_path_factory):
     cwd = tmp_path_factory.mktemp("shrink")
     config = Config(bug="stale-read", time_limit_s=6.0)
     result = found_within(
         30, lambda seed: run_task(Task(config, 1 + seed, keep=False)), until=lambda one: one.broken
     )
-    run = splitbrain(
-        "run", "--bug", "stale-read", "--time-limit", 6, "--seed", result.seed, "--json", cwd=cwd
-    )
+    run = cli("run", "--bug", "stale-read", "--time-limit", 6, "--seed", result.seed, "--json", cwd=cwd)
     assert run.returncode == 1
-    return cwd, last_json(run)
+    return cwd, run.json
 
 
 @pytest.mark.timeout(1200)
 @pytest.mark.long
-def test_a_failing_run_becomes_a_small_one_that_replays_with_its_story(failing):
+def test_a_failing_run_becomes_a_small_one_that_replays_with_its_story(cli, failing):
     cwd, run = failing
     # Far more seconds than it takes, since a busy machine needs them.
-    result = splitbrain("shrink", run["run_dir"], "--budget-s", 400, "--json", cwd=cwd)
+    result = cli("shrink", run["run_dir"], "--budget-s", 400, "--json", cwd=cwd)
     assert result.returncode == 1, result.stderr
-    shrunk = last_json(result)
+    shrunk = result.json
     assert shrunk["valid"] is False
     assert shrunk["seed"] == run["seed"]
     assert 1 <= shrunk["operations"] <= 12
@@ -52,15 +39,15 @@ def test_a_failing_run_becomes_a_small_one_that_replays_with_its_story(failing):
     assert shrunk["seconds"] > 0
     assert shrunk["run_dir"] != run["run_dir"]
     assert "Failed checks" in (cwd / shrunk["run_dir"] / "story.txt").read_text()
-    replay = splitbrain("replay", shrunk["run_dir"], "--json", cwd=cwd)
+    replay = cli("replay", shrunk["run_dir"], "--json", cwd=cwd)
     assert replay.returncode == 1
-    assert last_json(replay)["identical"] is True
+    assert replay.json["identical"] is True
 
 
-def test_a_store_that_cannot_be_written_is_told_before_the_search(failing):
+def test_a_store_that_cannot_be_written_is_told_before_the_search(cli, failing):
     cwd, run = failing
     (cwd / "file").write_text("")
-    result = splitbrain("shrink", run["run_dir"], "--store", "file/store", cwd=cwd)
+    result = cli("shrink", run["run_dir"], "--store", "file/store", cwd=cwd)
     assert (result.returncode, result.stdout) == (255, "")
     assert "store file/store: cannot be written (Not a directory)" in result.stderr
 
@@ -76,9 +63,9 @@ def test_sigterm_keeps_what_the_search_has_come_to(failing):
     assert (cwd / "ended" / "latest" / "plan.json").exists()
 
 
-def test_a_valid_run_is_refused_in_one_sentence(tmp_path):
-    run = splitbrain("run", "--time-limit", 1, "--fault", "none", "--seed", 1, "--json", cwd=tmp_path)
-    result = splitbrain("shrink", last_json(run)["run_dir"], cwd=tmp_path)
+def test_a_valid_run_is_refused_in_one_sentence(cli, tmp_path):
+    run = cli("run", "--time-limit", 1, "--fault", "none", "--seed", 1, "--json", cwd=tmp_path)
+    result = cli("shrink", run.json["run_dir"], cwd=tmp_path)
     assert result.returncode == 254
     assert "nothing to shrink" in result.stderr
     assert len(result.stderr.splitlines()[-1]) < 400
@@ -88,8 +75,8 @@ def test_a_valid_run_is_refused_in_one_sentence(tmp_path):
     ("args", "says"),
     [(("nowhere",), "the directory 'nowhere' does not exist"), ((".", "--budget-s", "0"), "budget is 0")],
 )
-def test_what_a_user_can_get_wrong_is_said_in_one_sentence(tmp_path, args, says):
-    result = splitbrain("shrink", *args, cwd=tmp_path)
+def test_what_a_user_can_get_wrong_is_said_in_one_sentence(cli, tmp_path, args, says):
+    result = cli("shrink", *args, cwd=tmp_path)
     assert result.returncode == 254
     assert says in result.stderr
     assert "Traceback" not in result.stderr
@@ -97,25 +84,25 @@ def test_what_a_user_can_get_wrong_is_said_in_one_sentence(tmp_path, args, says)
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
-def test_the_shrunk_run_has_the_signature_of_the_original(seed, tmp_path):
+def test_the_shrunk_run_has_the_signature_of_the_original(cli, seed, tmp_path):
     """These runs have stale reads, lost writes and wrong revisions at once."""
     original = single_run.run(
         Config(bug="ack-before-majority", time_limit_s=15, seed=seed), store_in=tmp_path
     )
-    assert cli.main(["shrink", str(original.directory), "--budget-s", "10"]) == 1
+    assert cli("shrink", original.directory, "--budget-s", "10").returncode == 1
     shrunk = read_run(tmp_path / "latest")
     assert shrunk.signature == original.signature
     assert shrunk.ops < original.ops / 10
 
 
-def test_the_folder_of_a_saved_failure_is_shrunk_into_the_store(failing, monkeypatch):
+def test_the_folder_of_a_saved_failure_is_shrunk_into_the_store(cli, failing, monkeypatch):
     cwd, run = failing
     folder = cwd / "failures" / "one"
     folder.mkdir(parents=True)
     (folder / "failure.json").write_text("{}")
     (folder / "plan.json").write_bytes((cwd / run["run_dir"] / "plan.json").read_bytes())
     monkeypatch.chdir(cwd)
-    assert cli.main(["shrink", "failures/one", "--budget-s", "0.01"]) == 1
+    assert cli("shrink", "failures/one", "--budget-s", "0.01").returncode == 1
     assert read_run(cwd / "store" / "latest").signature == run["signature"]
     assert "Failed checks" in (cwd / "store" / "latest" / "story.txt").read_text()
     assert list((cwd / "failures").iterdir()) == [folder]

@@ -1,6 +1,5 @@
 """`splitbrain sim run` as a user types it, on the example that the documentation shows."""
 
-import json
 import shlex
 import signal
 import subprocess
@@ -13,27 +12,18 @@ EXAMPLE = Path(__file__).parents[2] / "examples" / "primary_backup.py"
 FAULTS = ("--fault", "partition", "--fault", "kill")
 
 
-def splitbrain(*args, cwd):
-    command = [sys.executable, "-m", "splitbrain", *map(str, args)]
-    return subprocess.run(command, capture_output=True, text=True, cwd=cwd, timeout=540, check=False)
-
-
-def last_json(result):
-    return json.loads(result.stdout.splitlines()[-1])
-
-
 @pytest.mark.long
-def test_the_bug_of_the_example_is_found_and_found_again_from_its_seed(tmp_path):
-    found = splitbrain("sim", "run", f"{EXAMPLE}:scenario", *FAULTS, "--json", cwd=tmp_path)
+def test_the_bug_of_the_example_is_found_and_found_again_from_its_seed(cli, tmp_path):
+    found = cli("sim", "run", f"{EXAMPLE}:scenario", *FAULTS, "--json", cwd=tmp_path)
     assert found.returncode == 1, found.stderr
-    summary = last_json(found)
+    summary = found.json
     assert summary["valid"] is False
     assert any("not linearizable" in line for line in summary["explanation"])
-    again = splitbrain(
+    again = cli(
         "sim", "run", f"{EXAMPLE}:scenario", *FAULTS, "--seed", summary["seed"], "--json", cwd=tmp_path
     )
-    assert last_json(again)["explanation"] == summary["explanation"]
-    check = splitbrain("check", summary["history"], "--model", "register", cwd=tmp_path)
+    assert again.json["explanation"] == summary["explanation"]
+    check = cli("check", summary["history"], "--model", "register", cwd=tmp_path)
     assert check.returncode == 1
 
 
@@ -74,24 +64,24 @@ def scenario(sim):
 
 
 @pytest.mark.long
-def test_on_several_processes_the_same_seed_is_found_and_all_kinds_if_asked(tmp_path):
+def test_on_several_processes_the_same_seed_is_found_and_all_kinds_if_asked(cli, tmp_path):
     (tmp_path / "two.py").write_text(TWO_BUGS)
     run = ("sim", "run", "two.py:scenario", "--seeds", "60", "--json")
-    alone, together = splitbrain(*run, cwd=tmp_path), splitbrain(*run, "--jobs", 2, cwd=tmp_path)
-    assert last_json(together)["seed"] == last_json(alone)["seed"]
-    assert last_json(together)["explanation"] == last_json(alone)["explanation"]
-    every = splitbrain(*run, "--jobs", 2, "--keep-going", cwd=tmp_path)
+    alone, together = cli(*run, cwd=tmp_path), cli(*run, "--jobs", 2, cwd=tmp_path)
+    assert together.json["seed"] == alone.json["seed"]
+    assert together.json["explanation"] == alone.json["explanation"]
+    every = cli(*run, "--jobs", 2, "--keep-going", cwd=tmp_path)
     assert every.returncode == 1
-    kinds = {failure["explanation"][0].partition(": ")[2][:14] for failure in last_json(every)["failures"]}
+    kinds = {failure["explanation"][0].partition(": ")[2][:14] for failure in every.json["failures"]}
     assert kinds == {"AssertionError", "ValueError: to"}
-    again = splitbrain(*run, "--keep-going", cwd=tmp_path)
-    seeds = [failure["seeds"] for failure in last_json(every)["failures"]]
-    assert [failure["seeds"] for failure in last_json(again)["failures"]] == seeds
+    again = cli(*run, "--keep-going", cwd=tmp_path)
+    seeds = [failure["seeds"] for failure in every.json["failures"]]
+    assert [failure["seeds"] for failure in again.json["failures"]] == seeds
 
 
-def test_the_line_that_runs_it_again_can_be_typed(tmp_path):
+def test_the_line_that_runs_it_again_can_be_typed(cli, tmp_path):
     (tmp_path / "mistakes.py").write_text(MISTAKES)
-    first = splitbrain(
+    first = cli(
         "sim",
         "run",
         "mistakes:fails",
@@ -105,29 +95,29 @@ def test_the_line_that_runs_it_again_can_be_typed(tmp_path):
     line = next(line for line in first.stdout.splitlines() if line.startswith("to rerun this seed: "))
     words = shlex.split(line.partition(": ")[2])
     assert words[:2] == ["splitbrain", "sim"]
-    again = splitbrain(*words[1:], cwd=tmp_path)
+    again = cli(*words[1:], cwd=tmp_path)
     assert again.stdout == first.stdout
 
 
 @pytest.mark.long
-def test_a_verdict_is_told_where_its_history_cannot_be_stored(tmp_path):
+def test_a_verdict_is_told_where_its_history_cannot_be_stored(cli, tmp_path):
     (tmp_path / "file").write_text("")
     args = ("--store", "file/store", "--arg", "bug")
-    found = splitbrain("sim", "run", f"{EXAMPLE}:scenario", *FAULTS, *args, cwd=tmp_path)
+    found = cli("sim", "run", f"{EXAMPLE}:scenario", *FAULTS, *args, cwd=tmp_path)
     assert found.returncode == 255
     assert "INVALID" in found.stdout
     assert "store file/store: cannot be written (Not a directory)" in found.stderr
 
 
-def test_the_mended_example_is_valid(tmp_path):
+def test_the_mended_example_is_valid(cli, tmp_path):
     args = ("--arg", "safe", "--seeds", "8", "--json")
-    result = splitbrain("sim", "run", f"{EXAMPLE}:scenario", *FAULTS, *args, cwd=tmp_path)
-    summary = last_json(result)
+    result = cli("sim", "run", f"{EXAMPLE}:scenario", *FAULTS, *args, cwd=tmp_path)
+    summary = result.json
     assert (result.returncode, summary["valid"], summary["seeds"]) == (0, True, 8), result.stderr
     assert summary["faults"] > 0
 
 
-def test_a_file_with_dataclasses(tmp_path):
+def test_a_file_with_dataclasses(cli, tmp_path):
     """They look their annotations up in the module that they are in."""
     (tmp_path / "classes.py").write_text(
         "from __future__ import annotations\n"
@@ -135,23 +125,24 @@ def test_a_file_with_dataclasses(tmp_path):
         "@dataclasses.dataclass\n"
         "class Options:\n"
         "    count: int = 0\n"
-        "def scenario(sim): pass\n"
+        "async def scenario(sim): assert Options().count == 0\n"
     )
-    result = splitbrain("sim", "run", "classes.py:scenario", cwd=tmp_path)
-    assert "cannot be imported" not in result.stderr, result.stderr
+    result = cli("sim", "run", "classes.py:scenario", "--seeds", 1, cwd=tmp_path)
+    assert result.returncode == 0, result.stderr
 
 
-def test_a_nondeterministic_program_is_unknown(tmp_path):
+def test_a_nondeterministic_program_is_unknown(cli, tmp_path, monkeypatch):
+    monkeypatch.setattr(sys, "loose", 0, raising=False)
     (tmp_path / "loose.py").write_text(
         "import asyncio, sys\n"
         "def scenario(sim):\n"
         "    async def test():\n"
-        "        sys.loose = count = getattr(sys, 'loose', 0) + 1\n"
+        "        sys.loose = count = sys.loose + 1\n"
         "        await asyncio.sleep(count)\n"
         "        assert count == 1, 'kept'\n"
         "    return test\n"
     )
-    result = splitbrain("sim", "run", "loose:scenario", cwd=tmp_path)
+    result = cli("sim", "run", "loose:scenario", cwd=tmp_path)
     assert result.returncode == 2
     assert (
         "two runs of seed 0 end differently: first after 0 lines and 1 s, without a failure, then"
@@ -215,6 +206,7 @@ def three(sim):
 def notes(sim):
     async def program(host):
         async def on_client(reader, writer):
+            writer.close()
             raise KeyError("uncaught")
         await (await asyncio.start_server(on_client, port=80)).serve_forever()
     sim.node("n1", program)
@@ -222,6 +214,7 @@ def notes(sim):
         for _ in range(3):
             _, writer = await asyncio.open_connection("n1", 80)
             await asyncio.sleep(1)
+            writer.close()
     return test
 """
 
@@ -242,9 +235,9 @@ def notes(sim):
         ("model_5", "sim.model is 5; give the name of a model"),
     ],
 )
-def test_a_mistake_in_a_scenario_is_the_users_and_said_in_one_sentence(tmp_path, factory, says):
+def test_a_mistake_in_a_scenario_is_the_users_and_said_in_one_sentence(cli, tmp_path, factory, says):
     (tmp_path / "mistakes.py").write_text(MISTAKES)
-    result = splitbrain("sim", "run", f"mistakes:{factory}", cwd=tmp_path)
+    result = cli("sim", "run", f"mistakes:{factory}", cwd=tmp_path)
     assert says in result.stderr
     assert result.returncode == 254
     assert len(result.stderr.splitlines()) == 1
@@ -258,32 +251,32 @@ def test_a_mistake_in_a_scenario_is_the_users_and_said_in_one_sentence(tmp_path,
         ("raise SystemExit(0)", "SystemExit: 0"),
     ],
 )
-def test_a_module_that_cannot_be_imported_is_the_users_mistake(tmp_path, text, says):
+def test_a_module_that_cannot_be_imported_is_the_users_mistake(cli, tmp_path, text, says):
     (tmp_path / "broken.py").write_text(text)
     for name in ("broken:f", "broken.py:f"):
-        result = splitbrain("sim", "run", name, cwd=tmp_path)
+        result = cli("sim", "run", name, cwd=tmp_path)
         assert f"scenario {name} cannot be imported ({says}" in result.stderr
         assert (result.returncode, "Traceback" in result.stderr) == (254, False)
 
 
-def test_a_failure_that_names_objects_is_a_failure_and_no_difference(tmp_path):
+def test_a_failure_that_names_objects_is_a_failure_and_no_difference(cli, tmp_path):
     (tmp_path / "mistakes.py").write_text(MISTAKES)
-    result = splitbrain("sim", "run", "mistakes:address", cwd=tmp_path)
+    result = cli("sim", "run", "mistakes:address", cwd=tmp_path)
     assert (result.returncode, result.stderr) == (1, "")
     assert "the test failed: ValueError: no answer from <asyncio.locks.Lock object at 0x" in result.stdout
 
 
-def test_the_factory_draws_from_the_seed_too(tmp_path):
+def test_the_factory_draws_from_the_seed_too(cli, tmp_path):
     (tmp_path / "mistakes.py").write_text(MISTAKES)
-    results = [splitbrain("sim", "run", "mistakes:chance", "--seeds", "1", cwd=tmp_path) for _ in range(2)]
+    results = [cli("sim", "run", "mistakes:chance", "--seeds", "1", cwd=tmp_path) for _ in range(2)]
     assert results[0].stdout == results[1].stdout
     assert "the test failed: AssertionError: drawn 0." in results[0].stdout
 
 
-def test_what_a_scenario_keeps_when_it_is_imported_is_virtual_in_its_runs(tmp_path):
+def test_what_a_scenario_keeps_when_it_is_imported_is_virtual_in_its_runs(cli, tmp_path):
     (tmp_path / "mistakes.py").write_text(MISTAKES)
     results = [
-        splitbrain("sim", "run", name, "--seeds", "1", cwd=tmp_path)
+        cli("sim", "run", name, "--seeds", "1", cwd=tmp_path)
         for name in ("mistakes:kept", "mistakes.py:kept")
     ]
     assert "the test failed: AssertionError: (1700000000.0, 0." in results[0].stdout
@@ -298,13 +291,11 @@ def test_what_a_scenario_keeps_when_it_is_imported_is_virtual_in_its_runs(tmp_pa
         ("kill-in-snapshot", "the fault kill-in-snapshot is triggered by cluster events"),
     ],
 )
-def test_faults_that_nodes_of_a_scenario_cannot_suffer_are_refused(tmp_path, fault, says):
+def test_faults_that_nodes_of_a_scenario_cannot_suffer_are_refused(cli, tmp_path, fault, says):
     """Also with a time in which none of them would have been drawn."""
     (tmp_path / "mistakes.py").write_text(MISTAKES)
     for limit in ("20", "0.01"):
-        result = splitbrain(
-            "sim", "run", "mistakes:three", "--fault", fault, "--time-limit", limit, cwd=tmp_path
-        )
+        result = cli("sim", "run", "mistakes:three", "--fault", fault, "--time-limit", limit, cwd=tmp_path)
         assert (result.returncode, result.stdout) == (254, "")
         assert says in result.stderr
         assert len(result.stderr.splitlines()) == 1
@@ -347,9 +338,9 @@ def test_a_program_cannot_catch_the_end_of_the_command(tmp_path, number):
     assert (run.returncode, err) == (2, "splitbrain: interrupted\n")
 
 
-def test_an_exception_in_a_connection_handler_fails_the_run(tmp_path):
+def test_an_exception_in_a_connection_handler_fails_the_run(cli, tmp_path):
     (tmp_path / "mistakes.py").write_text(MISTAKES)
-    result = splitbrain("sim", "run", "mistakes:notes", "--seeds", "1", cwd=tmp_path)
+    result = cli("sim", "run", "mistakes:notes", "--seeds", "1", cwd=tmp_path)
     assert result.returncode == 1, result.stderr
     assert "node n1 did not handle an exception: KeyError: 'uncaught'" in result.stdout
     assert "KeyError('uncaught') (3 times)" in result.stdout
@@ -368,8 +359,8 @@ def test_an_exception_in_a_connection_handler_fails_the_run(tmp_path):
         ((f"{EXAMPLE}:scenario", "--seeds", "x"), "'x' is not a valid choice of seeds"),
     ],
 )
-def test_what_a_user_can_get_wrong_is_said_in_one_sentence(tmp_path, args, says):
-    result = splitbrain("sim", "run", *args, cwd=tmp_path)
+def test_what_a_user_can_get_wrong_is_said_in_one_sentence(cli, tmp_path, args, says):
+    result = cli("sim", "run", *args, cwd=tmp_path)
     assert result.returncode == 254
     assert says in result.stderr
     assert "Traceback" not in result.stderr

@@ -1,9 +1,5 @@
 """`splitbrain sim run --search`: all orders of events of a small test."""
 
-import json
-import subprocess
-import sys
-
 import pytest
 
 RACE = """
@@ -30,7 +26,9 @@ def scenario(sim):
         await asyncio.sleep(after)
         reader, writer = await asyncio.open_connection("n1", 1)
         writer.write(b"%d\\n" % number)
-        return int(await reader.readline())
+        total = int(await reader.readline())
+        writer.close()
+        return total
 
     async def test():
         await asyncio.gather(ask(1, 0.1), ask(2, 0.106))
@@ -42,13 +40,12 @@ def scenario(sim):
 
 
 @pytest.fixture
-def run(tmp_path):
+def run(cli, tmp_path):
     (tmp_path / "race.py").write_text(RACE)
 
     def search(*options):
-        command = [sys.executable, "-m", "splitbrain", "sim", "run", "race.py:scenario", "--json", *options]
-        done = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path, check=False)
-        return done.returncode, json.loads(done.stdout.splitlines()[-1])
+        done = cli("sim", "run", "race.py:scenario", "--json", *options, cwd=tmp_path)
+        return done.returncode, done.json
 
     return search
 

@@ -1,6 +1,5 @@
 """`splitbrain sweep` as a user types it."""
 
-import json
 import os
 import shlex
 import signal
@@ -16,77 +15,67 @@ from rich.console import Console
 from splitbrain.harness.campaign import results_file as results
 from splitbrain.harness.commands.sweep import UNTIL_UNKNOWN_S, _kept_until_s
 
-
-def splitbrain(*args, cwd):
-    command = [sys.executable, "-m", "splitbrain", *map(str, args)]
-    return subprocess.run(command, capture_output=True, text=True, cwd=cwd, timeout=540, check=False)
-
-
-def last_json(result):
-    return json.loads(result.stdout.splitlines()[-1])
-
-
 SMALL = ("--time-limit", "2", "--rate", "40", "--jobs", "2", "--json")
 
 
-def test_a_sweep_of_a_correct_system_is_valid_and_keeps_no_run(tmp_path):
-    result = splitbrain("sweep", "--seeds", "5:9", *SMALL, cwd=tmp_path)
-    summary = last_json(result)
+def test_a_sweep_of_a_correct_system_is_valid_and_keeps_no_run(cli, tmp_path):
+    result = cli("sweep", "--seeds", "5:9", *SMALL, cwd=tmp_path)
+    summary = result.json
     assert (result.returncode, summary["valid"], summary["seeds"]) == (0, True, 4), result.stderr
     assert summary["groups"] == []
     assert summary["faults"] > 0
     assert [path.suffix for path in (tmp_path / "store").iterdir()] == [".jsonl"]
 
 
-def test_a_sweep_of_a_broken_system_keeps_failures_that_replay(tmp_path):
+def test_a_sweep_of_a_broken_system_keeps_failures_that_replay(cli, tmp_path):
     args = ("--seeds", "12", "--bug", "stale-read", "--time-limit", "6", "--jobs", "2", "--json")
-    result = splitbrain("sweep", *args, cwd=tmp_path)
-    summary = last_json(result)
+    result = cli("sweep", *args, cwd=tmp_path)
+    summary = result.json
     assert result.returncode == 1
     assert summary["valid"] is False
     group = next(group for group in summary["groups"] if group["valid"] is False)
-    replay = splitbrain("replay", group["run_dir"], "--json", cwd=tmp_path)
-    assert (replay.returncode, last_json(replay)["identical"]) == (1, True)
+    replay = cli("replay", group["run_dir"], "--json", cwd=tmp_path)
+    assert (replay.returncode, replay.json["identical"]) == (1, True)
 
 
-def test_a_sweep_goes_on_where_it_stopped(tmp_path):
-    first = last_json(splitbrain("sweep", "--seeds", "0:4", "--swarm", *SMALL, cwd=tmp_path))
+def test_a_sweep_goes_on_where_it_stopped(cli, tmp_path):
+    first = cli("sweep", "--seeds", "0:4", "--swarm", *SMALL, cwd=tmp_path).json
     path = tmp_path / first["results_file"]
     lines = path.read_bytes().splitlines(keepends=True)
     path.write_bytes(b"".join(lines[:3]) + lines[3][:20])
-    again = splitbrain("sweep", "--resume", path, "--json", cwd=tmp_path)
-    summary = last_json(again)
+    again = cli("sweep", "--resume", path, "--json", cwd=tmp_path)
+    summary = again.json
     assert again.returncode == 0, again.stderr
     assert (summary["resumed"], summary["seeds"], summary["ops"]) == (2, 4, first["ops"])
     assert summary["interrupted"] is False
     assert summary["states_reached"] == first["states_reached"]  # and none is counted twice
-    same = splitbrain("sweep", "--resume", path, *SMALL, cwd=tmp_path)
-    assert last_json(same)["resumed"] == 4, same.stderr
-    other = splitbrain("sweep", "--resume", path, *SMALL, "--nodes", "3", cwd=tmp_path)
+    same = cli("sweep", "--resume", path, *SMALL, cwd=tmp_path)
+    assert same.json["resumed"] == 4, same.stderr
+    other = cli("sweep", "--resume", path, *SMALL, "--nodes", "3", cwd=tmp_path)
     assert other.returncode == 254
     assert "nodes is 3, but the sweep" in other.stderr
 
 
 @pytest.mark.long
-def test_a_sweep_ends_when_its_time_is_up(tmp_path):
-    summary = last_json(splitbrain("sweep", "--until", "1.5s", *SMALL, cwd=tmp_path))
+def test_a_sweep_ends_when_its_time_is_up(cli, tmp_path):
+    summary = cli("sweep", "--until", "1.5s", *SMALL, cwd=tmp_path).json
     assert summary["seeds"] >= 1
     assert summary["wall_seconds"] < 60
-    again = splitbrain("sweep", "--resume", summary["results_file"], "--json", cwd=tmp_path)
-    assert last_json(again)["resumed"] == summary["seeds"]
-    assert last_json(again)["seeds"] > summary["seeds"]
+    again = cli("sweep", "--resume", summary["results_file"], "--json", cwd=tmp_path)
+    assert again.json["resumed"] == summary["seeds"]
+    assert again.json["seeds"] > summary["seeds"]
     assert str(10**9) not in again.stderr
 
 
 @pytest.mark.long
-def test_a_file_that_does_not_say_how_long_resumes_and_ends(tmp_path):
+def test_a_file_that_does_not_say_how_long_resumes_and_ends(cli, tmp_path):
     """As version 0.1.0 wrote it."""
-    path = tmp_path / last_json(splitbrain("sweep", "--until", "1s", *SMALL, cwd=tmp_path))["results_file"]
+    path = tmp_path / cli("sweep", "--until", "1s", *SMALL, cwd=tmp_path).json["results_file"]
     text = path.read_text()
     assert '"until_s":1.0' in text
     path.write_text(text.replace(',"until_s":1.0', ""))
-    again = splitbrain("sweep", "--resume", path, "--until", "1s", "--json", cwd=tmp_path)
-    assert last_json(again)["resumed"] >= 1
+    again = cli("sweep", "--resume", path, "--until", "1s", "--json", cwd=tmp_path)
+    assert again.json["resumed"] >= 1
     with results.resume(path) as file:
         assert _kept_until_s(file.header, Console()) == UNTIL_UNKNOWN_S
         limited = msgspec.structs.replace(file.header, last=100)
@@ -94,19 +83,19 @@ def test_a_file_that_does_not_say_how_long_resumes_and_ends(tmp_path):
 
 
 @pytest.mark.long
-def test_commands_that_are_printed_work_as_they_are(tmp_path):
+def test_commands_that_are_printed_work_as_they_are(cli, tmp_path):
     args = ("--seeds", "12", "--bug", "stale-read", "--time-limit", "6", "--jobs", "2", "--store", "my store")
-    result = splitbrain("sweep", *args, cwd=tmp_path)
+    result = cli("sweep", *args, cwd=tmp_path)
     line = next(line for line in result.stdout.splitlines() if "to replay the stored run: " in line)
     _, *replay = shlex.split(line.partition("to replay the stored run: ")[2])
-    assert splitbrain(*replay, cwd=tmp_path).returncode == 1
+    assert cli(*replay, cwd=tmp_path).returncode == 1
 
 
 @pytest.mark.parametrize(
     "args", [("--nodes", "1"), ("--nodes", "2", "--workload", "register"), ("--fault", "moving-majority")]
 )
-def test_what_seeds_draw_is_no_reason_to_refuse(tmp_path, args):
-    result = splitbrain("sweep", "--seeds", "3", *args, *SMALL, cwd=tmp_path)
+def test_what_seeds_draw_is_no_reason_to_refuse(cli, tmp_path, args):
+    result = cli("sweep", "--seeds", "3", *args, *SMALL, cwd=tmp_path)
     assert result.returncode == 0, result.stderr
 
 
@@ -129,8 +118,8 @@ def test_what_seeds_draw_is_no_reason_to_refuse(tmp_path, args):
         (("--swarm", "--as-stated"), "remove one of them"),
     ],
 )
-def test_what_a_user_can_get_wrong_is_said_in_one_sentence(tmp_path, args, says):
-    result = splitbrain("sweep", *args, cwd=tmp_path)
+def test_what_a_user_can_get_wrong_is_said_in_one_sentence(cli, tmp_path, args, says):
+    result = cli("sweep", *args, cwd=tmp_path)
     assert result.returncode == 254
     assert says in result.stderr
     assert "Traceback" not in result.stderr
@@ -139,23 +128,23 @@ def test_what_a_user_can_get_wrong_is_said_in_one_sentence(tmp_path, args, says)
 
 
 @pytest.mark.long
-def test_guided_is_the_default_search_and_says_so(tmp_path):
+def test_guided_is_the_default_search_and_says_so(cli, tmp_path):
     """The flag of version 0.1.0, and a results file that it wrote."""
     plain, guided = (
-        splitbrain("sweep", "--seeds", "0:3", *flag, *SMALL, cwd=tmp_path) for flag in ((), ("--guided",))
+        cli("sweep", "--seeds", "0:3", *flag, *SMALL, cwd=tmp_path) for flag in ((), ("--guided",))
     )
     assert guided.returncode == 0
     assert "--guided is ignored" in guided.stderr
-    assert last_json(guided)["ops"] == last_json(plain)["ops"] > 0
-    path = tmp_path / last_json(guided)["results_file"]
+    assert guided.json["ops"] == plain.json["ops"] > 0
+    path = tmp_path / guided.json["results_file"]
     header, first, *_ = path.read_text().splitlines(keepends=True)
     path.write_text(header.replace('"guided":false', '"guided":true') + first)
-    again = splitbrain("sweep", "--resume", path, "--json", cwd=tmp_path)
-    assert (last_json(again)["resumed"], last_json(again)["seeds"]) == (1, 3)
+    again = cli("sweep", "--resume", path, "--json", cwd=tmp_path)
+    assert (again.json["resumed"], again.json["seeds"]) == (1, 3)
 
 
-def test_a_sweep_for_liveness_says_how_long_recovery_took(tmp_path):
-    summary = last_json(splitbrain("sweep", "--seeds", "3", "--liveness", *SMALL, cwd=tmp_path))
+def test_a_sweep_for_liveness_says_how_long_recovery_took(cli, tmp_path):
+    summary = cli("sweep", "--seeds", "3", "--liveness", *SMALL, cwd=tmp_path).json
     assert summary["valid"] is True
     assert 0 <= summary["recovered_ms_max"] < 10_000
 

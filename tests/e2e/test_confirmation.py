@@ -13,7 +13,7 @@ import pytest
 import splitbrain
 from splitbrain.checkers import Op, linear, write_history
 from splitbrain.harness.campaign import pool
-from splitbrain.harness.cli import main
+from tests.tiers import found_within
 
 SHORT = ["--time-limit", "6", "--seed", "1"]
 STALE_READ = [
@@ -67,32 +67,32 @@ def history_file(last_read):
     return "histories/history.jsonl"
 
 
-def seed_with_a_stale_read(capsys):
-    capsys.readouterr()
-    for seed in map(str, range(10)):
-        main(["run", *STALE_READ, "--seed", seed, "--store", "search"])
-        if "invalid: not linearizable" in capsys.readouterr().out:
-            return seed
-    pytest.fail("no stale read within 10 seeds")
+@pytest.fixture(scope="module")
+def stale_read(cli, tmp_path_factory):
+    """The summary of a stored run that is not linearizable."""
+    store = tmp_path_factory.mktemp("stale-read")
+    return found_within(
+        10,
+        lambda seed: cli("run", *STALE_READ, "--seed", seed, "--store", store, "--json").json,
+        until=lambda summary: any("invalid: not linearizable" in line for line in summary["explanation"]),
+    )
 
 
 @pytest.mark.parametrize("options", [[], ["--workload", "multi-register"]])
-def test_run_and_replay_confirm_every_key(capsys, options):
+def test_run_and_replay_confirm_every_key(cli, options):
     for command in (["run", *SHORT, *options], ["replay", "store/latest"]):
-        assert main(command) == 0
+        result = cli(*command)
+        assert result.returncode == 0
         check = next(iter(json.loads(Path("store/latest/results.json").read_text())["checks"].values()))
-        assert (
-            f"reached the same verdict on {check['keys']} of {check['keys']} keys\n"
-            in capsys.readouterr().out
-        )
+        assert f"reached the same verdict on {check['keys']} of {check['keys']} keys\n" in result.stdout
 
 
 @pytest.mark.parametrize("wrong", ["valid", "invalid"])
-def test_run_reports_a_broken_fast_checker_and_keeps_the_history(capsys, break_fast_checkers, wrong):
-    options = [*STALE_READ, "--seed", seed_with_a_stale_read(capsys)] if wrong == "valid" else SHORT
+def test_run_reports_a_broken_fast_checker_and_keeps_the_history(cli, stale_read, break_fast_checkers, wrong):
+    options = [*STALE_READ, "--seed", stale_read["seed"]] if wrong == "valid" else SHORT
     break_fast_checkers(wrong)
-    assert main(["run", *options]) == 255
-    message = capsys.readouterr().err
+    code, _, message = cli("run", *options)
+    assert code == 255
     run_dir = Path("store") / Path("store/latest").readlink()
     assert "internal error: the checkers disagree" in message
     assert f"kept in {run_dir}" in message
@@ -101,31 +101,33 @@ def test_run_reports_a_broken_fast_checker_and_keeps_the_history(capsys, break_f
 
 
 @pytest.mark.parametrize("path", ["histories/history.jsonl", "histories"])
-def test_check_confirms_a_counterexample_and_reports_a_false_one(capsys, break_fast_checkers, path):
+def test_check_confirms_a_counterexample_and_reports_a_false_one(cli, break_fast_checkers, path):
     history_file(last_read=1)
-    assert main(["check", path]) == 1
-    assert CONFIRMED in capsys.readouterr().out
+    result = cli("check", path)
+    assert result.returncode == 1
+    assert CONFIRMED in result.stdout
     history_file(last_read=2)
     break_fast_checkers("invalid")
-    assert main(["check", path]) == 255
-    assert "the checkers disagree" in capsys.readouterr().out
+    result = cli("check", path)
+    assert result.returncode == 255
+    assert "the checkers disagree" in result.stdout
 
 
 @pytest.mark.long
-def test_a_sweep_confirms_a_counterexample(capsys):
-    seed = int(seed_with_a_stale_read(capsys))
-    assert (
-        main(["sweep", *STALE_READ, "--as-stated", "--seeds", f"{seed}:{seed + 1}", "--jobs", "1", "--json"])
-        == 1
+def test_a_sweep_confirms_a_counterexample(cli, stale_read):
+    seed = stale_read["seed"]
+    result = cli(
+        "sweep", *STALE_READ, "--as-stated", "--seeds", f"{seed}:{seed + 1}", "--jobs", "1", "--json"
     )
-    results_file = json.loads(capsys.readouterr().out.splitlines()[-1])["results_file"]
+    assert result.returncode == 1
+    results_file = result.json["results_file"]
     assert CONFIRMED in Path(results_file).read_text()
 
 
 @pytest.mark.usefixtures("workers_in_this_process")
 @pytest.mark.parametrize("command", ["sweep", "nightly"])
 def test_a_sweep_and_a_night_report_a_false_counterexample_and_keep_the_history(
-    capsys, break_fast_checkers, command
+    cli, break_fast_checkers, command
 ):
     Path("splitbrain.toml").write_text('runs = 1\n[suites.a]\nworkload = "register"\ntime_limit_s = 3\n')
     options = (
@@ -134,8 +136,9 @@ def test_a_sweep_and_a_night_report_a_false_counterexample_and_keep_the_history(
         else ["--seed", "1"]
     )
     break_fast_checkers("invalid")
-    assert main([command, *options, "--jobs", "1"]) == 255
-    assert "the checkers disagree" in capsys.readouterr().out
+    result = cli(command, *options, "--jobs", "1")
+    assert result.returncode == 255
+    assert "the checkers disagree" in result.stdout
     assert list(Path().rglob("history.jsonl*"))
 
 
@@ -154,10 +157,9 @@ def test_a_valid_file_does_not_import_networkx(command, is_imported):
     assert done.stdout.splitlines()[-1] == f"0 {is_imported}"
 
 
-def test_check_exports_the_counterexample_of_a_file_and_of_a_run(capsys):
-    assert main(["check", history_file(last_read=1), "--drawing", "why.graphml"]) == 1
+def test_check_exports_the_counterexample_of_a_file_and_of_a_run(cli, stale_read):
+    assert cli("check", history_file(last_read=1), "--drawing", "why.graphml").returncode == 1
     assert not nx.is_directed_acyclic_graph(nx.read_graphml("why.graphml"))
-    seed_with_a_stale_read(capsys)
-    assert main(["check", "search/latest", "--drawing", "why.dot"]) == 1
+    assert cli("check", stale_read["run_dir"], "--drawing", "why.dot").returncode == 1
     assert " -> n" in Path("why.dot").read_text()
-    assert nx.find_cycle(splitbrain.check("search/latest/history.jsonl").digraph())
+    assert nx.find_cycle(splitbrain.check(Path(stale_read["run_dir"], "history.jsonl")).digraph())

@@ -10,7 +10,6 @@ import pytest
 
 from splitbrain.checkers import own_code
 from splitbrain.harness import plan as plans
-from splitbrain.harness.cli import main
 from splitbrain.harness.config import Config
 from splitbrain.harness.nightly import corpus, evidence, recheck, reports, settings, trials
 from splitbrain.harness.nightly import night as nights
@@ -39,7 +38,7 @@ fault_interval_s = 1
 
 
 @pytest.fixture
-def night(tmp_path, capsys, monkeypatch):
+def night(cli, tmp_path, monkeypatch):
     """Runs a night, and gives its exit code, its summary and its page."""
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
     # Fewer trials than a real night makes; tests/e2e/test_saved_failures.py has the real numbers.
@@ -48,9 +47,8 @@ def night(tmp_path, capsys, monkeypatch):
 
     def run(seed, more="", runs=4, *options):
         (tmp_path / "splitbrain.toml").write_text(SETTINGS.format(runs=runs, more=more))
-        code = main(["nightly", str(tmp_path / "splitbrain.toml"), "--seed", str(seed), "--json", *options])
-        summary = json.loads(capsys.readouterr().out.splitlines()[-1])
-        return code, summary, (tmp_path / "nightly/summary.md").read_text()
+        result = cli("nightly", tmp_path / "splitbrain.toml", "--seed", seed, "--json", *options)
+        return result.returncode, result.json, (tmp_path / "nightly/summary.md").read_text()
 
     return run
 
@@ -153,11 +151,11 @@ def test_junit_has_a_case_for_each_finding_and_counts_them(night, tmp_path, monk
     assert "splitbrain replay" in root.find(".//failure").text
 
 
-def test_a_night_without_evidence_is_never_valid(tmp_path):
+def test_a_night_without_evidence_is_never_valid(cli, tmp_path):
     """Here no fault is planned in so short a time."""
     text = SETTINGS.format(runs=1, more="").replace("time_limit_s = 5", "time_limit_s = 0.02")
     (tmp_path / "splitbrain.toml").write_text(text)
-    assert main(["nightly", str(tmp_path / "splitbrain.toml"), "--seed", "1"]) == 2
+    assert cli("nightly", tmp_path / "splitbrain.toml", "--seed", "1").returncode == 2
     root = ET.parse(tmp_path / "nightly/junit.xml").getroot()
     assert (root.get("failures"), root.get("errors")) == ("0", "1")
     assert "no verdict" in (tmp_path / "nightly/summary.md").read_text()
@@ -189,11 +187,12 @@ def test_a_damaged_saved_failure_is_told_and_ends_nothing(night, tmp_path):
         ('[suites.a]\nstore = "mine"', "suite 'a': nightly runs are stored in the artifacts folder"),
     ],
 )
-def test_settings_that_cannot_be(tmp_path, capsys, text, told):
+def test_settings_that_cannot_be(cli, tmp_path, text, told):
     """Before anything starts."""
     (tmp_path / "splitbrain.toml").write_text(text)
-    assert main(["nightly", str(tmp_path / "splitbrain.toml")]) == 254
-    assert told in capsys.readouterr().err
+    result = cli("nightly", tmp_path / "splitbrain.toml")
+    assert result.returncode == 254
+    assert told in result.stderr
     assert not (tmp_path / "nightly").exists()
 
 
@@ -227,12 +226,13 @@ def test_an_interrupted_night_keeps_what_it_found(tmp_path):
     assert run_task(Task(saved.plan.config, saved.plan.seed, keep=False, plan=saved.plan)).valid == "invalid"
 
 
-def test_two_nights_at_once_in_one_folder(night, tmp_path, capsys):
+def test_two_nights_at_once_in_one_folder(cli, night, tmp_path):
     (tmp_path / "nightly").mkdir()
     (tmp_path / "splitbrain.toml").write_text(SETTINGS.format(runs=1, more=""))
     with taken(tmp_path / "nightly"):
-        assert main(["nightly", str(tmp_path / "splitbrain.toml")]) == 255
-    assert "in use by another nightly run" in capsys.readouterr().err
+        result = cli("nightly", tmp_path / "splitbrain.toml")
+        assert result.returncode == 255
+    assert "in use by another nightly run" in result.stderr
 
 
 def test_a_failure_that_cannot_be_stored_is_one_all_the_same(tmp_path):

@@ -1,7 +1,5 @@
 """Each case goes to every entry point that can run it, and all must give one verdict and one signature."""
 
-import contextlib
-import io
 import json
 import runpy
 import shutil
@@ -14,7 +12,6 @@ from xml.etree import ElementTree as ET
 import pytest
 
 import splitbrain
-from splitbrain.harness.cli import main
 from splitbrain.harness.errors import EXIT_CODES
 from splitbrain.harness.nightly import recheck
 
@@ -176,15 +173,13 @@ class Answer:
     signatures: set | None = None
 
 
-def command(*words):
-    output = io.StringIO()
-    with contextlib.redirect_stdout(output), contextlib.redirect_stderr(output):
-        code = main([str(word) for word in words])
-    text = output.getvalue()
+def answer_of(cli, *words):
+    result = cli(*words)
+    code, text = result.returncode, result.stderr + result.stdout
     assert code in VERDICT_OF_EXIT_CODE, text
     if "--json" not in words:
         return Answer(VERDICT_OF_EXIT_CODE[code], text)
-    summary = json.loads(text.splitlines()[-1])
+    summary = result.json
     assert summary["valid"] == {0: True, 1: False, 2: "unknown"}[code]
     failures = summary.get("groups", summary.get("findings", [summary]))
     return Answer(VERDICT_OF_EXIT_CODE[code], text, {failure.get("signature") for failure in failures})
@@ -194,19 +189,19 @@ def toml(settings):
     return "".join(f"{name} = {json.dumps(value).replace(': ', ' = ')}\n" for name, value in settings.items())
 
 
-def through_commands(settings, *, alone=True):
+def through_commands(cli, settings, *, alone=True):
     """The answers of the commands that take any subject."""
     Path("test.toml").write_text(toml(settings))
     Path("splitbrain.toml").write_text("runs = 2\n[suites.one]\n" + toml(settings))
     answers = {
-        "sweep": command(
-            "sweep", "--config", "test.toml", "--seeds", "0:2", "--as-stated", "--jobs", 1, "--json"
+        "sweep": answer_of(
+            cli, "sweep", "--config", "test.toml", "--seeds", "0:2", "--as-stated", "--jobs", 1, "--json"
         ),
-        "nightly": command("nightly", "--seed", 1, "--jobs", 1, "--json"),
+        "nightly": answer_of(cli, "nightly", "--seed", 1, "--jobs", 1, "--json"),
     }
     if alone:
-        answers["run"] = command("run", "--config", "test.toml", "--seed", 0, "--json")
-        answers["replay"] = command("replay", "store/latest", "--json")
+        answers["run"] = answer_of(cli, "run", "--config", "test.toml", "--seed", 0, "--json")
+        answers["replay"] = answer_of(cli, "replay", "store/latest", "--json")
         again = splitbrain.run(splitbrain.read_plan("store/latest/plan.json"))
         answers["run(plan)"] = Answer(again.valid, again.report, {again.signature})
     return answers
@@ -271,20 +266,24 @@ def under_pytest(tmp_path_factory):
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_a_scenario(name, under_pytest):
+def test_a_scenario(cli, name, under_pytest):
     case, test = SCENARIOS[name], f"test_cases.py:{name}"
-    answers = through_commands({"scenario": test}, alone=not case.needs_many_seeds)
+    answers = through_commands(cli, {"scenario": test}, alone=not case.needs_many_seeds)
     answers["pytest"] = under_pytest[name]
-    answers["sim run"] = command("sim", "run", test, "--json")
+    answers["sim run"] = answer_of(cli, "sim", "run", test, "--json")
     if case.verdict == "invalid":
-        answers["replay of sim run"] = command("replay", "store/latest", "--json")
-        answers["shrink"] = command("shrink", "store/latest", "--json")
-        answers["check"] = command("check", "store/latest")
+        answers["replay of sim run"] = answer_of(cli, "replay", "store/latest", "--json")
+        answers["shrink"] = answer_of(cli, "shrink", "store/latest", "--json")
+        answers["check"] = answer_of(cli, "check", "store/latest")
         (saved,) = Path("failures").iterdir()
-        answers["replay of the saved failure"] = command("replay", saved / "plan.json", "--json")
-        assert command("store", "verify").verdict == command("report", "store/latest").verdict == "valid"
-        assert case.signature in command("store", "list").text
-    answers["sim run on workers"] = command("sim", "run", test, "--jobs", 2, "--json")
+        answers["replay of the saved failure"] = answer_of(cli, "replay", saved / "plan.json", "--json")
+        assert (
+            answer_of(cli, "store", "verify").verdict
+            == answer_of(cli, "report", "store/latest").verdict
+            == "valid"
+        )
+        assert case.signature in answer_of(cli, "store", "list").text
+    answers["sim run on workers"] = answer_of(cli, "sim", "run", test, "--jobs", 2, "--json")
     if not case.needs_many_seeds and name != "test_race":
         declared = runpy.run_path("test_cases.py")[name].declaration
         faults, limit_s = declared.settings["faults"], declared.settings.get("time_limit_s")
@@ -294,18 +293,18 @@ def test_a_scenario(name, under_pytest):
 
 
 @pytest.mark.parametrize("name", CLUSTERS)
-def test_a_simulated_cluster(name):
+def test_a_simulated_cluster(cli, name):
     case = CLUSTERS[name]
-    assert_agreement(case, through_commands(case.settings) | {"run(config)": through_api(case.settings)})
+    assert_agreement(case, through_commands(cli, case.settings) | {"run(config)": through_api(case.settings)})
 
 
 @pytest.mark.system
 @pytest.mark.parametrize("program", MAELSTROM)
-def test_a_maelstrom_node(program):
+def test_a_maelstrom_node(cli, program):
     case = MAELSTROM[program]
     shutil.copytree(NODES, "nodes")
     settings = case.settings | {"system": f"maelstrom:nodes/{program}"}
-    answers = through_commands(settings) | {"run(config)": through_api(settings)}
+    answers = through_commands(cli, settings) | {"run(config)": through_api(settings)}
     flags = [
         "-w",
         "echo",
@@ -321,17 +320,21 @@ def test_a_maelstrom_node(program):
         0,
     ]
     flags += ["--nemesis", "kill", "--nemesis-interval", 9000] * bool(settings["faults"])
-    answers["maelstrom"] = command("maelstrom", *flags)
-    answers["maelstrom, twice"] = command("maelstrom", *flags, "--test-count", 2)
+    answers["maelstrom"] = answer_of(cli, "maelstrom", *flags)
+    answers["maelstrom, twice"] = answer_of(cli, "maelstrom", *flags, "--test-count", 2)
     assert_agreement(case, answers)
 
 
-def test_flags_override_the_decorator():
-    assert command("sim", "run", "test_cases.py:test_decorator_faults", "--fault", "none").verdict == "valid"
+def test_flags_override_the_decorator(cli):
     assert (
-        command("sim", "run", "test_cases.py:test_fault_too_late", "--no-require-effect").verdict == "valid"
+        answer_of(cli, "sim", "run", "test_cases.py:test_decorator_faults", "--fault", "none").verdict
+        == "valid"
     )
-    assert "VALID  3 seeds" in command("sim", "run", "test_cases.py:test_correct", "--seeds", 3).text
+    assert (
+        answer_of(cli, "sim", "run", "test_cases.py:test_fault_too_late", "--no-require-effect").verdict
+        == "valid"
+    )
+    assert "VALID  3 seeds" in answer_of(cli, "sim", "run", "test_cases.py:test_correct", "--seeds", 3).text
 
 
 @pytest.mark.parametrize(
@@ -344,9 +347,10 @@ def test_flags_override_the_decorator():
         (["sim", "run", "fixture.py:test_it"], "it takes tmp_path from pytest; run it with pytest"),
     ],
 )
-def test_a_setting_is_never_dropped_silently(words, message, capsys):
+def test_a_setting_is_never_dropped_silently(cli, words, message):
     Path("fixture.py").write_text(
         "import splitbrain\n@splitbrain.simulate\nasync def test_it(sim, tmp_path): ...\n"
     )
-    assert main(words) == 254
-    assert message in capsys.readouterr().err
+    result = cli(*words)
+    assert result.returncode == 254
+    assert message in result.stderr

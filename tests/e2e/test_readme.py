@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from splitbrain.checkers.transactions.isolation import MODELS
-from splitbrain.harness.cli import main
 from splitbrain.harness.workloads import WORKLOADS
 
 ROOT = Path(__file__).parents[2]
@@ -40,24 +39,23 @@ def test_the_headline_figures_are_those_of_the_measurements():
     assert re.search(r"It takes\s([\d.]+) s", measured)[1] == run
 
 
-def test_a_run_ends_as_shown(capsys, monkeypatch, tmp_path):
+def test_a_run_ends_as_shown(cli, monkeypatch, tmp_path):
     """All but what varies."""
     monkeypatch.chdir(tmp_path)
-    assert main(["run", "--seed", "1"]) == 0
+    result = cli("run", "--seed", "1")
+    assert result.returncode == 0
     shown = [re.sub(VARYING, "", line) for line in shown_after("`make run` ends like this")]
-    assert [re.sub(VARYING, "", line) for line in capsys.readouterr().out.splitlines()][
-        -len(shown) :
-    ] == shown
+    assert [re.sub(VARYING, "", line) for line in result.stdout.splitlines()][-len(shown) :] == shown
 
 
 @pytest.mark.long
-def test_the_tutorial_shows_what_is_printed(capsys, monkeypatch, tmp_path):
+def test_the_tutorial_shows_what_is_printed(cli, monkeypatch, tmp_path):
     """Each line of its output; columns may be wider."""
     monkeypatch.chdir(tmp_path)
     page = (ROOT / "docs" / "tutorial.md").read_text()
-    for command in re.findall(r"^\$ splitbrain (.*)$", page, re.MULTILINE):
-        main(command.split())
-    printed = {" ".join(re.sub(VARYING, "", line).split()) for line in capsys.readouterr().out.splitlines()}
+    commands = re.findall(r"^\$ splitbrain (.*)$", page, re.MULTILINE)
+    output = "".join(cli(*command.split()).stdout for command in commands)
+    printed = {" ".join(re.sub(VARYING, "", line).split()) for line in output.splitlines()}
     shown = [
         line
         for block in re.findall(r"```text\n(.*?)```", page, re.DOTALL)

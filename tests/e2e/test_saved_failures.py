@@ -15,7 +15,6 @@ import pytest
 
 from splitbrain.checkers.formats import unpack
 from splitbrain.checkers.own_code import module_from_file
-from splitbrain.harness.cli import main
 from splitbrain.harness.command_line import command_of
 from splitbrain.harness.config import Config, ScenarioConfig
 from splitbrain.harness.nightly import night as nights
@@ -51,7 +50,7 @@ SUITES = 'runs = {runs}\n[suites.rare]\nscenario = "cases.py:rare"\n[suites.heal
 
 
 @pytest.fixture
-def night(tmp_path, monkeypatch, capsys):
+def night(cli, tmp_path, monkeypatch):
     """Runs a night in a project, and returns its exit code and its findings."""
     (tmp_path / "project").mkdir()
     monkeypatch.chdir(tmp_path / "project")
@@ -62,8 +61,8 @@ def night(tmp_path, monkeypatch, capsys):
         monkeypatch.setenv("BUG", bug)
         monkeypatch.setenv("STREAM", stream)
         Path("splitbrain.toml").write_text(SUITES.format(runs=runs) + more)
-        code = main(["nightly", "--seed", "1", "--jobs", "1", "--json", *options])
-        return code, json.loads(capsys.readouterr().out.splitlines()[-1])["findings"]
+        result = cli("nightly", "--seed", "1", "--jobs", "1", "--json", *options)
+        return result.returncode, result.json["findings"]
 
     return run
 
@@ -139,12 +138,14 @@ def test_a_saved_failure_replays_in_another_checkout_with_the_code_there(night, 
     assert replay("--tries", "5")[0] == 1, "the saved plan passes, and other tries fail in another way"
 
 
-def test_the_command_beside_a_seed_of_a_sweep_repeats_its_history(tmp_path, monkeypatch, capsys):
+def test_the_command_beside_a_seed_of_a_sweep_repeats_its_history(cli, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    assert main(["sweep", "--bug", "guards-unchecked", "--seeds", "8:9", "--jobs", "1", "--json"]) == 1
-    (group,) = json.loads(capsys.readouterr().out.splitlines()[-1])["groups"]
-    assert main([*shlex.split(group["command"])[1:], "--json"]) == 1
-    again = json.loads(capsys.readouterr().out.splitlines()[-1])
+    result = cli("sweep", "--bug", "guards-unchecked", "--seeds", "8:9", "--jobs", "1", "--json")
+    assert result.returncode == 1
+    (group,) = result.json["groups"]
+    result = cli(*shlex.split(group["command"])[1:], "--json")
+    assert result.returncode == 1
+    again = result.json
     assert (
         Path(again["run_dir"], "history.jsonl").read_bytes()
         == Path(group["run_dir"], "history.jsonl").read_bytes()
@@ -152,15 +153,15 @@ def test_the_command_beside_a_seed_of_a_sweep_repeats_its_history(tmp_path, monk
 
 
 @pytest.mark.long
-def test_a_moved_checkout_resumes_its_sweep_and_replays_its_runs(night, tmp_path, monkeypatch):
+def test_a_moved_checkout_resumes_its_sweep_and_replays_its_runs(cli, night, tmp_path, monkeypatch):
     monkeypatch.setenv("BUG", "second")
     monkeypatch.setenv("STREAM", "a")
-    assert main(["sweep", "--scenario", "cases.py:rare", "--seeds", "6", "--jobs", "1"]) == 1
+    assert cli("sweep", "--scenario", "cases.py:rare", "--seeds", "6", "--jobs", "1").returncode == 1
     assert not files_with(tmp_path)
     monkeypatch.chdir(tmp_path)
     Path("project").rename("moved")
-    assert main(["replay", "moved/store/latest"]) == 1
-    assert main(["sweep", "--resume", str(*Path("moved/store").glob("*.jsonl"))]) == 1
+    assert cli("replay", "moved/store/latest").returncode == 1
+    assert cli("sweep", "--resume", str(*Path("moved/store").glob("*.jsonl"))).returncode == 1
 
 
 def test_a_printed_command_makes_paths_relative_and_no_other_text(tmp_path, monkeypatch):
@@ -174,7 +175,7 @@ def test_a_printed_command_makes_paths_relative_and_no_other_text(tmp_path, monk
     assert {"maelstrom:./node", f'url="file:{tmp_path}/x"'} <= set(shlex.split(command_of(config, 1)))
 
 
-def test_the_crash_of_a_maelstrom_node_is_a_failure_with_a_signature(tmp_path, monkeypatch, capsys):
+def test_the_crash_of_a_maelstrom_node_is_a_failure_with_a_signature(cli, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("node").write_text(CRASHING_NODE)
     Path("node").chmod(0o755)
@@ -188,15 +189,17 @@ def test_the_crash_of_a_maelstrom_node_is_a_failure_with_a_signature(tmp_path, m
         "--fault",
         "none",
     ]
-    assert main(["sweep", *options, "--time-limit", "1", "--seeds", "1", "--jobs", "1", "--json"]) == 2
-    (group,) = json.loads(capsys.readouterr().out.splitlines()[-1])["groups"]
+    result = cli("sweep", *options, "--time-limit", "1", "--seeds", "1", "--jobs", "1", "--json")
+    assert result.returncode == 2
+    (group,) = result.json["groups"]
     assert group["signature"] == "harness: crash: KeyError: 'text' (node)"
-    assert main(["replay", group["run_dir"]]) == 2
-    assert capsys.readouterr().out.endswith("replay: the failure was reproduced in 1 of 1 try\n")
+    result = cli("replay", group["run_dir"])
+    assert result.returncode == 2
+    assert result.stdout.endswith("replay: the failure was reproduced in 1 of 1 try\n")
 
 
 @pytest.mark.system
-def test_a_recheck_shows_the_versions_of_the_server(tmp_path, monkeypatch):
+def test_a_recheck_shows_the_versions_of_the_server(cli, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
     monkeypatch.setattr(nights, "RECHECKS_END", 0.0)
@@ -206,7 +209,7 @@ def test_a_recheck_shows_the_versions_of_the_server(tmp_path, monkeypatch):
     Path("server.py").chmod(0o755)
     Path("cached.py").write_text(benchmark.ADAPTER)
     Path("splitbrain.toml").write_text("runs = 1" + benchmark.SUITES)
-    assert main(["nightly"]) == 1
+    assert cli("nightly").returncode == 1
     (file,) = Path("failures").glob("*/failure.json")
     found_with = f"server.py sha256:{hashlib.sha256(Path('server.py').read_bytes()).hexdigest()[:12]}"
     assert json.loads(file.read_text())["server_version"] == found_with
@@ -251,24 +254,22 @@ def test_a_replayed_fault_hits_the_node_with_the_recorded_role():
 
 
 @pytest.mark.system
-def test_a_replay_on_real_nodes_injects_every_fault_in_order_or_is_unknown(tmp_path, monkeypatch):
+def test_a_replay_on_real_nodes_injects_every_fault_in_order_or_is_unknown(cli, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     faults = ["--fault", "kill", "--fault", "pause", "--fault-interval", "1", "--no-require-effect"]
-    main(
-        [
-            "run",
-            "--cluster",
-            "local",
-            "--nodes",
-            "3",
-            "--time-limit",
-            "4",
-            "--recovery",
-            "0.5",
-            "--seed",
-            "1",
-            *faults,
-        ]
+    cli(
+        "run",
+        "--cluster",
+        "local",
+        "--nodes",
+        "3",
+        "--time-limit",
+        "4",
+        "--recovery",
+        "0.5",
+        "--seed",
+        "1",
+        *faults,
     )
     recorded = Path("store/latest").resolve()
 
@@ -279,7 +280,7 @@ def test_a_replay_on_real_nodes_injects_every_fault_in_order_or_is_unknown(tmp_p
         )
 
     assert any(event["leader"] for event in injected(recorded))
-    code = main(["replay", str(recorded)])
+    code = cli("replay", recorded).returncode
     harness = json.loads(Path("store/latest/results.json").read_text())["checks"]["harness"]
     before, after = ([event["id"] for event in injected(run)] for run in (recorded, "store/latest"))
     assert len(before) > 1
@@ -301,5 +302,5 @@ def test_a_replay_on_real_nodes_injects_every_fault_in_order_or_is_unknown(tmp_p
         return await inject(*arguments, **options)
 
     monkeypatch.setattr(Nemesis, "inject", inject_slowly)
-    assert main(["replay", "crowded.json"]) == 2
+    assert cli("replay", "crowded.json").returncode == 2
     assert "could not inject" in Path("store/latest/report.txt").read_text()

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import json
 import re
 
 import pytest
 
-from splitbrain.harness.cli import main
 from tests.tiers import found_within
 
 pytestmark = pytest.mark.long
@@ -19,10 +17,10 @@ BUGS = (
 
 
 @pytest.fixture
-def run(capsys, tmp_path):
+def run(cli, tmp_path):
     def run(seed, *options):
-        code = main(["run", *options, "--seed", str(seed), "--store", str(tmp_path), "--json"])
-        return code, json.loads(capsys.readouterr().out.splitlines()[-1])
+        result = cli("run", *options, "--seed", seed, "--store", tmp_path, "--json")
+        return result.returncode, result.json
 
     return run
 

@@ -13,7 +13,6 @@ import pytest
 
 import splitbrain
 from splitbrain.harness.archive import listing, packing, prune
-from splitbrain.harness.cli import main
 from splitbrain.harness.record import store as runs
 from tests.tiers import failing_plan
 
@@ -45,14 +44,9 @@ def names(folder):
     return [row.name.partition("-")[2] for row in listing.rows(folder)]
 
 
-def call(capsys, *args):
-    code = main([*map(str, args)])
-    return code, capsys.readouterr().out
-
-
-def test_the_list_follows_what_becomes_of_runs(store, capsys):
+def test_the_list_follows_what_becomes_of_runs(cli, store):
     assert names(store) == ["good6", "good5", "good4", "good3", "good2", "bad"]
-    code, out = call(capsys, "store", "list", "--store", store, "stale-read", "--json")
+    code, out, _ = cli("store", "list", "--store", store, "stale-read", "--json")
     (row,) = map(json.loads, out.splitlines())
     assert (code, row["state"], row["seed"]) == (0, "invalid", 3)
 
@@ -77,13 +71,13 @@ def test_the_list_follows_what_becomes_of_runs(store, capsys):
     assert len(names(store)) == 5
 
 
-def test_tidying_up_keeps_every_failure(store, capsys):
+def test_tidying_up_keeps_every_failure(cli, store):
     prune = ("store", "prune", "--store", store, "--passes", 3, "--size", "1kB")
-    assert "would remove 20260102T000000-good2" in call(capsys, *prune, "--dry-run")[1]
+    assert "would remove 20260102T000000-good2" in cli(*prune, "--dry-run").stdout
     assert len(names(store)) == 6
     with runs.under_way(store / "20260106T000000-good6"):
         (store / "20260106T000000-good6/results.json").unlink()
-        out = call(capsys, *prune)[1]
+        out = cli(*prune).stdout
     assert names(store) == ["good6", "bad"]
     assert "failures and unfinished runs are never removed" in out
 
@@ -112,45 +106,45 @@ def test_on_a_full_disk_runs_are_compressed_once_there_is_room(store, monkeypatc
     assert not (bad / "history.jsonl").exists()
 
 
-def test_a_compressed_run_opens_everywhere(store, capsys, tmp_path):
+def test_a_compressed_run_opens_everywhere(cli, store, tmp_path):
     bad = store / "20260101T000000-bad"
     before = splitbrain.read_run(bad).history.lines
     size = listing.size_of(bad)
-    call(capsys, "store", "prune", "--store", store)
+    cli("store", "prune", "--store", store)
     assert listing.size_of(bad) < size / 2
     assert not (bad / "history.jsonl").exists()
     run = splitbrain.read_run(bad)
     assert (run.history.lines, run.plan.seed) == (before, 3)
     assert splitbrain.read_history(bad / "history.jsonl").lines == before
-    assert call(capsys, "check", bad)[0] == 1
-    assert call(capsys, "plot", bad)[0] == 0
-    code, out = call(capsys, "replay", bad)
+    assert cli("check", bad).returncode == 1
+    assert cli("plot", bad).returncode == 0
+    code, out, _ = cli("replay", bad)
     assert (code, "byte for byte the same" in out) == (1, True)
-    assert call(capsys, "replay", bad / "plan.json", "--store", tmp_path)[0] == 1
-    assert call(capsys, "store", "export", "--store", store, "--output", tmp_path / "a.zip")[0] == 0
-    assert call(capsys, "check", tmp_path / "a.zip")[0] == 1
-    assert call(capsys, "store", "verify", "--store", store)[0] == 0
+    assert cli("replay", bad / "plan.json", "--store", tmp_path).returncode == 1
+    assert cli("store", "export", "--store", store, "--output", tmp_path / "a.zip").returncode == 0
+    assert cli("check", tmp_path / "a.zip").returncode == 1
+    assert cli("store", "verify", "--store", store).returncode == 0
 
 
-def test_an_interrupted_run_is_no_pass_in_any_form(store, capsys, tmp_path):
+def test_an_interrupted_run_is_no_pass_in_any_form(cli, store, tmp_path):
     good = store / "20260102T000000-good2"
     results = json.loads((good / "results.json").read_bytes())
     results["checks"]["harness"] = {"valid": "unknown", "lines": ["the run was interrupted"]}
     (good / "results.json").write_text(json.dumps(results))
-    assert call(capsys, "check", good)[0] == 2
-    call(capsys, "store", "export", "--store", store, "good2", "--output", tmp_path / "a.zip")
-    assert call(capsys, "check", tmp_path / "a.zip")[0] == 2
-    call(capsys, "store", "prune", "--store", store)
-    assert call(capsys, "check", good / "history.jsonl.gz")[0] == 2
+    assert cli("check", good).returncode == 2
+    cli("store", "export", "--store", store, "good2", "--output", tmp_path / "a.zip")
+    assert cli("check", tmp_path / "a.zip").returncode == 2
+    cli("store", "prune", "--store", store)
+    assert cli("check", good / "history.jsonl.gz").returncode == 2
 
 
-def test_commands_that_are_printed_can_be_pasted(made, tmp_path, capsys):
+def test_commands_that_are_printed_can_be_pasted(cli, made, tmp_path):
     """Also where the folder of runs has a space in its name."""
     bad = tmp_path / "my store/20260101T000000-bad"
     shutil.copytree(made[1], bad)
 
     def printed(*args):
-        out = call(capsys, *args)[1]
+        out = cli(*args).stdout
         return [shlex.split(one) for one in re.findall(r"splitbrain (?:replay|check|verify) [^`\n]*", out)]
 
     (shrunk,) = printed("shrink", bad, "--budget-s", "0.5")
@@ -166,15 +160,15 @@ def test_commands_that_are_printed_can_be_pasted(made, tmp_path, capsys):
     assert printed("init", "mydb", "--directory", mine) == [["splitbrain", "verify", f"{mine}/mydb.py:Mydb"]]
 
 
-def test_damage_is_found_and_named(store, capsys):
-    call(capsys, "store", "prune", "--store", store)
+def test_damage_is_found_and_named(cli, store):
+    cli("store", "prune", "--store", store)
     good = [store / f"2026010{day}T000000-good{day}" for day in range(2, 7)]
     packed = good[0] / "history.jsonl.gz"
     packed.write_bytes(packed.read_bytes()[:2000])
     (good[1] / "results.json").unlink()
     splitbrain.write_history(good[2] / "history.jsonl", splitbrain.read_history(good[2]).lines[:-2])
     (good[3] / "plan.json.gz").write_bytes(b"{")
-    code, out = call(capsys, "store", "verify", "--store", store)
+    code, out, _ = cli("store", "verify", "--store", store)
     assert code == 254
     told = {line.partition(": ")[0]: line for line in out.splitlines()[:-1]}
     assert "history.jsonl: damaged gzip" in told[str(good[0])]
@@ -186,17 +180,17 @@ def test_damage_is_found_and_named(store, capsys):
 
 
 @pytest.mark.parametrize("action", ["show", "verify", "export"])
-def test_a_run_is_named_by_its_path_wherever_one_is(made, tmp_path, monkeypatch, capsys, action):
+def test_a_run_is_named_by_its_path_wherever_one_is(cli, made, tmp_path, monkeypatch, action):
     """There is no folder `store` here."""
     shutil.copytree(made[0], tmp_path / "a b/20260101T000000-good")
     monkeypatch.chdir(tmp_path)
     run = "a b/20260101T000000-good"
     for named in (run, f"./{run}/", tmp_path / run):
-        assert call(capsys, "store", action, named)[0] == 0
+        assert cli("store", action, named).returncode == 0
     monkeypatch.chdir(tmp_path / "a b")
-    assert call(capsys, "store", action, "20260101T000000-good")[0] == 0
+    assert cli("store", action, "20260101T000000-good").returncode == 0
     monkeypatch.chdir(tmp_path / run)
-    assert call(capsys, "store", action, ".")[0] == 0
+    assert cli("store", action, ".").returncode == 0
 
 
 @pytest.mark.parametrize(
@@ -207,11 +201,12 @@ def test_a_run_is_named_by_its_path_wherever_one_is(made, tmp_path, monkeypatch,
         ("gone", "the store directory 'store' does not exist; give the directory of your runs"),
     ],
 )
-def test_a_path_without_a_run_is_told_as_it_was_given(tmp_path, monkeypatch, capsys, run, told):
+def test_a_path_without_a_run_is_told_as_it_was_given(cli, tmp_path, monkeypatch, run, told):
     (tmp_path / "a b").mkdir()
     monkeypatch.chdir(tmp_path)
-    assert main(["store", "show", run]) == 254
-    assert told in capsys.readouterr().err
+    result = cli("store", "show", run)
+    assert result.returncode == 254
+    assert told in result.stderr
 
 
 @pytest.mark.parametrize(
@@ -224,6 +219,7 @@ def test_a_path_without_a_run_is_told_as_it_was_given(tmp_path, monkeypatch, cap
         (["list", "--store", "nowhere"], "the store directory 'nowhere' does not exist"),
     ],
 )
-def test_what_cannot_be_done(store, capsys, args, told):
-    assert main(["store", args[0], "--store", str(store), *args[1:]]) == 254
-    assert told in capsys.readouterr().err
+def test_what_cannot_be_done(cli, store, args, told):
+    result = cli("store", args[0], "--store", store, *args[1:])
+    assert result.returncode == 254
+    assert told in result.stderr

@@ -10,24 +10,20 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.cli import main
-
 SMALL = ["--depth", "whole", "--nodes", "3", "--concurrency", "5", "--rate", "40"]
 
 
-def run(capsys, tmp_path, *options):
-    code = main(["run", *SMALL, *options, "--store", str(tmp_path), "--json"])
-    out, err = capsys.readouterr()
-    assert out, err
-    return code, json.loads(out.splitlines()[-1])
+def run(cli, tmp_path, *options):
+    result = cli("run", *SMALL, *options, "--store", tmp_path, "--json")
+    return result.returncode, result.json
 
 
 def facts(result):
     return json.loads((Path(result["run_dir"]) / "results.json").read_text())["facts"]
 
 
-def test_a_run_repeats_itself_in_another_process(capsys, tmp_path):
-    code, here = run(capsys, tmp_path, "--seed", "3", "--time-limit", "5")
+def test_a_run_repeats_itself_in_another_process(cli, tmp_path):
+    code, here = run(cli, tmp_path, "--seed", "3", "--time-limit", "5")
     assert code == 0
     program = "import sys; from splitbrain.harness.cli import main; sys.exit(main())"
     command = [sys.executable, "-c", program, "run", *SMALL, "--seed", "3", "--time-limit", "5"]
@@ -44,11 +40,11 @@ def test_a_run_repeats_itself_in_another_process(capsys, tmp_path):
 
 
 @pytest.mark.parametrize("bug", ["stale-read", pytest.param("vote-not-persisted", marks=pytest.mark.long)])
-def test_a_seeded_bug_is_found_in_the_real_program(capsys, tmp_path, bug):
+def test_a_seeded_bug_is_found_in_the_real_program(cli, tmp_path, bug):
     """Within ten seeds: which one moves with every change of the program, for it is the program that runs."""
     for seed in range(10):
         options = ("--seed", str(seed), "--bug", bug, "--time-limit", "20")
-        code, result = run(capsys, tmp_path, *options)
+        code, result = run(cli, tmp_path, *options)
         if code == 1:
             assert result["valid"] is False
             return
@@ -57,7 +53,7 @@ def test_a_seeded_bug_is_found_in_the_real_program(capsys, tmp_path, bug):
 
 @pytest.mark.timeout(1800)  # on a busy machine
 @pytest.mark.long
-def test_two_hundred_seeds_of_the_real_program_break_nothing(capsys, tmp_path):
+def test_two_hundred_seeds_of_the_real_program_break_nothing(cli, tmp_path):
     """Short runs under the kinds of fault that a right program survives, with all that a run checks.
 
     A run of two seconds may be unknown: where no write got through, nothing was tested.
@@ -65,13 +61,12 @@ def test_two_hundred_seeds_of_the_real_program_break_nothing(capsys, tmp_path):
     kinds = (
         "partition,latency,loss,kill,pause,slow,crash,clock,timer-drift,disk,disk-stall,power-loss,torn-write"
     )
-    code = main([
+    result = cli(
         "sweep", "--depth", "whole", "--seeds", "0:200", "--nodes", "3", "--concurrency", "3", "--rate", "15",
-        "--time-limit", "2", "--fault", f"any({kinds})", "--store", str(tmp_path), "--json",
-    ])  # fmt: skip
-    out, err = capsys.readouterr()
-    summary = json.loads(out.splitlines()[-1])
-    assert code in (0, 2), f"{err}\n{summary}"
+        "--time-limit", "2", "--fault", f"any({kinds})", "--store", tmp_path, "--json",
+    )  # fmt: skip
+    summary = result.json
+    assert result.returncode in (0, 2), result
     assert (summary["seeds"], summary["invalid"]) == (200, 0), summary
     assert summary["unknown"] <= 25, summary["groups"]
     assert summary["faults"] > 1000

@@ -8,7 +8,6 @@ from itertools import islice
 import pytest
 
 from splitbrain.harness import plan as plans
-from splitbrain.harness.cli import main
 from splitbrain.harness.commands.measure import measure
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import SetupError
@@ -116,25 +115,27 @@ def test_membership_finds_that_one_majority_of_a_joint_configuration_decides(tmp
     assert len(failing_seeds(tmp_path, config, "linearizable", count=2, within=200)) == 2
 
 
-def test_a_stored_history_is_judged_by_the_checker_that_its_header_names(tmp_path, capsys):
+def test_a_stored_history_is_judged_by_the_checker_that_its_header_names(cli, tmp_path):
     """And by another one, if the user wants that."""
     _, own = run(tmp_path, "append", bug="txn-in-two-parts")
     header = json.loads((tmp_path / "history.jsonl").read_text().splitlines()[0])
     own_one = {"name": "list-append", "options": {"model": "strict-serializable"}}
     assert header["checkers"] == [own_one, {"name": "revisions", "options": {"reads": "store"}}]
-    assert main(["check", str(tmp_path), "--json"]) == 1
-    again = json.loads(capsys.readouterr().out.splitlines()[-1])
+    result = cli("check", tmp_path, "--json")
+    assert result.returncode == 1
+    again = result.json
     assert again["anomalies"] == own["list-append"].details["anomalies"]
-    assert main(["check", str(tmp_path), "--checker", "list-append:model=read-uncommitted", "--json"]) in (
+    assert cli("check", tmp_path, "--checker", "list-append:model=read-uncommitted", "--json").returncode in (
         0,
         1,
     )
-    assert main(["check", str(tmp_path), "--checker", "nonsense"]) == 254
-    assert "unknown checker 'nonsense'" in capsys.readouterr().err
-    assert main(["check", str(tmp_path), "--checker", "bank", "--model", "kv"]) == 254
+    result = cli("check", tmp_path, "--checker", "nonsense")
+    assert result.returncode == 254
+    assert "unknown checker 'nonsense'" in result.stderr
+    assert cli("check", tmp_path, "--checker", "bank", "--model", "kv").returncode == 254
 
 
-def test_a_history_of_jepsen_is_checked_by_name(tmp_path, capsys):
+def test_a_history_of_jepsen_is_checked_by_name(cli, tmp_path):
     """Transactions as Elle's users have them."""
     file = tmp_path / "history.edn"
     file.write_text(
@@ -143,10 +144,10 @@ def test_a_history_of_jepsen_is_checked_by_name(tmp_path, capsys):
         "{:process 0 :type :ok :f :txn :value [[:append :x 1] [:r :y []]]}\n"
         "{:process 1 :type :ok :f :txn :value [[:append :y 1] [:r :x []]]}\n"
     )
-    assert main(["check", str(file), "--checker", "list-append"]) == 1
-    out = capsys.readouterr().out
+    code, out, _ = cli("check", file, "--checker", "list-append")
+    assert code == 1
     assert "G2-item: cycle T1 -[rw]-> T2 -[rw]-> T1" in out
-    assert main(["check", str(file), "--checker", "list-append:model=snapshot-isolation"]) == 0
+    assert cli("check", file, "--checker", "list-append:model=snapshot-isolation").returncode == 0
 
 
 @pytest.mark.long
@@ -199,8 +200,8 @@ def test_nodes_that_were_not_ready_are_measured_once_more(monkeypatch):
         (["--rate", "-1"], "rate is -1"),
     ],
 )
-def test_measuring_what_there_is_not_is_one_sentence(capsys, words, said):
-    assert main(["workloads", "--measure", *words]) == 254
-    err = capsys.readouterr().err
+def test_measuring_what_there_is_not_is_one_sentence(cli, words, said):
+    code, _, err = cli("workloads", "--measure", *words)
+    assert code == 254
     assert said in err
     assert err.count("\n") == 1

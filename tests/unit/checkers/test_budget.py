@@ -15,7 +15,6 @@ from splitbrain.checkers.check import check
 from splitbrain.checkers.formats import scanning
 from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.harness import cli
 
 LINES = [Op(0, 1, 0, "invoke", "write", "x", 1), Op(1, 2, 0, "ok", "write", "x", 1)]
 STALE = [*LINES, Op(2, 3, 0, "invoke", "read", "x"), Op(3, 4, 0, "ok", "read", "x", 2)]
@@ -78,15 +77,16 @@ def test_a_linearizability_check_is_interrupted_outside_its_search(monkeypatch, 
 
 
 @OVERRUNS
-def test_reading_is_interrupted(monkeypatch, capsys, tmp_path, work, limit, option):
+def test_reading_is_interrupted(cli, monkeypatch, tmp_path, work, limit, option):
     path = tmp_path / "history.jsonl"
     write_history(path, LINES)
     monkeypatch.setattr(scanning, "scan", work)
     verdict = check(path, budget=limit)
     assert (verdict.valid, verdict.checker, option in verdict.cause) == ("unknown", "reader", True)
     arguments = ["check", str(path), option, "0.01" if option == "--seconds" else "1", "--json", "--report"]
-    assert cli.main(arguments) == 2
-    assert option in json.loads(capsys.readouterr().out)["cause"]
+    result = cli(*arguments)
+    assert result.returncode == 2
+    assert option in json.loads(result.stdout)["cause"]
 
 
 def test_reading_counts_only_toward_limits_that_are_set(monkeypatch):

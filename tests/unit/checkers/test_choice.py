@@ -6,7 +6,6 @@ import pytest
 
 from splitbrain.checkers import HistoryError, parse_history, read_history
 from splitbrain.checkers.check import check, judge
-from splitbrain.harness.cli import main
 
 
 def edn(*operations):
@@ -224,15 +223,17 @@ def test_the_stored_test_chooses(tmp_path, name, history, settings, results, val
     assert "secret" not in str(verdict.lines())
 
 
-def test_several_paths_are_checked_one_by_one(tmp_path, capsys):
+def test_several_paths_are_checked_one_by_one(cli, tmp_path):
     good, bad, other = tmp_path / "good.edn", tmp_path / "bad.edn", tmp_path / "notes.txt"
     good.write_text(LAGGING_COUNTER)
     bad.write_text(LOST_UPDATE)
     other.write_text("no history\n")
-    assert main(["check", str(good), str(store(tmp_path, "lin-kv", NULL_READ))]) == 0
-    assert "checker eventual-counter was chosen" in capsys.readouterr().out
-    assert main(["check", str(good), str(bad)]) == 1
-    assert "2 histories" in capsys.readouterr().out
-    assert main(["check", str(good), str(other)]) == 254
-    assert main(["check", str(good), str(tmp_path / "missing.edn")]) == 254
-    assert main(["check", str(good), str(bad), "--online"]) == 254
+    result = cli("check", good, str(store(tmp_path, "lin-kv", NULL_READ)))
+    assert result.returncode == 0
+    assert "checker eventual-counter was chosen" in result.stdout
+    result = cli("check", good, bad)
+    assert result.returncode == 1
+    assert "2 histories" in result.stdout
+    assert cli("check", good, other).returncode == 254
+    assert cli("check", good, tmp_path / "missing.edn").returncode == 254
+    assert cli("check", good, bad, "--online").returncode == 254

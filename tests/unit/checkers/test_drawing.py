@@ -8,7 +8,6 @@ import pytest
 
 from splitbrain.checkers import History, Op, check_linearizable, drawing
 from splitbrain.checkers.drawing import Arrow, Box, Figure
-from splitbrain.harness.cli import main
 
 
 def stale(key="x"):
@@ -106,17 +105,18 @@ def test_any_figure_is_sound(seed):
     assert crossed_boxes(root) == []
 
 
-def test_the_command_draws(tmp_path, capsys):
+def test_the_command_draws(cli, tmp_path):
     """To a file of either kind; other names are refused before anything is checked."""
     from splitbrain.checkers import encode_op  # noqa: PLC0415
 
     history = tmp_path / "history.jsonl"
     history.write_bytes(b"".join(map(encode_op, stale())))
     for name in ("why.svg", "why.dot"):
-        assert main(["check", str(history), "--model", "register", "--drawing", str(tmp_path / name)]) == 1
+        assert cli("check", history, "--model", "register", "--drawing", tmp_path / name).returncode == 1
         assert (tmp_path / name).stat().st_size > 200
-    assert main(["check", str(history), "--model", "register", "--drawing", str(tmp_path / "why.png")]) == 254
-    assert "ends in one of .svg, .dot, .graphml" in capsys.readouterr().err
+    result = cli("check", history, "--model", "register", "--drawing", tmp_path / "why.png")
+    assert result.returncode == 254
+    assert "ends in one of .svg, .dot, .graphml" in result.stderr
 
 
 def crossed_boxes(root):

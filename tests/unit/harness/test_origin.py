@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from splitbrain import _origin
-from splitbrain.harness.cli import main
 
 ROOT = Path(__file__).parents[3]
 COMMIT = "0123456789abcdef0123456789abcdef01234567"
@@ -46,14 +45,15 @@ def test_a_wheel_has_a_stamp(tmp_path):
     [("ssh://git@example.org/a b.git", f"git+ssh://git@example.org/a b.git@{COMMIT}"), (None, "file://")],
 )
 def test_a_generated_job_installs_from_the_source_of_this_copy(
-    tmp_path, monkeypatch, capsys, repository, source
+    cli, tmp_path, monkeypatch, repository, source
 ):
     monkeypatch.setattr(_origin, "origin", lambda: _origin.Origin(COMMIT, repository))
-    assert main(["init", "mydb", "--directory", str(tmp_path)]) == 0
+    result = cli("init", "mydb", "--directory", tmp_path)
+    assert result.returncode == 0
     job = (tmp_path / ".github/workflows/mydb-nightly.yml").read_text()
     (requirement,) = shlex.split(re.search(r"pip install (.*)", job)[1])
     assert requirement.startswith(f"splitbrain @ {source}")
-    assert ("replace the file:// URL" in capsys.readouterr().out) is (repository is None)
+    assert ("replace the file:// URL" in result.stdout) is (repository is None)
 
 
 def test_the_release_switch_installs_by_name(monkeypatch):

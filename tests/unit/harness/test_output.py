@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 import splitbrain
-from splitbrain.harness import cli
 from splitbrain.harness.commands.check import one
 from splitbrain.harness.console import Console
 from splitbrain.harness.nightly import reports
@@ -26,7 +25,7 @@ def is_printable(text):
     return text.replace("\n", "").isprintable()
 
 
-def test_a_history_and_its_name_write_no_control_character_and_no_line_of_their_own(tmp_path, capsys):
+def test_a_history_and_its_name_write_no_control_character_and_no_line_of_their_own(cli, tmp_path):
     events = [("invoke", "write", 1), ("ok", "write", 1), ("invoke", "read", None), ("ok", "read", HOSTILE)]
     lines = [
         {"process": 0, "type": kind, "f": f, "key": HOSTILE, "value": value} for kind, f, value in events
@@ -34,29 +33,28 @@ def test_a_history_and_its_name_write_no_control_character_and_no_line_of_their_
     file = tmp_path / (HOSTILE.replace("/", "") + ".jsonl")
     file.write_text("".join(json.dumps(line) + "\n" for line in lines))
     for path in (file, tmp_path):
-        assert cli.main(["check", str(path), "--model", "register"]) == 1
-        out = capsys.readouterr().out
+        code, out, _ = cli("check", path, "--model", "register")
+        assert code == 1
         assert r"\u009b" in out
         assert is_printable(out)
         assert not FORGED.search(out)
-    assert cli.main(["check", f"{file}.missing"]) == 254
-    with pytest.raises(SystemExit):
-        cli.main(["bugs", HOSTILE])
-    err = capsys.readouterr().err
-    assert is_printable(err)
-    assert not FORGED.search(err)
+    for args in (("check", f"{file}.missing"), ("bugs", HOSTILE)):
+        code, _, err = cli(*args)
+        assert code == 254
+        assert is_printable(err)
+        assert not FORGED.search(err)
 
 
-def test_a_folder_with_faulty_files_writes_no_line_of_theirs(tmp_path, capsys):
+def test_a_folder_with_faulty_files_writes_no_line_of_theirs(cli, tmp_path):
     (tmp_path / "a\nvalid: forged.jsonl").write_text('{"process":0,"type":"ok","f":"read"}\n')
     (tmp_path / "b\nvalid: forged.jsonl").write_text("text\n")
-    assert cli.main(["check", str(tmp_path)]) == 254
-    out = capsys.readouterr().out
+    code, out, _ = cli("check", tmp_path)
+    assert code == 254
     assert out.count("forged") == 2
     assert not FORGED.search(out)
 
 
-def test_a_run_and_its_store_write_no_line_of_a_checker_or_a_path(tmp_path, capsys, monkeypatch):
+def test_a_run_and_its_store_write_no_line_of_a_checker_or_a_path(cli, tmp_path, monkeypatch):
     monkeypatch.setattr(judge, "check_operations", lambda *_: Check("stats", "invalid", (HOSTILE,)))
     store = str(tmp_path / "a\nvalid: forged")
     for argv, code in (
@@ -67,8 +65,9 @@ def test_a_run_and_its_store_write_no_line_of_a_checker_or_a_path(tmp_path, caps
         (["report", f"{store}/latest"], 0),
         (["sweep", "--seeds", "1", "--jobs", "1", "--as-stated", "--time-limit", "0.2", "--store", store], 1),
     ):
-        assert cli.main(argv) == code
-        output = "".join(capsys.readouterr())
+        result = cli(*argv)
+        assert result.returncode == code
+        output = result.stdout + result.stderr
         assert "forged" in output or argv[1] == "list"
         assert not FORGED.search(output), output
 
@@ -104,12 +103,12 @@ def test_a_finding_stays_text_in_markdown():
     "error",
     [MemoryError(), OSError(errno.ENOMEM, ""), ImportError("x.so: failed to map segment from shared object")],
 )
-def test_running_out_of_memory_is_unknown(error, monkeypatch, capsys):
+def test_running_out_of_memory_is_unknown(cli, error, monkeypatch):
     def fail(*_):
         raise error
 
     monkeypatch.setattr(one, "check", fail)
-    assert cli.main(["check", "h.jsonl", "--json"]) == 2
-    out, err = capsys.readouterr()
+    code, out, err = cli("check", "h.jsonl", "--json")
+    assert code == 2
     assert json.loads(out)["valid"] == "unknown"
     assert err.startswith("splitbrain: out of memory")

@@ -12,7 +12,7 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from splitbrain.checkers import History, Op, check_linearizable, encode_header, encode_op
-from splitbrain.harness import cli, page
+from splitbrain.harness import page
 from splitbrain.harness.archive.packing import pack
 from splitbrain.harness.config import Config
 from splitbrain.harness.page import charts, nodes, operations, words
@@ -78,12 +78,13 @@ def test_the_page_says_why_without_a_script(failed):
 
 
 @pytest.mark.parametrize("is_packed", [False, True])
-def test_a_history_that_was_changed_has_no_verdict(tmp_path, capsys, is_packed):
+def test_a_history_that_was_changed_has_no_verdict(cli, tmp_path, is_packed):
     """The results are of the history as it was."""
     run_dir = run(
         Config(seed=1, time_limit_s=2.0, rate_hz=50.0, faults=()), store_in=tmp_path / "my runs"
     ).directory
-    assert cli.main(["report", str(run_dir)]) == 0
+    result = cli("report", run_dir)
+    assert result.returncode == 0
     assert "No check found a violation" in (run_dir / "report.html").read_text()
 
     file = run_dir / "history.jsonl"
@@ -93,9 +94,8 @@ def test_a_history_that_was_changed_has_no_verdict(tmp_path, capsys, is_packed):
     file.write_text("".join(lines))
     if is_packed:
         pack(run_dir)
-    capsys.readouterr()
-    assert cli.main(["report", str(run_dir)]) == 254
-    out, err = capsys.readouterr()
+    code, out, err = cli("report", run_dir)
+    assert code == 254
     assert out == f"{run_dir / 'report.html'}\n"
     assert "it was modified after the run" in err
     assert f"`splitbrain check '{run_dir}'`" in err
@@ -104,9 +104,10 @@ def test_a_history_that_was_changed_has_no_verdict(tmp_path, capsys, is_packed):
     assert "The history was modified after it was checked" in text
     assert f"splitbrain check '{run_dir}'" in Seen(text).said
     assert "No check found a violation" not in text
-    assert cli.main(["store", "show", str(run_dir)]) == 0
-    assert "it was modified after the run" in capsys.readouterr().out
-    assert cli.main(["check", str(run_dir)]) == 1
+    result = cli("store", "show", run_dir)
+    assert result.returncode == 0
+    assert "it was modified after the run" in result.stdout
+    assert cli("check", run_dir).returncode == 1
 
 
 def test_the_time_axis_has_all_operations_leaders_faults_and_lost_messages(failed):
@@ -132,7 +133,7 @@ def test_what_nodes_did_wrong_is_told_on_the_clock_of_the_run_with_who_led(tmp_p
 
 
 @pytest.mark.parametrize("repeats", [True, False])
-def test_messages_are_of_this_run_or_there_are_none(failed, tmp_path, repeats):
+def test_messages_are_of_this_run_or_there_are_none(cli, failed, tmp_path, repeats):
     """A history that the plan does not lead to any more is of another version."""
     for name in ("plan.json", "results.json", "history.jsonl"):
         (tmp_path / name).write_bytes((failed.directory / name).read_bytes())
@@ -142,7 +143,7 @@ def test_messages_are_of_this_run_or_there_are_none(failed, tmp_path, repeats):
         results = json.loads((tmp_path / "results.json").read_bytes())
         results["history_sha256"] = hashlib.sha256(file.read_bytes()).hexdigest()
         (tmp_path / "results.json").write_text(json.dumps(results))
-    assert cli.main(["report", str(tmp_path)]) == 0
+    assert cli("report", tmp_path).returncode == 0
     assert (tmp_path / "trace.json").exists() == repeats
 
 
@@ -187,9 +188,10 @@ def test_a_run_that_was_killed_is_shown_as_far_as_it_got(failed, tmp_path):
     assert "the run is still going or was interrupted" in seen.said.lower()
 
 
-def test_what_is_no_run_is_refused(tmp_path, capsys):
-    assert cli.main(["report", str(tmp_path)]) == 254
-    assert "give the directory of a run" in capsys.readouterr().err
+def test_what_is_no_run_is_refused(cli, tmp_path):
+    result = cli("report", tmp_path)
+    assert result.returncode == 254
+    assert "give the directory of a run" in result.stderr
 
 
 def test_reigns_end_with_whatever_ends_them(tmp_path):
@@ -294,14 +296,15 @@ def test_the_latency_axis_has_a_label_for_each_power_of_ten():
     assert labels[1:6] == ["1 ms", "10 ms", "100 ms", "1 s", "10 s"]
 
 
-def test_check_draws_the_failure_of_a_run_with_several_violated_checks(failed, tmp_path):
-    assert cli.main(["check", str(failed.directory), "--drawing", str(tmp_path / "why.svg")]) == 1
+def test_check_draws_the_failure_of_a_run_with_several_violated_checks(cli, failed, tmp_path):
+    assert cli("check", failed.directory, "--drawing", tmp_path / "why.svg").returncode == 1
     assert "read -&gt; 6" in (tmp_path / "why.svg").read_text()
 
 
-def test_options_of_a_history_are_refused_for_a_run(failed, capsys):
-    assert cli.main(["report", str(failed.directory), "--model", "register"]) == 254
-    assert "--model applies only to a history" in capsys.readouterr().err
+def test_options_of_a_history_are_refused_for_a_run(cli, failed):
+    result = cli("report", failed.directory, "--model", "register")
+    assert result.returncode == 254
+    assert "--model applies only to a history" in result.stderr
 
 
 JEPSEN = """
@@ -318,11 +321,12 @@ JEPSEN = """
 """  # noqa: E501 - an operation is one line
 
 
-def test_a_jepsen_history_gets_a_page_with_its_counterexample_and_faults(tmp_path, capsys):
+def test_a_jepsen_history_gets_a_page_with_its_counterexample_and_faults(cli, tmp_path):
     file = tmp_path / "history.edn"
     file.write_text(JEPSEN)
-    assert cli.main(["report", str(file)]) == 0
-    assert capsys.readouterr().out == f"{tmp_path / 'history.report.html'}\n"
+    result = cli("report", file)
+    assert result.returncode == 0
+    assert result.stdout == f"{tmp_path / 'history.report.html'}\n"
     text = (tmp_path / "history.report.html").read_text()
     seen, drawn = Seen(text), data_of(text)
     assert "<h1>invalid</h1>" in text
@@ -332,18 +336,18 @@ def test_a_jepsen_history_gets_a_page_with_its_counterexample_and_faults(tmp_pat
     assert drawn["ops"]["call"] == [0, 300_000, 500_000]
     assert (drawn["marked"], drawn["wrong"]) == ([0, 4, 6], 600_000)
 
-    assert cli.main(["check", str(file), "--report", str(tmp_path / "other.html")]) == 1
+    assert cli("check", file, "--report", tmp_path / "other.html").returncode == 1
     assert (tmp_path / "other.html").read_text() == text
-    assert cli.main(["check", str(file), "--report", str(file)]) == 254
+    assert cli("check", file, "--report", file).returncode == 254
     assert file.read_text() == JEPSEN
-    assert cli.main(["report", str(tmp_path)]) == 0
+    assert cli("report", tmp_path).returncode == 0
     assert "<h1>invalid</h1>" in (tmp_path / "report.html").read_text()
 
 
-def test_a_history_without_times_is_shown_by_its_events(tmp_path):
+def test_a_history_without_times_is_shown_by_its_events(cli, tmp_path):
     file = tmp_path / "history.edn"
     file.write_text(re.sub(r", :time \d+", "", JEPSEN).replace(':read, :value "<img>"', ":read, :value 2"))
-    assert cli.main(["check", str(file), "--report"]) == 0
+    assert cli("check", file, "--report").returncode == 0
     text = (tmp_path / "history.report.html").read_text()
     drawn = data_of(text)
     assert [call // drawn["event"] for call in drawn["ops"]["call"]] == [0, 4, 6]
@@ -351,7 +355,7 @@ def test_a_history_without_times_is_shown_by_its_events(tmp_path):
     assert "Latency" not in Seen(text).said
 
 
-def test_the_drawn_cycle_is_the_first_one_in_the_text(tmp_path):
+def test_the_drawn_cycle_is_the_first_one_in_the_text(cli, tmp_path):
     """The first cycle to be found has three transactions, and the text explains the shorter, later one."""
     transactions = [
         [["append", "a", 1], ["r", "c", [1]]],
@@ -367,16 +371,16 @@ def test_the_drawn_cycle_is_the_first_one_in_the_text(tmp_path):
     ]
     file = tmp_path / "h.jsonl"
     file.write_bytes(b"".join(map(encode_op, lines)))
-    assert cli.main(["report", str(file), "--checker", "list-append:model=serializable"]) == 0
+    assert cli("report", file, "--checker", "list-append:model=serializable").returncode == 0
     text = (tmp_path / "h.report.html").read_text()
     explained = re.findall(r'(T\d) = <a class="op" href="#time" data-op="(\d+)"', text)
     assert sorted(re.findall(r">(T\d) \[(\d+)\]</text>", text)) == explained == [("T1", "3"), ("T2", "4")]
 
 
-def test_an_etcd_report_gets_a_page_whose_many_processes_share_lanes(tmp_path):
+def test_an_etcd_report_gets_a_page_whose_many_processes_share_lanes(cli, tmp_path):
     operations_, watches = etcd_reports.generate(0, length=120, timeouts=0.3)
     del watches[0]["Responses"][1]
-    assert cli.main(["check", str(etcd_reports.write(tmp_path, operations_, watches)), "--report"]) == 1
+    assert cli("check", str(etcd_reports.write(tmp_path, operations_, watches)), "--report").returncode == 1
     text = (tmp_path / "report.html").read_text()
     drawn = data_of(text)
     assert "never received" in Seen(text).said
@@ -385,14 +389,14 @@ def test_an_etcd_report_gets_a_page_whose_many_processes_share_lanes(tmp_path):
     assert len({lane for _, lane in drawn["packed"]}) < len(drawn["packed"]) / 2
 
 
-def test_long_indeterminate_operations_do_not_take_a_lane_each(tmp_path):
+def test_long_indeterminate_operations_do_not_take_a_lane_each(cli, tmp_path):
     lines = [
         Op(150 * phase + process, (150 * phase + process) * MS, process, kind, "write", value=process)
         for phase, kind in enumerate(("invoke", "info"))
         for process in range(150)
     ]
     (tmp_path / "h.jsonl").write_bytes(b"".join(map(encode_op, lines)))
-    assert cli.main(["report", str(tmp_path / "h.jsonl")]) == 0
+    assert cli("report", tmp_path / "h.jsonl").returncode == 0
     text = (tmp_path / "h.report.html").read_text()
     assert "<h1>unknown</h1>" in text
     assert (data_of(text)["clipped"], {lane for _, lane in data_of(text)["packed"]}) == (True, {0})

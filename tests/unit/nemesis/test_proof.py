@@ -276,35 +276,30 @@ def test_kinds_without_effect_are_named_with_the_reason():
     assert hit.kind == "kill"
 
 
-def test_a_required_effect_that_is_missing_makes_the_run_unknown(tmp_path):
-    from splitbrain.harness.cli import main  # noqa: PLC0415
-
+def test_a_required_effect_that_is_missing_makes_the_run_unknown(cli, tmp_path):
     options = ["run", "--seed=1", "--time-limit=4", f"--store={tmp_path}", "--fault=kill-in-snapshot"]
-    assert main(options) == 2, "it was asked for by name"
-    assert main([*options, "--require-effect"]) == 2
-    assert main([*options, "--no-require-effect"]) == 0
+    assert cli(*options).returncode == 2, "it was asked for by name"
+    assert cli(*options, "--require-effect").returncode == 2
+    assert cli(*options, "--no-require-effect").returncode == 0
     for file in tmp_path.glob("*/report.txt"):
         assert "kill-in-snapshot had no effect: it was never triggered" in file.read_text()
 
 
-def test_a_fault_that_a_file_names_is_asked_for_by_name_too(tmp_path):
-    from splitbrain.harness.cli import main  # noqa: PLC0415
-
+def test_a_fault_that_a_file_names_is_asked_for_by_name_too(cli, tmp_path):
     file = tmp_path / "test.toml"
     options = ["run", "--seed=1", "--time-limit=4", f"--store={tmp_path}", f"--config={file}"]
     file.write_text('faults = ["kill-in-snapshot"]\n')
-    assert main(options) == 2
+    assert cli(*options).returncode == 2
     file.write_text('faults = ["kill-in-snapshot"]\nrequire_effect = false\n')
-    assert main(options) == 0
+    assert cli(*options).returncode == 0
 
 
-def test_a_fault_that_nothing_in_the_run_can_set_off_is_refused(tmp_path, capsys):
-    from splitbrain.harness.cli import main  # noqa: PLC0415
-
+def test_a_fault_that_nothing_in_the_run_can_set_off_is_refused(cli, tmp_path):
     options = ["run", "--seed=1", "--time-limit=4", f"--store={tmp_path}", "--fault=partition-in-joint"]
-    assert main(options) == 254
-    assert "triggered by the fault 'membership'" in capsys.readouterr().err
-    assert main([*options, "--fault=membership", "--no-require-effect"]) == 0
+    result = cli(*options)
+    assert result.returncode == 254
+    assert "triggered by the fault 'membership'" in result.stderr
+    assert cli(*options, "--fault=membership", "--no-require-effect").returncode == 0
 
 
 # -- probes ---------------------------------------------------------------------------------------------------

@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from splitbrain.checkers.models import MODELS
-from splitbrain.harness.cli import main, parser
+from splitbrain.harness.cli import parser
 from splitbrain.harness.config import Config
 from splitbrain.harness.subjects.single_run import run as start
 from splitbrain.harness.systems import adapters, by_name
@@ -39,10 +39,11 @@ def rows(page: str, header: str) -> list[list[str]]:
     return [[cell.strip() for cell in line.strip("|").split("|")] for line in lines]
 
 
-def test_bugs_spells_out_what_each_bug_breaks_and_needs(capsys):
+def test_bugs_spells_out_what_each_bug_breaks_and_needs(cli):
     letters = {letters for bug in BUGS.values() for letters in (*bug.breaks, *bug.needs)}
-    assert main(["bugs", "--json"]) == 0
-    for bug in json.loads(capsys.readouterr().out):
+    result = cli("bugs", "--json")
+    assert result.returncode == 0
+    for bug in json.loads(result.stdout):
         assert bug["breaks"], bug["name"]
         assert bug["needs"], bug["name"]
         assert not letters & set(re.split("[^A-Z]+", bug["breaks"] + bug["needs"])), bug["name"]

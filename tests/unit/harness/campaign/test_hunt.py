@@ -8,7 +8,6 @@ import pytest
 
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.hunt import Detection, HuntResult, Mutant, hunt, summary
-from splitbrain.harness.cli import main
 from splitbrain.harness.clusters.sim import base
 from splitbrain.harness.commands.hunt import markdown, told
 from splitbrain.harness.config import Config
@@ -124,7 +123,7 @@ def test_the_summary_counts_bugs_only():
     )
 
 
-def test_the_command_tells_what_became_of_each(capsys):
+def test_the_command_tells_what_became_of_each(cli):
     args = [
         "hunt",
         "--bug",
@@ -137,12 +136,13 @@ def test_the_command_tells_what_became_of_each(capsys):
         "1",
         "--json",
     ]
-    assert main(args) == 0
-    told_json = json.loads(capsys.readouterr().out.splitlines()[-1])
+    result = cli(*args)
+    assert result.returncode == 0
+    told_json = result.json
     assert [row["state"] for row in told_json["rows"]] == ["dead"]
 
 
-def test_a_hunt_that_is_interrupted_tells_what_was_found(capsys, monkeypatch):
+def test_a_hunt_that_is_interrupted_tells_what_was_found(cli, monkeypatch):
     def results(prey, *_, **__):
         yield HuntResult(
             next(prey).name, False, Detection(2, 0.7, "linearizable", "register"), runs=3, seconds=0.7
@@ -150,8 +150,8 @@ def test_a_hunt_that_is_interrupted_tells_what_was_found(capsys, monkeypatch):
         raise KeyboardInterrupt
 
     monkeypatch.setattr(pool, "results", results)
-    assert main(["hunt", "--bug", "stale-read", "--bug", "vote-twice", "--json"]) == 2
-    out, err = capsys.readouterr()
+    code, out, err = cli("hunt", "--bug", "stale-read", "--bug", "vote-twice", "--json")
+    assert code == 2
     summary = json.loads(out.splitlines()[-1])
     assert (summary["interrupted"], summary["dead"], summary["missed"]) == (True, 1, [])
     assert "interrupted; the search had finished for 1 of 2 bugs" in err
@@ -166,9 +166,10 @@ def test_a_hunt_that_is_interrupted_tells_what_was_found(capsys, monkeypatch):
         (["--system", "etcd"], "has no seeded bugs"),
     ],
 )
-def test_what_cannot_be_hunted_is_refused(capsys, args, says):
-    assert main(["hunt", *args]) == 254
-    assert says in capsys.readouterr().err
+def test_what_cannot_be_hunted_is_refused(cli, args, says):
+    result = cli("hunt", *args)
+    assert result.returncode == 254
+    assert says in result.stderr
 
 
 def test_a_run_is_interrupted_when_the_budget_is_spent():

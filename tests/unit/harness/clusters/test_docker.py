@@ -18,7 +18,6 @@ import msgspec
 import pytest
 
 from splitbrain.harness import config, plan
-from splitbrain.harness.cli import main
 from splitbrain.harness.clusters import compose, docker
 from splitbrain.harness.clusters.docker import containers, images
 from splitbrain.harness.clusters.real import balancer, bundle, remembered
@@ -350,13 +349,14 @@ def test_a_slow_step_of_a_build_reports_its_progress(monkeypatch):
     assert [lines.get() for _ in range(lines.qsize())][-1].startswith("building: done in")
 
 
-def test_without_docker_a_run_says_what_is_missing(monkeypatch, tmp_path, capsys):
+def test_without_docker_a_run_says_what_is_missing(cli, monkeypatch, tmp_path):
     def no_engine(**_):
         raise FileNotFoundError(2, "No such file or directory")
 
     monkeypatch.setattr("docker.from_env", no_engine)
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.delenv("DOCKER_HOST", raising=False)
-    assert main(["run", "--cluster", "docker", "--store", str(tmp_path / "store")]) == 255
-    assert "Docker is not installed: install Docker Engine" in capsys.readouterr().err
+    result = cli("run", "--cluster", "docker", "--store", tmp_path / "store")
+    assert result.returncode == 255
+    assert "Docker is not installed: install Docker Engine" in result.stderr
     assert not (tmp_path / "store").exists()

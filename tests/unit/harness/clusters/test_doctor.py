@@ -12,7 +12,6 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness import cli
 from splitbrain.harness.clusters import docker, leftovers, local, machine, ssh
 from splitbrain.harness.clusters.docker import containers
 from splitbrain.harness.clusters.real import scratch, watcher
@@ -35,15 +34,10 @@ def _docker(monkeypatch):
     monkeypatch.setattr(containers, "sweep", list)
 
 
-def say(capsys, *options):
-    code = cli.main(["doctor", *options])
-    return code, capsys.readouterr().out
-
-
-def test_a_machine_that_can_all(monkeypatch, capsys):
+def test_a_machine_that_can_all(cli, monkeypatch):
     monkeypatch.setattr(local, "probe", lambda: ALL)
     monkeypatch.setattr(doctor, "_shim_refusals", dict)
-    code, out = say(capsys, "--json")
+    code, out, _ = cli("doctor", "--json")
     clusters = json.loads(out)["clusters"]
     assert code == 0
     assert clusters["docker"]["faults"]["clock"]["by"] == "library"
@@ -68,7 +62,7 @@ def test_a_machine_that_can_all(monkeypatch, capsys):
     assert clusters["local"]["faults"]["kill"]["by"] == "signals"
 
 
-def test_what_is_missing_is_named_with_a_remedy(monkeypatch, capsys):
+def test_what_is_missing_is_named_with_a_remedy(cli, monkeypatch):
     poor = Abilities(dict.fromkeys(PROBES) | {"iptables": "sh: iptables: not found", "netem": "unknown"})
     monkeypatch.setattr(local, "probe", lambda: poor)
     monkeypatch.setattr(doctor, "_shim_refusals", lambda: {"disk": "the fault 'disk' needs a C compiler"})
@@ -83,45 +77,47 @@ def test_what_is_missing_is_named_with_a_remedy(monkeypatch, capsys):
     assert faults["clock"].can
     assert faults["disk"].reason == "the fault 'disk' needs a C compiler"
     lines = [
-        line for line in say(capsys)[1].splitlines() if re.match("--cluster local:.*netem: unknown", line)
+        line
+        for line in cli("doctor").stdout.splitlines()
+        if re.match("--cluster local:.*netem: unknown", line)
     ]
     assert len(lines) == 1, "one line for all kinds that lack the same"
     assert lines[0].startswith("--cluster local: cannot inject latency, loss, ")
 
 
-def test_without_namespaces_the_reason_is_told(monkeypatch, capsys):
+def test_without_namespaces_the_reason_is_told(cli, monkeypatch):
     def refuse():
         raise SetupError("cluster 'local': no network namespaces here; run as root")
 
     monkeypatch.setattr(local, "probe", refuse)
-    code, out = say(capsys)
+    code, out, _ = cli("doctor")
     assert code == 0
     assert "--cluster local: not available: no network namespaces here; run as root" in out
 
 
 @pytest.mark.parametrize("found", [[], ["killed process 7 (python), left by process 6"]])
 @pytest.mark.system
-def test_heal_tells_what_it_removed(monkeypatch, capsys, tmp_path, found):
+def test_heal_tells_what_it_removed(cli, monkeypatch, tmp_path, found):
     monkeypatch.setattr(local, "probe", lambda: ALL)
     monkeypatch.setattr(leftovers.netns, "sweep", lambda: list(found))
     monkeypatch.setattr(leftovers.containers, "sweep", list)
     monkeypatch.setattr(scratch.tempfile, "gettempdir", lambda: str(tmp_path))
     ours = tmp_path / f"{scratch.PREFIX}{os.getpid()}-abc"
     ours.mkdir()
-    assert json.loads(say(capsys, "--heal", "--json")[1])["healed"] == found
+    assert json.loads(cli("doctor", "--heal", "--json").stdout)["healed"] == found
     assert ours.exists(), "its maker lives"
     abandoned = tmp_path / f"{scratch.PREFIX}{2**22 + 1}-abc"
     abandoned.mkdir()
     monkeypatch.setattr(scratch.tempfile, "tempdir", str(tmp_path))
     with scratch.passing("shims") as passing:
         assert Path(passing).name.startswith(f"{scratch.PREFIX}{os.getpid()}-"), "its maker may be killed too"
-    assert json.loads(say(capsys, "--heal", "--json")[1])["healed"] == [*found, f"removed {abandoned}"]
+    assert json.loads(cli("doctor", "--heal", "--json").stdout)["healed"] == [*found, f"removed {abandoned}"]
     assert not abandoned.exists()
-    assert "nothing was left" in say(capsys, "--heal")[1] or found
+    assert "nothing was left" in cli("doctor", "--heal").stdout or found
 
 
 @pytest.mark.system
-def test_what_could_not_be_removed_is_told_and_leaves_with_255(monkeypatch, capsys, tmp_path):
+def test_what_could_not_be_removed_is_told_and_leaves_with_255(cli, monkeypatch, tmp_path):
     monkeypatch.setattr(local, "probe", lambda: ALL)
     monkeypatch.setattr(scratch.tempfile, "gettempdir", lambda: str(tmp_path))
     monkeypatch.setattr(leftovers.containers, "sweep", list)
@@ -136,7 +132,7 @@ def test_what_could_not_be_removed_is_told_and_leaves_with_255(monkeypatch, caps
         return onerror(None, path, (PermissionError, PermissionError(1, "Operation not permitted"), None))
 
     monkeypatch.setattr(leftovers.netns.shutil, "rmtree", refuse)
-    code, out = say(capsys, "--heal", "--json")
+    code, out, _ = cli("doctor", "--heal", "--json")
     assert code == 255
     assert json.loads(out)["healed"] == [f"could not remove {left}: Operation not permitted"]
 
@@ -161,18 +157,18 @@ def test_without_proc_the_living_are_told_from_the_dead(monkeypatch, tmp_path):
     assert leftovers.netns.sweep() == []
 
 
-def test_the_exit_code_answers_what_was_asked(monkeypatch, capsys):
+def test_the_exit_code_answers_what_was_asked(cli, monkeypatch):
     poor = Abilities(dict.fromkeys(PROBES) | {"iptables": "not found", "netem": "unknown"})
     monkeypatch.setattr(local, "probe", lambda: poor)
     monkeypatch.setattr(doctor, "_shim_refusals", dict)
-    assert say(capsys)[0] == 0
-    assert say(capsys, "--cluster", "local")[0] == 0
-    assert say(capsys, "--cluster", "local", "--fault", "partition")[0] == 0
-    code, out = say(capsys, "--cluster", "local", "--fault", "latency", "--json")
+    assert cli("doctor").returncode == 0
+    assert cli("doctor", "--cluster", "local").returncode == 0
+    assert cli("doctor", "--cluster", "local", "--fault", "partition").returncode == 0
+    code, out, _ = cli("doctor", "--cluster", "local", "--fault", "latency", "--json")
     assert code == 255
     assert list(json.loads(out)["clusters"]) == ["local"]
-    assert say(capsys, "--fault", "latency")[0] == 255, "not on all"
-    assert say(capsys, "--cluster", "docker", "--fault", "latency")[0] == 0
+    assert cli("doctor", "--fault", "latency").returncode == 255, "not on all"
+    assert cli("doctor", "--cluster", "docker", "--fault", "latency").returncode == 0
 
 
 @pytest.mark.parametrize(
@@ -183,9 +179,10 @@ def test_the_exit_code_answers_what_was_asked(monkeypatch, capsys):
         (["--fault", "fire"], "unknown fault 'fire'"),
     ],
 )
-def test_a_question_about_what_there_is_not_is_refused(capsys, options, said):
-    assert cli.main(["doctor", *options]) == 254
-    assert said in capsys.readouterr().err
+def test_a_question_about_what_there_is_not_is_refused(cli, options, said):
+    result = cli("doctor", *options)
+    assert result.returncode == 254
+    assert said in result.stderr
 
 
 def test_the_machine_is_told_with_remedies(monkeypatch):
@@ -196,15 +193,15 @@ def test_the_machine_is_told_with_remedies(monkeypatch):
     assert facts["user namespaces"].remedy == "apt-get install util-linux"
 
 
-def test_hosts_are_a_column_of_their_own(monkeypatch, capsys):
+def test_hosts_are_a_column_of_their_own(cli, monkeypatch):
     monkeypatch.setattr(local, "probe", lambda: ALL)
     monkeypatch.setattr(doctor, "_shim_refusals", dict)
     monkeypatch.setattr(ssh, "probe", lambda *_: ALL)
-    clusters = json.loads(say(capsys, "--node", "ann@db1", "--json")[1])["clusters"]
+    clusters = json.loads(cli("doctor", "--node", "ann@db1", "--json").stdout)["clusters"]
     assert clusters["ssh"]["faults"]["latency"]["by"] == "netem"
 
 
-def test_a_host_that_cannot_be_used_is_an_answer_too(monkeypatch, capsys):
+def test_a_host_that_cannot_be_used_is_an_answer_too(cli, monkeypatch):
     """Also where a kind of cluster is asked for beside it: the host was not looked at then."""
 
     def refuse(*_):
@@ -214,11 +211,11 @@ def test_a_host_that_cannot_be_used_is_an_answer_too(monkeypatch, capsys):
     monkeypatch.setattr(doctor, "_shim_refusals", dict)
     monkeypatch.setattr(ssh, "probe", refuse)
     for more in [], ["--cluster", "local"]:
-        code, out = say(capsys, "--node", "ann@db1", *more)
+        code, out, _ = cli("doctor", "--node", "ann@db1", *more)
         assert code == 255
         assert "ann@db1: no connection" in out
     monkeypatch.setattr(ssh, "probe", lambda *_: ALL)
-    assert say(capsys, "--node", "ann@db1", "--cluster", "local")[0] == 0
+    assert cli("doctor", "--node", "ann@db1", "--cluster", "local").returncode == 0
 
 
 def _with_a_watcher(script):

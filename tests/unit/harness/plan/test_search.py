@@ -8,7 +8,6 @@ import msgspec
 import pytest
 
 from splitbrain.harness import plan as plans
-from splitbrain.harness.cli import main
 from splitbrain.harness.config import Config, validate
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.search import FEW_OPS, LONGER_S, RARELY_DONE, SHORT_S, varied
@@ -181,6 +180,7 @@ def test_an_option_that_cannot_be_is_refused(options, says):
         tuned(by_name("raft"), options)
 
 
-def test_a_fault_plan_is_refused_by_a_sweep(tmp_path, capsys):
-    assert main(["sweep", "--fault-plan", "mine.json", "--store", str(tmp_path)]) == 254
-    assert "--fault-plan mine.json would give every seed the same faults" in capsys.readouterr().err
+def test_a_fault_plan_is_refused_by_a_sweep(cli, tmp_path):
+    result = cli("sweep", "--fault-plan", "mine.json", "--store", tmp_path)
+    assert result.returncode == 254
+    assert "--fault-plan mine.json would give every seed the same faults" in result.stderr

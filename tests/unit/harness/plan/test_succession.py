@@ -8,7 +8,6 @@ import pytest
 
 from splitbrain.harness import plan as plans
 from splitbrain.harness.campaign.hunt import INTERNAL_CHECKS
-from splitbrain.harness.cli import main
 from splitbrain.harness.config import Config, validate
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import focus, search
@@ -130,8 +129,8 @@ def test_a_run_is_the_same_without_the_faults_that_never_struck():
     assert seen == again
 
 
-def test_report_and_page_list_the_faults_that_struck(tmp_path):
-    main(["run", "--fault", "succession", "--time-limit", "2", "--seed", "1", "--store", str(tmp_path)])
+def test_report_and_page_list_the_faults_that_struck(cli, tmp_path):
+    cli("run", "--fault", "succession", "--time-limit", "2", "--seed", "1", "--store", tmp_path)
     run_dir = tmp_path / "latest"
     injected = json.loads((run_dir / "results.json").read_text())["faults"]
     armed = [line for line in (run_dir / "report.txt").read_text().splitlines() if "triggered" in line]

@@ -6,7 +6,6 @@ from unittest import mock
 
 import pytest
 
-from splitbrain.harness import cli
 from splitbrain.harness.commands.measure import Cell, is_served, measure
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import SetupError
@@ -48,15 +47,17 @@ def test_a_driver_that_is_missing_is_named(monkeypatch):
     importlib.import_module(f"{adapters.__name__}.postgresql")
 
 
-def test_programs_are_looked_for_where_the_system_says(tmp_path, capsys):
+def test_programs_are_looked_for_where_the_system_says(cli, tmp_path):
     (tmp_path / "hidden.py").write_text(HIDDEN.format(path=tmp_path))
     asked = ["run", "--system", f"{tmp_path}/hidden.py:Hidden", "--cluster", "local", "--fault", "pause"]
-    assert cli.main(asked) == 255
-    assert "needs the program hidden-server" in capsys.readouterr().err
+    result = cli(*asked)
+    assert result.returncode == 255
+    assert "needs the program hidden-server" in result.stderr
     (tmp_path / "hidden-server").write_text("#!/bin/sh\n")
     (tmp_path / "hidden-server").chmod(0o755)
-    assert cli.main(asked) == 254
-    assert "it was found" in capsys.readouterr().err
+    result = cli(*asked)
+    assert result.returncode == 254
+    assert "it was found" in result.stderr
 
 
 def test_a_table_of_systems_leaves_out_what_one_does_not_serve():

@@ -9,7 +9,6 @@ import pytest
 
 from splitbrain.checkers import Op
 from splitbrain.harness import plan as plans
-from splitbrain.harness.cli import main
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
@@ -187,20 +186,18 @@ class Dies(Node):
         super().on_request(request, reply)
 
 
-def test_a_run_in_which_a_node_died_by_itself_is_stored_and_becomes_one_operation(
-    monkeypatch, tmp_path, capsys
-):
+def test_a_run_in_which_a_node_died_by_itself_is_stored_and_becomes_one_operation(cli, monkeypatch, tmp_path):
     monkeypatch.setattr(simulated, "_node_class", lambda *_: Dies)
     config = Config(nodes=3, time_limit_s=0.5, rate_hz=40.0, faults=(), recovery_s=0.0, store=str(tmp_path))
     result = run_task(Task(config, 3))
     assert (result.valid, result.broken) == ("unknown", (CRASH,))
     assert result.run_dir is not None
-    assert main(["shrink", result.run_dir, "--json"]) == 2
-    said = capsys.readouterr()
-    assert json.loads(said.out.splitlines()[-1])["operations"] == 1
-    assert "CRASH" in said.err
-    assert "died of ValueError('what is this?') in on_request" in said.err
-    assert "Explanation:" in said.err
+    done = cli("shrink", result.run_dir, "--json")
+    assert done.returncode == 2
+    assert json.loads(done.stdout.splitlines()[-1])["operations"] == 1
+    assert "CRASH" in done.stderr
+    assert "died of ValueError('what is this?') in on_request" in done.stderr
+    assert "Explanation:" in done.stderr
 
 
 def test_of_fewer_nodes_a_majority_must_still_be_healthy_where_progress_is_missing():

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 import splitbrain
 from splitbrain.checkers import Op
-from splitbrain.harness import cli, requirements
 from splitbrain.harness import plan as plans
+from splitbrain.harness import requirements
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.command_line import command_of
 from splitbrain.harness.config import Config
@@ -58,34 +58,38 @@ def _in_an_empty_folder(tmp_path, monkeypatch):
     monkeypatch.setitem(TUNABLES, "election_timeout_ms_min", (150,))
 
 
-def test_partitions_without_a_failover_are_unknown_and_the_terminal_says_why(capsys):
-    assert cli.main(["run", "--seed", "1", *FLAGS]) == 2
-    printed = capsys.readouterr().out
+def test_partitions_without_a_failover_are_unknown_and_the_terminal_says_why(cli):
+    code, printed, _ = cli("run", "--seed", "1", *FLAGS)
+    assert code == 2
     assert MISSED in printed
     assert "run statistics: 0 leader changes, 0 restarts; responses by node: n1=" in printed
-    assert cli.main(["run", "--seed", "1", *FLAGS, "--no-require-effect"]) == 0
-    assert f"note: {MISSED}" in capsys.readouterr().out
+    result = cli("run", "--seed", "1", *FLAGS, "--no-require-effect")
+    assert result.returncode == 0
+    assert f"note: {MISSED}" in result.stdout
 
 
-def test_combined_faults_need_a_failover_too(capsys):
+def test_combined_faults_need_a_failover_too(cli):
     faults = ("mix(partition-leader,pause-leader)",)
     never = {"election_timeout_ms_min": 9_000, "election_timeout_ms_max": 9_100}
     config = Config(seed=2, nodes=3, rate_hz=10.0, time_limit_s=20.0, failover_s=0.2, faults=faults)
     run = splitbrain.run(replace(config, system_options=never))
     checks = json.loads((run.directory / "results.json").read_text())["checks"]
     assert (run.valid, checks["exercised"]["valid"]) == ("unknown", "unknown")
-    assert cli.main(["replay", str(run.directory)]) == 2
-    assert MISSED in capsys.readouterr().out
+    result = cli("replay", run.directory)
+    assert result.returncode == 2
+    assert MISSED in result.stdout
     assert splitbrain.run(config).valid == "valid"
 
 
-def test_default_faults_need_a_failover_unless_the_run_is_short(capsys, monkeypatch):
+def test_default_faults_need_a_failover_unless_the_run_is_short(cli, monkeypatch):
     short = ["run", "--seed", "7", "--nodes", "3", "--time-limit", "1"]
-    assert cli.main(short) == 0
-    assert MISSED in capsys.readouterr().out
+    result = cli(*short)
+    assert result.returncode == 0
+    assert MISSED in result.stdout
     monkeypatch.setattr(requirements, "FAILOVER_RUN_S_MIN", 1.0)
-    assert cli.main(short) == 2
-    assert MISSED in capsys.readouterr().out
+    result = cli(*short)
+    assert result.returncode == 2
+    assert MISSED in result.stdout
 
 
 def test_a_short_run_needs_a_failover_if_its_time_is_known():
@@ -119,28 +123,28 @@ def test_a_stored_plan_needs_a_failover_however_its_faults_were_chosen(settings)
     assert not plan.config.require_effect
 
 
-def test_trimmed_default_faults_without_a_failover_are_unknown_also_when_repeated(capsys, monkeypatch):
+def test_trimmed_default_faults_without_a_failover_are_unknown_also_when_repeated(cli, monkeypatch):
     pause = kinds.kind("pause")
     monkeypatch.setattr(
         fitting, "kind", lambda name, *_: dataclasses.replace(pause, nodes_min=9 * (name == "kill"))
     )
     never = [f"--system-option=election_timeout_ms_{end}=9000" for end in ("min", "max")]
-    assert (
-        cli.main(["run", "--seed=1", "--nodes=3", "--rate=10", "--time-limit=20", "--failover=0.2", *never])
-        == 2
-    )
-    printed = capsys.readouterr()
-    assert "the default fault kill is left out" in printed.err
-    assert MISSED in printed.out
+    result = cli("run", "--seed=1", "--nodes=3", "--rate=10", "--time-limit=20", "--failover=0.2", *never)
+    assert result.returncode == 2
+    assert "the default fault kill is left out" in result.stderr
+    assert MISSED in result.stdout
     config = plans.read("store/latest/plan.json").config
-    assert cli.main(shlex.split(command_of(config, 1))[1:]) == 2
-    assert MISSED in capsys.readouterr().out
+    result = cli(*shlex.split(command_of(config, 1))[1:])
+    assert result.returncode == 2
+    assert MISSED in result.stdout
 
 
-def test_the_failover_alone_can_be_waived(capsys):
-    assert cli.main(["run", "--seed", "1", *FLAGS, "--no-require-failover"]) == 0
-    assert cli.main(["sweep", "--seeds=1", "--jobs=1", "--as-stated", *FLAGS, "--no-require-failover"]) == 0
-    assert cli.main(["run", "--seed=7", "--nodes=3", "--time-limit=1", "--require-failover"]) == 2
+def test_the_failover_alone_can_be_waived(cli):
+    assert cli("run", "--seed", "1", *FLAGS, "--no-require-failover").returncode == 0
+    assert (
+        cli("sweep", "--seeds=1", "--jobs=1", "--as-stated", *FLAGS, "--no-require-failover").returncode == 0
+    )
+    assert cli("run", "--seed=7", "--nodes=3", "--time-limit=1", "--require-failover").returncode == 2
 
 
 def test_the_rerun_command_names_the_failover_requirement_only_if_a_run_would_not_derive_it():
@@ -165,14 +169,15 @@ def test_the_same_system_passes_once_the_faults_fit_it():
     assert (fitted.valid, figures["leader_changes"] > 0) == ("valid", True)
 
 
-def test_a_sweep_without_any_failover_is_unknown_although_each_seed_passes(capsys):
-    assert cli.main(["sweep", "--seeds", "2", "--jobs", "1", "--as-stated", "--json", *FLAGS]) == 2
-    summary = json.loads(capsys.readouterr().out.splitlines()[-1])
+def test_a_sweep_without_any_failover_is_unknown_although_each_seed_passes(cli):
+    result = cli("sweep", "--seeds", "2", "--jobs", "1", "--as-stated", "--json", *FLAGS)
+    assert result.returncode == 2
+    summary = result.json
     assert (summary["unknown"], summary["exercised"]["leader_changes"]) == (0, 0)
     assert MISSED in summary["untested"][0]
 
 
-def test_so_is_a_nightly_run(tmp_path, capsys):
+def test_so_is_a_nightly_run(cli, tmp_path):
     settings = "\n".join(
         f"{name} = {json.dumps(value)}" for name, value in (LOAD | {"workload": "set"}).items()
     )
@@ -181,8 +186,9 @@ def test_so_is_a_nightly_run(tmp_path, capsys):
         f"runs = 8\n[suites.slow]\n{settings}\nliveness = false\n[suites.slow.system_options]\n{options}\n"
     )
     (tmp_path / "splitbrain.toml").write_text(suite)
-    assert cli.main(["nightly", "--seed", "1", "--jobs", "1"]) == 2
-    assert MISSED in capsys.readouterr().out
+    result = cli("nightly", "--seed", "1", "--jobs", "1")
+    assert result.returncode == 2
+    assert MISSED in result.stdout
 
 
 def test_one_seed_with_a_failover_is_enough_for_a_campaign():

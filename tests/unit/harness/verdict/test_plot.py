@@ -1,13 +1,11 @@
 """A run as a picture: every operation is there, and every fault in the colour of its package."""
 
-import json
 import re
 import xml.etree.ElementTree as ET
 from collections import Counter
 
 import pytest
 
-from splitbrain.harness import cli
 from splitbrain.harness.verdict import plot
 from splitbrain.harness.verdict.effect import NEVER_NS, Span
 from splitbrain.nemesis.plan.kinds import FAULTS
@@ -85,17 +83,19 @@ def test_a_run_without_operations_and_one_with_very_many():
     assert f"ok: {len(many)}" in text
 
 
-def test_a_stored_run_is_drawn_and_what_is_none_is_refused(tmp_path, capsys):
+def test_a_stored_run_is_drawn_and_what_is_none_is_refused(cli, tmp_path):
     options = ("--time-limit", "5", "--seed", "1", "--store", str(tmp_path), "--json")
-    assert cli.main(["run", *options]) == 0
-    result = json.loads(capsys.readouterr().out.splitlines()[-1])
+    done = cli("run", *options)
+    assert done.returncode == 0
+    result = done.json
     run_dir = tmp_path / "latest"
     drawn = (run_dir / "plot.svg").read_text()
     shown = [text.text for text in ET.fromstring(drawn).iter(f"{SVG}text")]
     assert f"ok: {result['ok']}" in shown
     other = tmp_path / "other.svg"
-    assert cli.main(["plot", str(run_dir), "--output", str(other)]) == 0
+    assert cli("plot", run_dir, "--output", other).returncode == 0
     assert other.read_text() == drawn
-    assert cli.main(["plot", str(tmp_path / "nowhere")]) == 254
-    assert "give the directory of a run" in capsys.readouterr().err
-    assert cli.main(["plot", str(run_dir), "--output", str(tmp_path / "no" / "such.svg")]) == 255
+    done = cli("plot", tmp_path / "nowhere")
+    assert done.returncode == 254
+    assert "give the directory of a run" in done.stderr
+    assert cli("plot", run_dir, "--output", tmp_path / "no" / "such.svg").returncode == 255

@@ -6,23 +6,23 @@ import json
 
 import pytest
 
-from splitbrain.harness.cli import main
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.workloads import WORKLOADS, settings_of
 
 
-def test_workloads_are_listed_as_json(capsys):
+def test_workloads_are_listed_as_json(cli):
     """A list of objects with a name each, so that a script can choose."""
-    assert main(["workloads", "--json"]) == 0
-    listed = json.loads(capsys.readouterr().out)
+    result = cli("workloads", "--json")
+    assert result.returncode == 0
+    listed = json.loads(result.stdout)
     assert [one["name"] for one in listed] == list(WORKLOADS)
     assert all(one["summary"] and one["checker"] for one in listed)
 
 
-def test_workloads_are_listed_for_people(capsys):
-    assert main(["workloads"]) == 0
-    out = capsys.readouterr().out
+def test_workloads_are_listed_for_people(cli):
+    code, out, _ = cli("workloads")
+    assert code == 0
     assert all(name in out for name in WORKLOADS)
 
 
@@ -30,9 +30,9 @@ def test_workloads_are_listed_for_people(capsys):
     ("given", "said"),
     [("keys", "is not NAME=VALUE"), ("=3", "is not NAME=VALUE"), ("nope=3", "has no option 'nope'")],
 )
-def test_a_wrong_option_is_one_sentence(capsys, given, said):
-    assert main(["run", "--option", given]) == 254
-    err = capsys.readouterr().err
+def test_a_wrong_option_is_one_sentence(cli, given, said):
+    code, _, err = cli("run", "--option", given)
+    assert code == 254
     assert said in err
     assert err.count("\n") == 1
 
@@ -45,12 +45,12 @@ def test_a_wrong_option_is_one_sentence(capsys, given, said):
     ],
 )
 def test_a_word_that_the_checker_does_not_know_is_refused_before_the_run(
-    capsys, tmp_path, workload, option, said
+    cli, tmp_path, workload, option, said
 ):
     """And not when all is over, as a checker that crashed."""
     asked = ["run", "--workload", workload, "--option", option, "--store", str(tmp_path / "store")]
-    assert main(asked) == 254
-    err = capsys.readouterr().err
+    code, _, err = cli(*asked)
+    assert code == 254
     assert said in err
     assert err.count("\n") == 1
     assert not (tmp_path / "store").exists()

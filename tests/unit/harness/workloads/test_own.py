@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 import splitbrain
-from splitbrain.harness.cli import main
 from splitbrain.harness.errors import ConfigError
 
 HEAD = """
@@ -70,9 +69,9 @@ def operations(body):
         ("def checkers(self, settings): return ['nope.py:Check']", "there is no file"),
     ],
 )
-def test_a_mistake_is_one_sentence_before_the_run(place, tmp_path, capsys, line, says):
-    assert main(["run", "--workload", place(line), "--time-limit", "1", "--seed", "1"]) == 254
-    said = capsys.readouterr().err
+def test_a_mistake_is_one_sentence_before_the_run(cli, place, tmp_path, line, says):
+    code, _, said = cli("run", "--workload", place(line), "--time-limit", "1", "--seed", "1")
+    assert code == 254
     assert said.count("\n") == 1
     assert says in said
     assert not (tmp_path / "store").exists()
