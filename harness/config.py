@@ -24,6 +24,7 @@ from splitbrain.harness.own_code import MAELSTROM, absolute, file_beside
 from splitbrain.harness.seeds import MAX_SEED
 from splitbrain.harness.toml_files import line_of
 from splitbrain.harness.toml_files import read_toml as read_toml  # noqa: PLC0414 - a released name of this module
+from splitbrain.nemesis.old_order import accepts_old_order
 
 DEFAULT_FAULTS = ("partition", "latency", "kill", "pause")
 OPERATIONS_MAX = 5_000_000
@@ -73,7 +74,21 @@ class ScenarioConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
                 raise ConfigError(message, setting=field)
 
 
-class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class _ConfigMeta(msgspec.StructMeta):
+    """Lets `Config` take the positional arguments of 0.1.0 too; a struct cannot define `__init__`."""
+
+    @accepts_old_order(
+        "cluster depth system workload workload_options",
+        "nodes concurrency rate_hz time_limit_s faults fault_interval_s fault_intensity require_effect seed bug store "
+        "keys ops_per_key unique_values op_timeout_ms attempt_timeout_ms session_ttl_ms recovery_s liveness "
+        "liveness_bound_s online stop_when_broken with_log via node_cpus node_memory_mb hosts ssh_key ssh_known_hosts",
+        is_old=lambda value: isinstance(value, int),
+    )
+    def __call__(self, *args: Any, **keywords: Any) -> Any:
+        return super().__call__(*args, **keywords)
+
+
+class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, forbid_unknown_fields=True):
     """The complete configuration of a run.
 
     Attributes:

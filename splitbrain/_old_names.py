@@ -7,9 +7,10 @@ Rules of this module
        that it lacks lead to ours.
     3. An old name leads to the very module of the new name, never to a second copy of it: classes are the same.
     4. One DeprecationWarning per process, at the line of the import.
+    5. A module that moved keeps its old name below `splitbrain` too.
 
 Theory of operation
-    `_startup/splitbrain-startup.py` loads this module when an old name is first imported. Its finder comes before all
+    `_startup/splitbrain-startup.py` loads this module with the first of the four packages. Its finder comes before all
     others, since a checkout of this project has folders of the old names, in which Python would find each module a
     second time. For an old name it asks the other finders, and yields if they find something that is not ours.
 """
@@ -207,6 +208,8 @@ class OldNames:
         package, _, rest = name.partition(".")
         if self._asking:
             return None
+        if package == "splitbrain":
+            return None if new_name(name) == name else self._spec(name)
         if rest:
             return self._spec(name) if _leads_to_ours(sys.modules.get(package)) else None
         other = self._spec_of_others(name, path, target)
@@ -237,6 +240,12 @@ class OldNames:
         spec = module.__spec__
         assert spec is not None, "the import system has set it"
         module.__spec__ = spec.loader_state
+        # A package may export a function under the name of a submodule. Importing that submodule by its old name
+        # would overwrite the function, unless Python finds it loaded already.
+        for name, value in list(vars(module).items()):
+            submodule = sys.modules.get(f"{module.__name__}.{name}")
+            if submodule is not None and submodule is not value:
+                sys.modules[f"{spec.name}.{name}"] = submodule
 
     def _spec(self, name: str) -> ModuleSpec | None:
         try:
@@ -263,7 +272,7 @@ def new_name(name: str) -> str:
     >>> new_name("checkers.history"), new_name("raft")
     ('splitbrain.checkers.history', 'splitbrain.raft')
     """
-    known = name
+    known = name = name.removeprefix("splitbrain.")
     while known not in MOVED and "." in known:
         known = known.rpartition(".")[0]
     return f"splitbrain.{MOVED.get(known, known)}{name[len(known) :]}"

@@ -20,6 +20,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, assert_never
 
+from splitbrain.nemesis.old_order import init_accepts_old_order
 from splitbrain.nemesis.plan import grudges
 from splitbrain.nemesis.plan.fault_base import Aimed, check_names, name_of
 from splitbrain.nemesis.plan.faults import (
@@ -83,6 +84,11 @@ class Now:
 NOTHING_KNOWN = Now()
 
 
+@init_accepts_old_order(
+    "description rules killed paused slowed crash_points clocks disks dies_at_end damages removed wiped",
+    "transfer_to details",
+    is_old=lambda value: value is None or isinstance(value, str),
+)
 @dataclass(frozen=True, slots=True)
 class Impact:
     """What a fault comes to on a cluster at one moment.
@@ -129,6 +135,9 @@ class Impact:
     def touched(self) -> tuple[str, ...]:
         """Nodes whose process may be down once the fault heals, whoever is to blame."""
         return tuple(dict.fromkeys((*self.crash_points, *self.disks, *self.damages)))
+
+
+Effect = Impact  # its name in 0.1.0
 
 
 def resolve(fault: Fault, cluster: Sequence[str], now: Now = NOTHING_KNOWN) -> Impact:

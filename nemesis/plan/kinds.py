@@ -22,6 +22,7 @@ from random import Random
 from typing import Literal, NamedTuple
 
 from splitbrain.nemesis.draws import chance, integer, log_uniform, pick, uniform
+from splitbrain.nemesis.old_order import init_accepts_old_order
 from splitbrain.nemesis.plan import succession
 from splitbrain.nemesis.plan.fault_base import FaultError
 from splitbrain.nemesis.plan.faults import Topology
@@ -137,6 +138,11 @@ class Storm(NamedTuple):
     series: Series | Moves
 
 
+@init_accepts_old_order(
+    "name summary draw draw_flap storm nodes_min category survivable only_flaps",
+    "draw_trigger",
+    is_old=lambda value: value is None or callable(value),
+)
 @dataclass(frozen=True, slots=True)
 class FaultKind:
     """One name behind `--fault`.

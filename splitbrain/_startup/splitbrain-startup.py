@@ -18,12 +18,12 @@ OLD_NAMES = frozenset(("raft", "harness", "checkers", "nemesis"))
 
 
 class OldNameFinder:
-    """Passes imports of the old package names to `splitbrain._old_names`."""
+    """Passes imports from the four packages, under either of their names, to `splitbrain._old_names`."""
 
     @staticmethod
     def find_spec(name: str, path: object = None, target: object = None) -> "ModuleSpec | None":
         """Return the spec for an old name, or None."""
-        if name.partition(".")[0] not in OLD_NAMES:
+        if name.removeprefix("splitbrain.").partition(".")[0] not in OLD_NAMES:
             return None
         try:
             from splitbrain._old_names import FINDER

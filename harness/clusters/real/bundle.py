@@ -27,7 +27,7 @@ from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux import shim
 
 PACKAGES = ("raft", "nemesis")
-NEEDED = ("msgspec>=0.19,<1",)  # what a node imports beside our own packages
+NEEDED = ("msgspec>=0.20,<1",)  # what a node imports beside our own packages
 SHIMS = "shims"  # the directory of the libraries
 FETCH_TIMEOUT_S = 300
 # What macOS, Docker and Windows call the architectures of wheels for Linux.

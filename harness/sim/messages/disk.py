@@ -21,9 +21,11 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.seeds import Dice, below
-from splitbrain.harness.sim.kernel.failures import NothingToDamage, enospc
+from splitbrain.harness.sim.kernel.failures import DiskError, NothingToDamage, enospc
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.nemesis.target import HEALTHY_DISK, Damage, DiskRule
+
+__all__ = ["Damaged", "DiskError", "DiskParams", "SimDisk"]
 
 BYTES_PER_RECORD = 64  # converts the bytes of a `truncate` to records
 

@@ -167,8 +167,7 @@ class SimProcess(PatchedProcess):
         self.child.ended(code)
 
     def kill(self, pid: int, number: int) -> None:
-        candidates = (self, self.host.process, *self.host.children)
-        target = next((process for process in candidates if process is not None and process.pid == pid), None)
+        target = self if pid == self.pid else self.host.process_of(pid)
         if target is None:
             raise os_error(errno.ESRCH)
         if number and target is self and self.files is not None and self.is_fatal(number):
@@ -305,11 +304,18 @@ class Host(NetHost):
             self.world.record_crash(self, error, is_fatal=True)
         self._end(f"raised {error!r}")
 
-    def exit(self, process: SimProcess, error: SystemExit) -> None:
-        """End a process that has called `sys.exit`."""
-        code = error.code
+    def exit(self, process: SimProcess, error: object = None, *, code: object = None) -> None:
+        """End a process as `sys.exit` does.
+
+        Args:
+            process: the program, or one of its child processes.
+            error: the `SystemExit` that the process raised, which is a crash unless its code is 0; or an exit code.
+            code: the exit code, if `error` is not given.
+        """
+        if error is not None:
+            code = error.code if isinstance(error, SystemExit) else error
         if process is self.process:
-            if code not in (None, 0) and not process.was_signalled:
+            if isinstance(error, SystemExit) and code not in (None, 0) and not process.was_signalled:
                 self.world.record_crash(self, error, is_fatal=True)
             self._end("exited" if code in (None, 0) else f"exited with {code!r}")
         elif process.child is not None:
@@ -371,6 +377,38 @@ class Host(NetHost):
         if lost := self.files.crash(at_us):
             more = f" and {len(lost) - LOST_SHOWN} more" if len(lost) > LOST_SHOWN else ""
             self.world.emit(self.name, f"lost what was not synced: {', '.join(lost[:LOST_SHOWN])}{more}")
+
+    # -- processes --------------------------------------------------------------------------------------------
+
+    def process_of(self, pid: int) -> SimProcess | None:
+        """Return the running process with that id, if there is one."""
+        running = (self.process, *self.children)
+        return next((process for process in running if process is not None and process.pid == pid), None)
+
+    def adopt(self, child: Child) -> SimProcess:
+        """Create the process of a child, which ends with the program at the latest."""
+        process = SimProcess(self)
+        process.child = child
+        self.children[process] = None
+        return process
+
+    def end_child(self, process: SimProcess, code: int) -> None:
+        """End a child process with that exit code."""
+        process.end(code)
+
+    def context(self, process: SimProcess) -> contextvars.Context:
+        """Return a context in which callbacks and tasks belong to the process."""
+        return process.context()
+
+    def after_disk(self, process: SimProcess, callback: Callable[..., object], *args: Any) -> None:
+        """Run a callback of the process once the disk has completed the requests that block the program."""
+        process.after_disk(callback, *args)
+
+    def is_fatal(self, process: SimProcess, number: int) -> bool:
+        """Whether that signal would end the process."""
+        return process.is_fatal(number)
+
+    take_signal = deliver_signal  # its name in 0.2.0
 
     # -- scheduling -------------------------------------------------------------------------------------------
 
