@@ -5,7 +5,8 @@ Rules of this module
     2. A task that was lost with its worker is run elsewhere by Dask's scheduler; one that has lost several workers
        fails with `KilledWorker`, which is the result of its seed. If the scheduler or all workers are gone, the sweep
        ends and can be resumed.
-    3. The workers need the same splitbrain; that is tried before the sweep begins.
+    3. Every worker needs the caller's source code. That is checked before the sweep, and again with each task, because
+       workers may join later.
     4. Failing runs come back into the caller's store; see `harness.campaign.remote` for the workers' side.
 """
 
@@ -21,7 +22,6 @@ import time
 import uuid
 from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Executor
-from importlib import metadata
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +37,7 @@ from splitbrain.harness.errors import ConfigError, CutShort, SetupError
 from splitbrain.harness.interrupts import postponed
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, store
+from splitbrain.harness.record import version as versions
 from splitbrain.harness.subjects.base import Result, Task
 
 NO_WORKER_S_MAX = 30.0  # time for a worker to be restarted
@@ -45,8 +46,21 @@ HELLO_TIMEOUT_S = 60.0
 
 
 def version() -> str:
-    """The version of splitbrain where this is called."""
-    return metadata.version("splitbrain")
+    """The release number and the source digest of this process's splitbrain. Equal code may come from any commit."""
+    return str(replace(versions.current(), commit=None))
+
+
+def _require_same_version(worker: str, workers_version: str, callers_version: str) -> None:
+    if workers_version != callers_version:
+        raise ConfigError(
+            f"{worker} has splitbrain {workers_version}, but the sweep has {callers_version}; "
+            "install the same code on both, and restart the worker"
+        )
+
+
+def _run_on_worker(callers_version: str, sweep: str, work: Work, task: Task) -> Parcel:
+    _require_same_version("a Dask worker", version(), callers_version)
+    return remote.run(sweep, work, task)
 
 
 class DaskWorkers:
@@ -79,7 +93,8 @@ class DaskWorkers:
             self._require_worker()
 
         parcels = pool.results(
-            tasks, self._threads, self._executor, work=functools.partial(remote.run, self._sweep, work),
+            tasks, self._threads, self._executor,
+            work=functools.partial(_run_on_worker, version(), self._sweep, work),
             failed=lambda task, why: Parcel(task, failed(task, why)), idle=on_idle,
         )  # fmt: skip
         try:
@@ -157,7 +172,7 @@ def connect(address: str) -> Iterator[DaskWorkers]:
     """Yield the workers of the cluster with that scheduler.
 
     Raises:
-        ConfigError: the package is missing, nothing answers at that address, or the workers lack splitbrain.
+        ConfigError: the package is missing, nothing answers at that address, or a worker lacks this splitbrain.
     """
     try:
         from distributed import Client  # noqa: PLC0415 - an optional extra
@@ -185,13 +200,10 @@ def connect(address: str) -> Iterator[DaskWorkers]:
 
 def _greet(client: Any, address: str) -> None:
     try:
-        theirs = client.submit(version, pure=False).result(timeout=HELLO_TIMEOUT_S)
+        by_worker = client.run(version, callback_timeout=HELLO_TIMEOUT_S)
     except Exception as error:  # noqa: BLE001 - whatever a worker says to it
         raise ConfigError(
             f"dask {address}: its workers cannot run splitbrain ({error!r}); install it where they run"
         ) from None
-    if theirs != version():
-        raise ConfigError(
-            f"dask {address}: its workers have splitbrain {theirs}, but this machine has {version()}; "
-            "install the same version on both"
-        )
+    for worker, theirs in sorted(by_worker.items()):
+        _require_same_version(f"dask {address}: the worker {worker}", theirs, version())
