@@ -15,7 +15,8 @@ This module is what programs import; docs/python.md shows all of it. Beside it t
     splitbrain.services     a Redis, a NATS and an HTTP service, for programs in the simulator
     splitbrain.strategies   Hypothesis strategies (needs the extra `hypothesis`)
 
-What stands below `splitbrain.checkers`, `.harness`, `.nemesis` and `.raft` and not here may change with any version.
+A name that a release exported in a module's `__all__`, documented or used in an example keeps working. Other names
+below `splitbrain.checkers`, `.harness`, `.nemesis` and `.raft` may change with any version.
 
 Each name is imported when it is used first, so that whoever only checks a history does not load the simulator.
 
@@ -51,7 +52,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.verdict.results import CheckResult, FaultResult, Run, read_run
     from splitbrain.harness.workloads.own import Workload
 
-__version__ = "0.2.0.dev0"
+__version__ = "0.4.0.dev0"
 
 __all__ = [
     "Budget",

@@ -13,6 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.nightly import recheck
+
 RELEASED = Path(__file__).parents[1] / "released"
 PROGRAMS = RELEASED / "programs"
 WARNING = "the old name keeps working"
@@ -23,17 +25,12 @@ def python(*args, cwd):
     return subprocess.run(command, capture_output=True, text=True, cwd=cwd, timeout=540, check=False)
 
 
-def splitbrain(*args, cwd):
-    return python("-m", "splitbrain", *args, cwd=cwd)
-
-
 @pytest.fixture
 def stored(tmp_path):
     """Unpacks what was stored."""
 
     def unpack(name):
-        (archive,) = RELEASED.glob(f"*/{name}.tar.gz")
-        with tarfile.open(archive) as packed:
+        with tarfile.open(RELEASED / f"{name}.tar.gz") as packed:
             packed.extractall(tmp_path, filter="data")
         return tmp_path
 
@@ -55,39 +52,49 @@ def test_a_run_from_python(tmp_path):
 
 def test_a_scenario_finds_its_bug(tmp_path):
     scenario = f"{PROGRAMS / 'primary_backup.py'}:scenario"
-    done = splitbrain(
-        "sim", "run", scenario, "--fault", "kill", "--fault", "partition", "--json", cwd=tmp_path
+    done = python(
+        "-m",
+        "splitbrain",
+        "sim",
+        "run",
+        scenario,
+        "--fault",
+        "kill",
+        "--fault",
+        "partition",
+        "--json",
+        cwd=tmp_path,
     )
     assert done.returncode == 1, done.stderr
     assert json.loads(done.stdout.splitlines()[-1])["valid"] is False
     assert done.stderr.count(WARNING) == 1
 
 
-def test_runs_are_checked_replayed_and_shrunk(stored):
-    place = stored("runs")
+def test_runs_are_checked_replayed_and_shrunk(cli, stored):
+    place = stored("5c7fc1b/runs")
     verdicts = {}
     for run in sorted((place / "runs").iterdir()):
-        verdicts[run.name] = splitbrain("check", run, cwd=place).returncode
-        again = splitbrain("replay", run, cwd=place)
+        verdicts[run.name] = cli("check", run, cwd=place).returncode
+        again = cli("replay", run, cwd=place)
         assert again.returncode == verdicts[run.name], again.stderr
         assert "splitbrain:" not in again.stderr
     assert list(verdicts.values()) == [0, 1]
-    assert splitbrain("report", run, cwd=place).returncode == 0
+    assert cli("report", run, cwd=place).returncode == 0
     page = (run / "report.html").read_text()
     assert "no client wrote" in page
     assert "Messages before the failure" in page
-    small = splitbrain("shrink", run, "--json", cwd=place)
+    small = cli("shrink", run, "--json", cwd=place)
     assert small.returncode == 1, small.stderr
-    assert json.loads(small.stdout.splitlines()[-1])["operations"] <= 12
+    assert small.json["operations"] <= 12
 
 
-def test_a_sweep_resumes(stored):
-    place = stored("sweep")
+def test_a_sweep_resumes(cli, stored):
+    place = stored("5c7fc1b/sweep")
     (file,) = (place / "sweep").iterdir()
     lines = file.read_text().splitlines()
     file.write_text("\n".join(lines[:-2]) + "\n")  # as if two seeds were missing
-    done = splitbrain("sweep", "--resume", file, "--json", cwd=place)
-    summary = json.loads(done.stdout.splitlines()[-1])
+    done = cli("sweep", "--resume", file, "--jobs", 1, "--json", cwd=place)
+    summary = done.json
     # The two have a seeded bug, and stale reads that no client could notice.
     assert (done.returncode, summary["invalid"]) == (1, 2), done.stderr
     assert (summary["resumed"], summary["seeds"]) == (len(lines) - 3, len(lines) - 1)
@@ -95,7 +102,7 @@ def test_a_sweep_resumes(stored):
 
 @pytest.mark.system  # the data names fixed ports
 def test_data_directories_of_the_store_have_all_keys(stored):
-    place = stored("raft-data")
+    place = stored("5c7fc1b/raft-data")
     members = [f"--member=n{i}=127.0.0.1:{7100 + i},127.0.0.1:{8100 + i}" for i in (1, 2, 3)]
     servers = []
     try:
@@ -133,26 +140,51 @@ def everything(port):
             time.sleep(0.05)
 
 
-def test_a_project_of_f992f12_has_its_failures_rechecked_and_its_runs_replayed(stored):
-    place = stored("project")
+def test_a_project_of_f992f12_has_its_failures_rechecked_and_its_runs_replayed(cli, stored, monkeypatch):
+    monkeypatch.setitem(recheck.MEASURED_TIMES, True, 2)  # a rough reproduction rate is enough here
+    place = stored("f992f12/project")
     settings = place / "splitbrain.toml"
     settings.write_text(settings.read_text().replace("runs = 12", "runs = 1").replace('"15s"', '"5m"'))
     saved = {failure.name for failure in (place / "failures").iterdir()}
-    night = splitbrain("nightly", "--seed", "1", "--jobs", "1", "--json", cwd=place)
-    states = {one["name"]: one["state"] for one in json.loads(night.stdout.splitlines()[-1])["findings"]}
+    night = cli("nightly", "--seed", "1", "--jobs", "1", "--json", cwd=place)
+    states = {one["name"]: one["state"] for one in night.json["findings"]}
     assert (night.returncode, [states[name] for name in saved]) == (1, ["known", "known"])
     assert len(list((place / "nightly/nights").iterdir())) == 2
-    assert splitbrain("store", "verify", cwd=place).returncode == 0
-    replay = splitbrain("replay", next((place / "store").glob("*append*")), cwd=place)
+    assert cli("store", "verify", cwd=place).returncode == 0
+    replay = cli("replay", next((place / "store").glob("*append*")), cwd=place)
     assert replay.returncode == 0, replay.stderr
     assert "another version of splitbrain recorded this run" in replay.stdout
 
 
-def test_compressed_runs_an_export_and_saved_seeds_of_f992f12_are_read(stored):
-    place = stored("seeds-and-archives")
+def test_compressed_runs_an_export_and_saved_seeds_of_f992f12_are_read(cli, stored):
+    place = stored("f992f12/seeds-and-archives")
     for run in (*(place / "store").glob("2026*"), "exported.zip"):
-        assert splitbrain("check", run, cwd=place).returncode == 0
-    assert splitbrain("replay", "store/latest", cwd=place).returncode == 0
+        assert cli("check", run, cwd=place).returncode == 0
+    assert cli("replay", "store/latest", cwd=place).returncode == 0
     tests = python("-m", "pytest", "-p", "no:cacheprovider", "test_counter.py", cwd=place)
     assert tests.returncode == 1
     assert "--splitbrain-seed=7" in tests.stdout
+
+
+def test_a_project_of_15cecb8b_has_its_failure_rechecked(cli, stored):
+    place = stored("15cecb8b/project")
+    settings = place / "splitbrain.toml"
+    settings.write_text(settings.read_text().replace("runs = 12", "runs = 1").replace('"40s"', '"5m"'))
+    (saved,) = (place / "failures").iterdir()
+    night = cli("nightly", "--seed", 1, "--jobs", 1, "--json", cwd=place)
+    states = {one["name"]: one["state"] for one in night.json["findings"]}
+    assert (night.returncode, states[saved.name]) == (1, "known")
+    assert len(list((place / "nightly/nights").iterdir())) == 2
+    assert cli("store", "verify", cwd=place).returncode == 0
+
+
+@pytest.mark.parametrize(
+    ("pattern", "code"),
+    [("store/*register*", 0), ("store/*append*", 0), ("store/*scenario*", 1), ("nightly/runs/2026*", 1)],
+)
+def test_runs_of_15cecb8b_keep_their_verdicts(cli, stored, pattern, code):
+    place = stored("15cecb8b/project")
+    (run,) = place.glob(pattern)
+    for command, expected in (("check", code), ("report", 0), ("replay", code)):
+        done = cli(command, run, cwd=place)
+        assert done.returncode == expected, (command, done)
