@@ -1,0 +1,65 @@
+"""The pins that the Makefile installs, and its compilation of the kernels."""
+
+import shutil
+import tomllib
+from pathlib import Path
+
+import pytest
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
+import hatch_build
+from splitbrain.checkers import compiled
+
+ROOT = Path(__file__).parents[3]
+BUILD = """
+import pathlib, sys
+HAS_STABLE_ABI = True
+if __name__ == "__main__":
+    pathlib.Path("compiler").unlink()
+    pathlib.Path(sys.argv[1]).mkdir()
+    pathlib.Path(sys.argv[1], "_splitbrain_kernels.so").touch()
+"""
+
+
+def test_each_requirement_of_development_is_pinned_within_its_range():
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    lines = (ROOT / "constraints.txt").read_text().splitlines()
+    pins = [line.split()[0].split("==") for line in lines if not line.startswith("#")]
+    pending = [*settings["build-system"]["requires"], *settings["project"]["dependencies"], "splitbrain[dev]"]
+    while pending:
+        needed = Requirement(pending.pop())
+        if needed.name == "splitbrain":
+            for extra in needed.extras:
+                pending += settings["project"]["optional-dependencies"][extra]
+        else:
+            fits = {pin in needed.specifier for name, pin in pins if name == canonicalize_name(needed.name)}
+            assert fits == {True}, f"{needed} is not pinned; run `make constraints`"
+
+
+@pytest.fixture
+def checkout(tmp_path, monkeypatch):
+    """A source tree whose build succeeds once for each time that the file `compiler` is created."""
+    shutil.copytree(ROOT / hatch_build.KERNELS, tmp_path / hatch_build.KERNELS)
+    (tmp_path / hatch_build.KERNELS / "build.py").write_text(BUILD)
+    monkeypatch.chdir(tmp_path)
+    for name in (*compiled.SWITCHES, hatch_build.REQUIRED):
+        monkeypatch.delenv(name, raising=False)
+    return tmp_path
+
+
+def installed_files(checkout, name):
+    (checkout / name).mkdir()
+    hatch_build.install_kernels(checkout, checkout / name)
+    return [file.name for file in (checkout / name).iterdir()]
+
+
+def test_kernels_are_compiled_once_for_all_environments(checkout):
+    (checkout / "compiler").touch()
+    assert installed_files(checkout, "a") == installed_files(checkout, "b") == ["_splitbrain_kernels.so"]
+
+
+def test_a_failed_compilation_is_one_warning(checkout, capfd):
+    assert installed_files(checkout, "a") == []
+    (warning,) = capfd.readouterr().err.splitlines()
+    assert "C compiler" in warning
