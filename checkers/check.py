@@ -21,6 +21,7 @@ from typing import Any
 
 from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, OverBudget, guarded, now_s
 from splitbrain.checkers.choice import Choice, Rival, choose, choose_by_shape, option_of, transaction_checker
+from splitbrain.checkers.code_gate import named_by
 from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.formats import read_history
 from splitbrain.checkers.formats.records import ALONE
@@ -47,6 +48,7 @@ def check(
     initial: Any = None,
     budget: Budget | None = None,
     fields: Sequence[str] = (),
+    allow_code: bool = False,
 ) -> Verdict:
     """Check whether a correct system could have produced the history, and return the verdict.
 
@@ -59,9 +61,10 @@ def check(
         initial: the initial value of each object, for a built-in model.
         budget: the time and memory limits, beyond which the verdict is `unknown`.
         fields: the roles of the history's custom fields, each as ``ROLE=FIELD`` (docs/history-format.md).
+        allow_code: whether to run Python code that the history's header names. The user's own runs do not need it.
 
     Raises:
-        HistoryError: the history cannot be read, or no model fits its operations.
+        HistoryError: the history cannot be read, names code that is not allowed, or no model fits its operations.
         ValueError: a model or checker is unknown, or both `model` and `checkers` are given.
     """
     one = isinstance(checkers, str) or not isinstance(checkers, Iterable)
@@ -79,7 +82,7 @@ def check(
             )
         read = copy.copy(read)
         read.initial = initial
-    return judge(read, model, checkers=calls, budget=budget).verdict(read)
+    return judge(read, model, checkers=calls, budget=budget, allow_code=allow_code).verdict(read)
 
 
 def read_within(budget: Budget, read: Callable[[], History]) -> History | Verdict:
@@ -108,12 +111,14 @@ class Judgement:
         model: the one that it was checked with.
         why: a sentence on where that comes from, if the user did not name it.
         history: as the model saw it, with the model's names for the operations.
+        is_requested: whether the user named the model or the checkers.
     """
 
     verdicts: list[Verdict]
     model: Model | None = None
     why: str = ""
     history: History | None = None
+    is_requested: bool = False
 
     def noting(self, notes: Sequence[str]) -> Judgement:
         """Return the same with notes added to the first verdict."""
@@ -122,7 +127,8 @@ class Judgement:
 
     def verdict(self, history: History) -> Verdict:
         """All of them together, as far as the history tells enough, with what the run said of itself."""
-        return merge([*(as_known(one, history) for one in self.verdicts), *verdicts_of_run(history.source)])
+        verdicts = [as_known(one, history) for one in self.verdicts]
+        return merge([*verdicts, *verdicts_of_run(history.source, verdicts, is_requested=self.is_requested)])
 
 
 def judge(
@@ -132,11 +138,12 @@ def judge(
     checkers: Sequence[CheckerCall] = (),
     budget: Budget | None = None,
     algorithm: str = "auto",
+    allow_code: bool = False,
 ) -> Judgement:
     """Checks the history with what the user names, else with what its header names, else as `checkers.choice` decides.
 
     Raises:
-        HistoryError: the history cannot be checked so.
+        HistoryError: the history cannot be checked so, or its header names code without `allow_code`.
         ValueError: an unknown model or checker.
     """
     request = _Request(model, tuple(checkers), (budget or Budget()).started(), algorithm)
@@ -145,11 +152,17 @@ def judge(
     elif isinstance(model, str) and etcd.stands_for_checker(model, history):
         request = replace(request, model=None)
 
+    is_requested = request.model is not None or bool(request.checkers)  # the header is then not used
+
+    def judge_reading(reading: History, *, is_brief: bool) -> Judgement:
+        with named_by(history.source, allow_code=allow_code or is_requested, trusts_own_runs=True):
+            return replace(_judge(reading, request, is_brief=is_brief), is_requested=is_requested)
+
     def recheck(other: History) -> str:
         other.initial = history.initial
-        return _judge(other, request, is_brief=True).verdict(other).valid
+        return judge_reading(other, is_brief=True).verdict(other).valid
 
-    judged = _judge(history, request)
+    judged = judge_reading(history, is_brief=False)
     if not history.names_processes and _needs_processes(judged):
         raise refusal(
             history,

@@ -6,18 +6,24 @@ Rules of this module
     2. A file finds its neighbours, as a program does. It never finds itself: `redis.py` may import the library redis.
     3. A place is stored with the whole path of its file, so that a stored run finds it from anywhere. On another
        machine it is looked for below the current directory, by the end of that path.
+    4. Nothing is imported, and `sys.path` does not change, before `checkers.code_gate` has admitted the file.
 """
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import importlib.util
+import os
 import sys
+from collections.abc import Iterator
 from functools import cache
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 from types import ModuleType
 from typing import Any
+
+from splitbrain.checkers import code_gate
 
 
 class OwnCodeError(ValueError):
@@ -71,6 +77,7 @@ def load(option: str, place: str, what: str = "CLASS") -> Any:
 
     Raises:
         OwnCodeError: there is nothing like that; see rule 1.
+        CodeNotAllowedError: data names it; see rule 4.
     """
     where, _, name = place.rpartition(":")
     forms = f"give FILE.py:{what} or MODULE:{what}"
@@ -106,17 +113,44 @@ def made(option: str, place: str, see: str) -> Any:
         ) from error
 
 
+def remember(place: str, run: Path) -> None:
+    """Record that the user ran this code for a run, so that checking the run may load it again."""
+    if (file := next(_files_of(place.rpartition(":")[0]), None)) is not None:
+        code_gate.remember(run, file)
+
+
+def _files_of(where: str) -> Iterator[Path]:
+    """Yield the files that a path or the name of a module may stand for, the best first, without importing anything."""
+    if not where.endswith(".py"):
+        spec = _spec_of(where)
+        yield from [Path(spec.origin)] if spec and spec.origin and spec.has_location else []
+        return
+    path = Path(os.path.expanduser(where))  # noqa: PTH111 - an unknown user must not raise
+    starts = range(len(path.parts) if path.is_absolute() else 1)  # rule 3
+    yield from filter(Path.is_file, (Path(*path.parts[start:]) for start in starts))
+
+
+def _spec_of(module: str) -> ModuleSpec | None:
+    """Find a module as an import would. `importlib.util.find_spec` alone would run its parent packages."""
+    top, *parts = module.split(".")
+    here = str(Path.cwd())
+    spec = None if top in sys.modules or here in sys.path else PathFinder.find_spec(top, [here, *sys.path])
+    with contextlib.suppress(ValueError):  # an empty name, or a module without a spec
+        spec = spec or importlib.util.find_spec(top)
+    for part in parts:
+        spec = spec and PathFinder.find_spec(part, list(spec.submodule_search_locations or ()))
+    return spec
+
+
 def _module(option: str, place: str, where: str, forms: str) -> ModuleType:
-    is_file = where.endswith(".py")
-    path = Path(where).expanduser()
-    if path.is_absolute() and not path.is_file():  # rule 3
-        ends = (Path(*path.parts[start:]) for start in range(1, len(path.parts)))
-        path = next((end for end in ends if end.is_file()), path)
-    if is_file and not path.is_file():
-        raise OwnCodeError(f"{option} {place}: there is no file {path}; {forms}")
-    _find_neighbours(str(path.absolute().parent if is_file else Path.cwd()))
+    path = code_gate.admit(place, _files_of(where))
+    if not where.endswith(".py"):
+        path = None
+    elif path is None:
+        raise OwnCodeError(f"{option} {place}: there is no file {where}; {forms}")
+    _find_neighbours(str(path.absolute().parent if path else Path.cwd()))
     try:
-        return _from_file(path.resolve()) if is_file else importlib.import_module(where)
+        return _from_file(path.resolve()) if path else importlib.import_module(where)
     except OwnCodeError:
         raise
     except (Exception, SystemExit) as error:  # a program that is run when it is imported may well end so

@@ -60,6 +60,14 @@ def cli():
     return run_command
 
 
+@pytest.fixture(scope="session", autouse=True)
+def user_state(tmp_path_factory):
+    """Keep the tests' records out of the developer's home directory."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
+        yield
+
+
 @pytest.fixture
 def corpus(request):
     """The folder of other projects' histories."""

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 _HISTORIES = ("history.jsonl", "history.edn", "history.json", "history.csv", "history.txt", "jepsen.log")
 #: What else is in the folder of a run.
 _BESIDE = frozenset({"test.edn", "test.jepsen", "test.fressian", "results.edn", "plan.json", "results.json"})
+_OF_FINISHED_RUN = frozenset({"plan.json", "results.json", "report.txt"})
 _OF_CLIENT = "operations.json"
 _PACKED = (".gz", ".zst", ".bz2", ".xz")
 SUFFIXES = (".jsonl", ".json", ".ndjson", ".edn", ".log", ".txt", ".csv", ".tsv")
@@ -61,7 +62,14 @@ def history_of_run(folder: Place) -> tuple[Place, ...]:
     names |= {name.removesuffix(PACKED) for name in names}
     if stored and (len(stored) > 1 or names & _BESIDE):
         return (stored[0],)
+    if names >= _OF_FINISHED_RUN:  # its history is lost, which the reader reports
+        return (folder / _HISTORIES[0],)
     return tuple(_clients(folder))
+
+
+def is_stored_run(folder: Place) -> bool:
+    """Whether the folder has the plan of a run of splitbrain."""
+    return any((folder / f"plan.json{suffix}").is_file() for suffix in ("", PACKED))
 
 
 def _size(file: Place) -> int:

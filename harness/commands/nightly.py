@@ -60,7 +60,7 @@ def main(args: argparse.Namespace) -> int:
     file = args.settings or settings.default_file()
     wanted = settings.read(file, budget=args.budget, only=args.suite, shard=args.shard)
     try:
-        (wanted.artifacts / "runs").mkdir(parents=True, exist_ok=True)
+        wanted.artifacts.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise reports.unwritable(wanted.artifacts, error) from None
     with taken(wanted.artifacts) as is_free:
@@ -69,6 +69,7 @@ def main(args: argparse.Namespace) -> int:
                 f"artifacts {wanted.artifacts}: in use by another nightly run; wait for it, or set another "
                 "folder in the config file"
             )
+        reports.prepare(wanted.artifacts)
         return _night(args, wanted, jobs)
 
 

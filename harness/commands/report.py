@@ -6,6 +6,7 @@ import argparse
 import sys
 from pathlib import Path
 
+from splitbrain.checkers.code_gate import CodeNotAllowedError, named_by
 from splitbrain.checkers.formats.unpack import stored
 from splitbrain.checkers.text import one_line
 from splitbrain.harness import page
@@ -15,7 +16,7 @@ from splitbrain.harness.commands.check import one
 from splitbrain.harness.errors import EXIT_INTERNAL, EXIT_VALID, ConfigError
 from splitbrain.harness.page import judged
 from splitbrain.harness.page.source import results_of
-from splitbrain.harness.record import store
+from splitbrain.harness.record import files, store
 from splitbrain.harness.run import trace
 
 
@@ -62,7 +63,7 @@ def _report_run(args: argparse.Namespace, run_dir: Path) -> int:
     options = argparse.ArgumentParser()
     check.add_reading_options(options)
     for name, default in vars(options.parse_args([])).items():
-        if getattr(args, name) != default:
+        if name != "allow_code" and getattr(args, name) != default:
             raise ConfigError(
                 f"--{name} applies only to a history file, but {run_dir} is a run, whose report shows the "
                 f"stored verdict; leave the option out, or give {run_dir / store.HISTORY}"
@@ -75,7 +76,12 @@ def _report_run(args: argparse.Namespace, run_dir: Path) -> int:
             f"history {run_dir / store.HISTORY}: {error.strerror or error}; give the directory of a run"
         ) from None
     if results and not is_changed and not (plan := plans.read(run_dir / store.PLAN)).config.scenario:
-        trace.save_again(run_dir, plan, results)
+        try:
+            with named_by(run_dir / store.PLAN, allow_code=args.allow_code):
+                trace.save_again(run_dir, plan, results)
+        except CodeNotAllowedError as error:
+            if not stored(run_dir / files.TRACE).exists():
+                sys.stderr.write(f"note: the page lacks details that need a rerun. {one_line(str(error))}\n")
     sys.stdout.write(f"{one_line(str(page.save(run_dir, args.output)))}\n")
     if is_changed:
         raise ConfigError(judged.warning(run_dir))

@@ -93,7 +93,7 @@ def _read_plan(run_dir: Path) -> Plan:
         raise ConfigError(
             f"the directory {str(run_dir)!r} does not exist; give the directory of a stored run"
         )
-    plan = plans.read(run_dir / store.PLAN)
+    plan = plans.read(run_dir / store.PLAN, allow_code=True)
     # For a test that drove a cluster, the operations that it made are shrunk.
     return plan if plan.config.is_scenario else replace(plan, config=replace(plan.config, scenario=None))
 

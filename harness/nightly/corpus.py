@@ -5,6 +5,7 @@
         plan.json        the best reproduction: shrunk, and replaced when it stops failing and another is found
         original.json    the plan with which it was first found
         story.txt        the timeline or the counterexample
+        still-fails      an empty file, left if the failure showed and `failure.json` could not be written
 
 Each file is written atomically, `failure.json` last. Paths in them are relative. A folder that cannot be read is
 reported with the file and the remedy, and does not end the night.
@@ -34,6 +35,9 @@ from splitbrain.harness.subjects.base import Result
 VERSION = 2
 NAME_CHARS = 40
 SAME_NAME_MAX = 1_000
+#: A full disk usually has room for an empty file, and git keeps it, unlike an empty folder.
+STILL_FAILS = "still-fails"
+_FOLDER_NAME = re.compile(r".+-seed\d+(-\d+)?")
 
 
 class Failure(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,6 +55,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
         evidence: its trials, over all nights.
         next_trial: the number of the first trial that has not been run.
         version: of the format; 1 until the signature has been migrated, which takes a run that fails.
+        last_seen: when a recheck last showed it, in ISO 8601 and UTC; "" if none has.
     """
 
     suite: str
@@ -64,6 +69,25 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     evidence: Evidence = Evidence()
     next_trial: int = 0
     version: int = 1
+    last_seen: str = ""
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether no clean trial has followed its last sighting."""
+        return self.state == "open" and not self.evidence.clean
+
+    def was_seen_since(self, earlier: Failure | None) -> bool:
+        """Whether this record has a sighting that an earlier one lacks. Older releases record only the counts."""
+        return (
+            earlier is None
+            or self.last_seen > earlier.last_seen
+            or self.evidence.trials > earlier.evidence.trials
+            or (self.is_failing and not earlier.is_failing)
+        )
+
+    def reopened(self) -> Failure:
+        """Return the failure as open, without its clean trials."""
+        return replace(self, state="open", fixed=None, evidence=replace(self.evidence, clean=0))
 
     @property
     def check(self) -> str:
@@ -126,6 +150,11 @@ def read(directory: Path) -> Saved:
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise ConfigError(f"{file}: {error}; correct the file, or remove its folder") from None
     except FileNotFoundError:
+        if not (directory / PLAN).exists():
+            raise ConfigError(
+                f"{directory}: a nightly run found this failure but could not save it, as on a full disk; rerun it "
+                "with the command in that night's output, and then remove the folder"
+            ) from None
         raise ConfigError(
             f"{file} is missing beside {PLAN}; write it as in docs/nightly.md, or remove the folder"
         ) from None
@@ -133,19 +162,28 @@ def read(directory: Path) -> Saved:
         raise ConfigError(f"{file}: {error.strerror}; make it readable, or remove its folder") from None
     if not 1 <= failure.version <= VERSION:
         raise ConfigError(f"{file}: version {failure.version} is not known; use a later splitbrain")
-    if failure.state == "fixed" and not failure.evidence.clean:  # on the strength of one run
-        failure = replace(failure, state="open", fixed=None)
-    original = plans.read(directory / ORIGINAL) if (directory / ORIGINAL).exists() else None
-    return Saved(directory, failure, plans.read(directory / PLAN), original)
+    # Version 1 called a failure fixed after one run, without any clean trial.
+    if not failure.evidence.clean or (directory / STILL_FAILS).exists():
+        failure = failure.reopened()
+    original = plans.read(directory / ORIGINAL, allow_code=True) if (directory / ORIGINAL).exists() else None
+    return Saved(directory, failure, plans.read(directory / PLAN, allow_code=True), original)
 
 
 def read_all(folder: Path) -> Iterator[Saved | str]:
     """Yield the saved failures by name, and an error message for each that cannot be read."""
-    for directory in sorted({file.parent for name in (PLAN, FAILURE) for file in folder.glob(f"*/{name}")}):
+    for directory in sorted(filter(_is_of_failure, folder.glob("*"))):
         try:
             yield read(directory)
         except ConfigError as error:
             yield str(error)
+
+
+def _is_of_failure(directory: Path) -> bool:
+    """Whether a night made this folder, even if it could write nothing into it."""
+    if not directory.is_dir():
+        return False
+    has_files = any(file for name in (PLAN, FAILURE, ORIGINAL) for file in directory.glob(name))
+    return has_files or _FOLDER_NAME.fullmatch(directory.name) is not None
 
 
 def save(folder: Path, failure: Failure, plan: Plan, story: str = "") -> Saved:
@@ -169,7 +207,7 @@ def save(folder: Path, failure: Failure, plan: Plan, story: str = "") -> Saved:
 def update(saved: Saved, plan: Plan, story: str = "") -> Saved:
     """Replace the best reproduction and its story. The first plan that is replaced stays as the original."""
     directory = saved.directory
-    with _writing(directory):
+    with _writing(directory, is_failing=True):
         if saved.original is None:
             _write_plan(directory / ORIGINAL, saved.plan)
         _write_plan(directory / PLAN, plan)
@@ -187,10 +225,11 @@ def update(saved: Saved, plan: Plan, story: str = "") -> Saved:
 
 def mark(saved: Saved, failure: Failure) -> Saved:
     """Replace `failure.json`."""
-    with _writing(saved.directory):
+    with _writing(saved.directory, is_failing=failure.is_failing):
         write_whole(
             saved.directory / FAILURE, msgspec.json.format(msgspec.json.encode(failure), indent=2) + b"\n"
         )
+        (saved.directory / STILL_FAILS).unlink(missing_ok=True)
     return saved._replace(failure=failure)
 
 
@@ -201,10 +240,13 @@ def _write_plan(file: Path, plan: Plan) -> None:
 
 
 @contextlib.contextmanager
-def _writing(folder: Path) -> Iterator[None]:
+def _writing(folder: Path, *, is_failing: bool = False) -> Iterator[None]:
     try:
         yield
     except OSError as error:
+        if is_failing:
+            with contextlib.suppress(OSError):
+                (folder / STILL_FAILS).touch()
         raise SetupError(
             f"failures {folder}: cannot be written ({error.strerror}); free some space, or set another folder"
         ) from None

@@ -6,6 +6,8 @@ there before its night, so a failure is rechecked whether or not anyone has merg
 The unit of change is the folder of one failure. A job publishes the folders that it changed, on top of the remote's
 current state; so the jobs of a matrix do not conflict. A waiting folder is dropped once the tested branch has changed
 it too: it was merged, or the user edited or removed it. Neither the branch nor the index of the checkout is touched.
+
+If two jobs changed the same folder, a sighting wins over trials that missed the failure, whichever job publishes last.
 """
 
 from __future__ import annotations
@@ -19,8 +21,12 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+import msgspec
+
 from splitbrain.checkers.text import one_line
 from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.nightly.corpus import STILL_FAILS, Failure
+from splitbrain.harness.record.files import FAILURE
 
 REMOTE = "origin"
 SUBJECT = "Update the saved failures"
@@ -31,6 +37,7 @@ BODY = (
 COMMAND_TIMEOUT_S = 300.0
 PUSHES_MAX = 10  # each time, another job of a matrix may have pushed first
 _RESTORED = "refs/splitbrain/restored"  # the tree with which this job's night began
+_LATEST = "9999"  # stands for the time of a sighting that could not be written
 _IDENTITY = {
     f"GIT_{role}_{field}": value
     for role in ("AUTHOR", "COMMITTER")
@@ -43,6 +50,15 @@ class _SideBranch(NamedTuple):
 
     commit: str = ""
     waiting: frozenset[str] = frozenset()
+
+
+def _is_overruled(start: Failure | None, ours: Failure | None, theirs: Failure | None) -> bool:
+    """Whether another job has seen a failure since this job started, and this job's record would hide that."""
+    if theirs is None or not theirs.was_seen_since(start):
+        return False
+    if ours is None or not ours.was_seen_since(start):
+        return True
+    return not ours.is_failing and theirs.last_seen > ours.last_seen
 
 
 class Repository:
@@ -88,11 +104,18 @@ class Repository:
                 self._git("add", "--force", "--", self._prefix)
             ours = self._git("write-tree")
         restored = self._git("for-each-ref", "--format=%(objectname)", f"{_RESTORED}/{self.side_branch}")
-        changed = self._differences(restored or "HEAD", ours)
+        start = restored or "HEAD"
+        changed = self._differences(start, ours)
         for _ in range(PUSHES_MAX):
             base = self._fetch(self.branch) or self._git("rev-parse", "HEAD")
             side = self._fetch_side(base)
-            tree = self._overlay(self._overlay(base, side.commit, side.waiting), ours, changed)
+            theirs = self._overlay(base, side.commit, side.waiting)
+            overruled = {
+                folder
+                for folder in changed & self._differences(start, theirs)
+                if _is_overruled(*(self._failure_in(tree, folder, start) for tree in (start, ours, theirs)))
+            }
+            tree = self._overlay(theirs, ours, changed - overruled)
             commit = self._git("commit-tree", tree, "-p", base, "-m", SUBJECT)
             lease = f"--force-with-lease=refs/heads/{self.side_branch}:{side.commit}"
             has_changes = bool(self._differences(base, tree))
@@ -134,6 +157,23 @@ class Repository:
         names = self._git("diff-tree", "-r", "--name-only", "-z", old, new, "--", self._prefix).split("\0")
         depth = len(Path(self._prefix).parts) + 1
         return frozenset("/".join(name.split("/")[:depth]) for name in names if name)
+
+    def _failure_in(self, tree: str, folder: str, start: str) -> Failure | None:
+        """Return a failure as a tree has it; None if it is missing or damaged there."""
+        if not self._has(tree, f"{folder}/{FAILURE}"):
+            return None
+        try:
+            failure = msgspec.json.decode(
+                self._git("cat-file", "blob", f"{tree}:{folder}/{FAILURE}"), type=Failure
+            )
+        except (ValueError, msgspec.DecodeError, RecursionError):
+            return None
+        if self._has(tree, marker := f"{folder}/{STILL_FAILS}") and not self._has(start, marker):
+            return msgspec.structs.replace(failure.reopened(), last_seen=_LATEST)
+        return failure
+
+    def _has(self, tree: str, file: str) -> bool:
+        return bool(self._git("ls-tree", tree, "--", file))
 
     def _overlay(self, base: str, source: str, folders: Collection[str]) -> str:
         """Return the tree of `base` with these folders as they are in `source`."""

@@ -7,6 +7,8 @@ the end of the night, because a fresh seed may still show it.
 
 from __future__ import annotations
 
+import datetime as dt
+
 from msgspec.structs import replace
 
 from splitbrain.harness.nightly import trials
@@ -124,6 +126,7 @@ class Recheck:
             finding.state = "known"
         if not finding.count:
             finding.why, finding.is_crash = result.evidence, result.valid != "invalid"
+            self._change(last_seen=dt.datetime.now(dt.UTC).isoformat(timespec="milliseconds"))
         finding.count += 1
         finding.signature = signature
         evidence = evidence.after_sighting(is_trial=is_trial)

@@ -141,16 +141,16 @@ class Replay:
 def _read_plan(source: Path) -> tuple[Plan, Saved | None]:
     folder = source if source.is_dir() else source.parent
     if not (folder / files.FAILURE).exists():
-        return plans.read(source), None
+        return plans.read(source, allow_code=True), None
     saved = corpus.read(folder)
-    plan = saved.plan if source.is_dir() else plans.read(source)
+    plan = saved.plan if source.is_dir() else plans.read(source, allow_code=True)
     if not source.is_dir() and plan.config.repeats_itself:  # that very plan was asked for
         return plan, None
     return replace(plan, is_replay=plan.config.cluster != "sim"), saved
 
 
 def _read_run(run_dir: Path) -> tuple[Plan, Saved | None]:
-    plan = performed(plans.read(run_dir / files.PLAN), run_dir / files.RESULTS)
+    plan = performed(plans.read(run_dir / files.PLAN, allow_code=True), run_dir / files.RESULTS)
     with contextlib.suppress(OSError, ValueError, KeyError):  # the run was killed
         signature = stored.signature_of(run_dir)
         results = json.loads((run_dir / files.RESULTS).read_bytes())

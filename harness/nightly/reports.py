@@ -14,10 +14,12 @@ Rules of this module
     3. The page of a job on GitHub refuses more than 1 MiB, and what a database says may be long. So lines are cut, and
        where there is no room for a story the name of its failure stands alone.
     4. Files are replaced whole. A night that goes on has reports too, which say so.
+    5. No report says "valid" unless this night is: where the disk has no room for a true report, there is none.
 """
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -77,6 +79,23 @@ def write(night: Night, folder: Path) -> None:
             write_whole(folder / name, text)
         for old in sorted((folder / NIGHTS).glob("*.json"))[:-NIGHTS_MAX]:
             old.unlink(missing_ok=True)
+    except OSError as error:
+        for name in texts if night.ended and night.valid != "invalid" else ():  # rule 5
+            with contextlib.suppress(OSError):
+                (folder / name).unlink()
+        raise unwritable(folder, error) from None
+
+
+def prepare(folder: Path) -> None:
+    """Remove the previous night's reports, whose record stays in `nights/`, and make the folder of runs.
+
+    Raises:
+        SetupError: the folder cannot be written.
+    """
+    try:
+        for name in (SUMMARY, JUNIT, VALUES):
+            (folder / name).unlink(missing_ok=True)
+        (folder / "runs").mkdir(exist_ok=True)
     except OSError as error:
         raise unwritable(folder, error) from None
 

@@ -11,6 +11,7 @@ Theory of operation
 
 from __future__ import annotations
 
+import contextlib
 import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -18,6 +19,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.checkers.code_gate import CodeNotAllowedError, named_by
 from splitbrain.harness import paths, systems, workloads
 from splitbrain.harness.config import Config, located, validate
 from splitbrain.harness.errors import ConfigError
@@ -191,8 +193,13 @@ def encode_for(plan: Plan, folder: Path) -> bytes:
     return encode(msgspec.structs.replace(plan, config=paths.portable(plan.config, folder)))
 
 
-def read(path: str | Path) -> Plan:
+def read(path: str | Path, *, allow_code: bool = False) -> Plan:
     """Read a plan from a file.
+
+    Args:
+        path: the file.
+        allow_code: whether to import the user-defined system and workload that the plan names, in order to validate
+            the names of its operations and faults.
 
     Raises:
         ConfigError: the file cannot be read, or is not a valid plan of the supported version.
@@ -216,6 +223,9 @@ def read(path: str | Path) -> Plan:
         plan, config=paths.located(plan.config, path, is_saved_failure=is_saved_failure)
     )
     validate(plan.config)
+    with named_by(path, allow_code=allow_code), contextlib.suppress(CodeNotAllowedError):
+        check_operations(plan, f"plan {path}")
+        _check_fault_kinds(plan, path)
     if plan.config.is_scenario:
         _check_faults(plan, path)
     else:
@@ -223,16 +233,35 @@ def read(path: str | Path) -> Plan:
     return plan
 
 
-def _check(plan: Plan, path: Path) -> None:
+def _operations_of(plan: Plan) -> tuple[PlannedOp, ...]:
+    return (*plan.ops, *plan.final, *(plan.liveness.ops if plan.liveness is not None else ()))
+
+
+def check_operations(plan: Plan, where: str) -> None:
+    """Raise `ConfigError` for an operation that the workload lacks. This imports a user-defined system or workload."""
+    if plan.config.is_scenario:
+        return
     contract = systems.by_name(plan.config.system).contracts.get(
         workloads.contract_of(plan.config.workload), {}
     )
-    for op in (*plan.ops, *plan.final, *(plan.liveness.ops if plan.liveness is not None else ())):
+    for op in _operations_of(plan):
         if contract and op.f not in contract:
             raise ConfigError(
-                f"plan {path}: it has an operation {op.f!r}, but the workload {plan.config.workload} has "
+                f"{where}: it has an operation {op.f!r}, but the workload {plan.config.workload} has "
                 f"{', '.join(contract)}; fix the operation"
             )
+
+
+def _check_fault_kinds(plan: Plan, path: Path) -> None:
+    try:
+        for kinds in plan.config.faults:
+            parse(kinds, catalogue_of(plan.config))
+    except FaultError as error:
+        raise ConfigError(f"plan {path}: {error}") from None
+
+
+def _check(plan: Plan, path: Path) -> None:
+    for op in _operations_of(plan):
         if not 0 <= op.worker < plan.config.concurrency:
             raise ConfigError(
                 f"plan {path}: it has an operation of worker {op.worker}, but the plan has workers 0 to "
@@ -251,8 +280,6 @@ def _check(plan: Plan, path: Path) -> None:
 
 def _check_faults(plan: Plan, path: Path) -> None:
     try:
-        for kinds in plan.config.faults:
-            parse(kinds, catalogue_of(plan.config))
         check_plan(plan.faults, plan.nodes)
         if plan.liveness is not None:
             check_plan(plan.liveness.outside, plan.nodes)

@@ -10,8 +10,10 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.checkers import own_code
 from splitbrain.checkers.linear.online import Online
 from splitbrain.checkers.models import Model, Register
+from splitbrain.checkers.user_checker import is_own
 from splitbrain.harness import clusters, page
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import compose, make_cluster
@@ -61,6 +63,9 @@ def execute(plan: Plan, run_dir: Path, progress: Progress, *, live: Any = None) 
 def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execution:
     started_s = time.monotonic()
     components = resolve(plan.config)
+    for call in components.checkers:
+        if is_own(call.name):
+            own_code.remember(call.name, run_dir)
     cluster = make_cluster(plan, components.system, run_dir)
     recorder = Recorder(
         run_dir / store.HISTORY,

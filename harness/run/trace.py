@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers import Op, encode_op, read_history
+from splitbrain.checkers.code_gate import CodeNotAllowedError
 from splitbrain.checkers.formats.unpack import open_lines, stored
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.sim import SimCluster
@@ -63,7 +64,7 @@ def trace(plan: Plan, history: Path, wrong_s: float | None, seconds: float = SEC
 
     `wrong_s` is the time of the failure. If no client saw it, it is None, and a broken invariant ends the run.
     """
-    if plan.config.cluster != "sim":
+    if not plan.config.repeats_itself:
         return Trace()
     try:
         components = resolve(plan.config)
@@ -80,6 +81,8 @@ def trace(plan: Plan, history: Path, wrong_s: float | None, seconds: float = SEC
         recorder.until_ns = min(until_ns, cluster.violated_ns() or until_ns)
         if recorder.too_slow or not recorder.is_prefix_of(history):
             return Trace()
+    except CodeNotAllowedError:
+        raise
     except Exception:  # noqa: BLE001 - the page then has no messages
         return Trace()
     violated_ns = cluster.violated_ns() if wrong_s is None else None

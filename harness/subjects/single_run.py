@@ -59,6 +59,8 @@ def run(test: Config | Plan, *, store_in: str | Path | None = None, generator: A
     """
     if isinstance(test, Config):
         test = draw(test if test.is_scenario else checked(test), changed_settings(test))
+    elif generator is None:
+        plans.check_operations(test, "the plan")  # `read_plan` cannot do so for user-defined code
     plan = prepare(test)
     run_dir = store.create(Path(store_in if store_in is not None else plan.config.store), plan)
     subject = subject_of(plan.config) if generator is None else ClusterSubject(generator)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import functools
 import json
 import shutil
 import signal
@@ -17,6 +17,7 @@ from splitbrain.harness.archive import packing
 from splitbrain.harness.nightly import reports
 from splitbrain.harness.nightly.findings import Finding, Night
 from splitbrain.harness.record import files
+from tests.support.asgi import request
 from tests.tiers import failing_plan
 
 pytest.importorskip("uvicorn", reason="needs the extra `serve`")
@@ -64,26 +65,7 @@ def folder(tmp_path_factory):
 def get(folder):
     """Asks for a page; gives its status, its headers and its text."""
     app = make_app(Site([folder / "nightly", folder / "failures"]), ["localhost"])
-
-    def ask(path, host=b"localhost:8420", method="GET"):
-        path, _, query = path.partition("?")
-        scope = {
-            "type": "http", "method": method, "path": path, "raw_path": path.encode(), "query_string": query.encode(),
-            "headers": [(b"host", host)], "scheme": "http", "server": ("localhost", 80), "root_path": "",
-        }  # fmt: skip
-        sent = []
-
-        async def receive():
-            await asyncio.sleep(3600)
-
-        async def send(message):
-            sent.append(message)
-
-        asyncio.run(app(scope, receive, send))
-        text = b"".join(message.get("body", b"") for message in sent[1:]).decode()
-        return sent[0]["status"], {name.decode(): value.decode() for name, value in sent[0]["headers"]}, text
-
-    return ask
+    return functools.partial(request, app)
 
 
 def test_every_page_is_there_and_its_text_stays_text(get, folder):

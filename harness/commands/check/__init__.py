@@ -97,6 +97,12 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         "docs/workloads.md",
     )
     add(
+        "--allow-code",
+        action="store_true",
+        help="run Python code that the input names, such as a model in a history's header; use it only for input "
+        "that you trust",
+    )
+    add(
         "--format",
         choices=("auto", *FORMATS),
         default="auto",

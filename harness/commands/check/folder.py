@@ -7,6 +7,7 @@ import json
 import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import Any
 
 from splitbrain.checkers import HistoryError
 from splitbrain.checkers.formats import stores
@@ -63,7 +64,9 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
             if task.expected is not None:
                 raise
             reason = str(error).removeprefix(f"{task.path}: ")
-            (skipped if isinstance(error, NoHistoryError) and task.files else faulty).append((name, reason))
+            (skipped if isinstance(error, NoHistoryError) and _may_skip(task) else faulty).append(
+                (name, reason)
+            )
             continue
         done.append(checked)
         stream.write(f"{checked.verdict.valid:8} {checked.wall_s:7.3f} s  {one_line(str(name))}\n")
@@ -96,6 +99,14 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
         }
         sys.stdout.write(json.dumps({**summary, **total}) + "\n")
     return _code_of(done, expected=args.expect is not None, faulty=bool(faulty), surprised=bool(surprises))
+
+
+def _may_skip(task: Task) -> bool:
+    """Whether the file was only found in a folder: the user did not name it, and it is not the history of a run."""
+    if not task.files:
+        return False
+    file: Any = task.files[0]
+    return not (file.name.startswith("history.") and stores.is_stored_run(file.parent))
 
 
 def _new_notes(checked: Checked, noted: set[str]) -> list[str]:

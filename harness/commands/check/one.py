@@ -24,7 +24,8 @@ from splitbrain.checkers import (
     fast,
     read_history,
 )
-from splitbrain.checkers.check import Judgement, call_of, judge, lacks_real_time, read_within
+from splitbrain.checkers.check import Judgement, call_of, judge, lacks_real_time, own_model, read_within
+from splitbrain.checkers.code_gate import named_by
 from splitbrain.checkers.formats import read_files
 from splitbrain.checkers.history import CheckerCallError
 from splitbrain.checkers.own_code import is_place
@@ -198,7 +199,18 @@ def _judged(args: argparse.Namespace, task: Task, history: History, budget: Budg
     except CheckerCallError as error:
         raise ConfigError(f"--{error}") from None
     try:
-        return judge(history, named, checkers=calls, budget=budget, algorithm=args.algorithm)
+        model: str | Model | None = named
+        if args.model is None and named is not None and is_place(named):
+            with named_by(args.expect, allow_code=args.allow_code):
+                model = own_model(named)
+        return judge(
+            history,
+            model,
+            checkers=calls,
+            budget=budget,
+            algorithm=args.algorithm,
+            allow_code=args.allow_code,
+        )
     except HistoryError:
         raise
     except ValueError as error:

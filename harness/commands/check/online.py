@@ -52,7 +52,7 @@ def check_online(args: argparse.Namespace, path: Path) -> int:
         raise
     except ValueError as error:
         raise ConfigError(str(error)) from None
-    verdict = merge([verdict, *verdicts_of_run(str(path))])
+    verdict = merge([verdict, *verdicts_of_run(str(path), [verdict], is_requested=args.model is not None)])
     stream = sys.stderr if args.json else sys.stdout
     stream.writelines(f"{line}\n" for line in verdict.lines())
     if args.json:
