@@ -30,6 +30,7 @@ nav:
       - maelstrom.md
       - history-format.md
       - nightly.md
+      - secrets.md
       - sweeps.md
       - shrinking.md
       - own-workload.md

@@ -153,9 +153,10 @@ def judge(
         request = replace(request, model=None)
 
     is_requested = request.model is not None or bool(request.checkers)  # the header is then not used
+    is_allowed = allow_code or is_requested or not history.is_parsed
 
     def judge_reading(reading: History, *, is_brief: bool) -> Judgement:
-        with named_by(history.source, allow_code=allow_code or is_requested, trusts_own_runs=True):
+        with named_by(history.source, allow_code=is_allowed, trusts_own_runs=True):
             return replace(_judge(reading, request, is_brief=is_brief), is_requested=is_requested)
 
     def recheck(other: History) -> str:

@@ -74,8 +74,8 @@ def admit(spec: str, files: Iterable[Path]) -> Path | None:
             if _is_remembered(run, file) or _is_of_project(run, file.resolve()):
                 return file
     raise CodeNotAllowedError(
-        f"{source.name}: it names the Python code {spec[:500]}, which was not run; if you trust that code, pass "
-        "--allow-code (in Python, allow_code=True)"
+        f"{source.name or 'the history'}: it names the Python code {spec[:500]}, which was not run; if you trust "
+        "that code, pass --allow-code (in Python, allow_code=True)"
     )
 
 

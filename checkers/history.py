@@ -198,8 +198,10 @@ class History:
         ignored: the names that the user declared irrelevant with ``--field ignore=``.
         names_processes: False if the file does not identify processes, so that the reader assigned them.
         reinterpret: a function that rereads the file with additional ``--field`` values; None if nothing is ambiguous.
+        is_parsed: whether a reader made the history, so that `model` and `checkers` come from data, not from a program.
     """
 
+    is_parsed: bool = False
     unused: tuple[Unused, ...] = ()
     ignored: frozenset[str] = frozenset()
     names_processes: bool = True

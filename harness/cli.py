@@ -16,7 +16,7 @@ import textwrap
 import traceback
 from collections.abc import Sequence
 from pathlib import Path
-from typing import NoReturn
+from typing import Any, NoReturn
 
 import splitbrain
 from splitbrain.harness import out_of_memory
@@ -45,14 +45,24 @@ _OF_ONE_RUN = frozenset({"run", "replay"})
 class _Parser(argparse.ArgumentParser):
     """argparse leaves with 2 on bad usage, which is our `unknown`."""
 
+    _words: Sequence[str] = ()
+
+    def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
+        """Parse as argparse does, and keep the words, which an error message may quote."""
+        self._words = args or ()
+        return super().parse_known_args(args, namespace)
+
     def error(self, message: str) -> NoReturn:
+        from splitbrain.harness.credentials.masking import register_arguments  # noqa: PLC0415 - only for a mistake
+
+        register_arguments(self._words)
         unknown = re.match(r"argument COMMAND: invalid choice: '(.*?)'", message)
         if unknown and self.prog == "splitbrain":
             from difflib import get_close_matches  # noqa: PLC0415 - only for a mistake
 
             close = get_close_matches(unknown[1], COMMANDS, n=1)
             message = f"unknown command {unknown[1]!r}" + (f" (did you mean {close[0]!r}?)" if close else "")
-        write_error(f"{self.prog}: {message}; see {self.prog} --help")
+        write_error(f"{self.prog}: {_masked(message)}; see {self.prog} --help")
         sys.exit(EXIT_BAD_INPUT)
 
 
@@ -151,13 +161,19 @@ def _on_unexpected(error: Exception, *, as_json: bool) -> int:
         return _say(out_of_memory.MESSAGE, EXIT_UNKNOWN)
     if isinstance(error, splitbrain.HistoryError):  # here, since importing it takes longer than `--help`
         return _say(str(error), EXIT_BAD_INPUT)
-    EscapingStream(sys.stderr).write(traceback.format_exc())
+    EscapingStream(sys.stderr).write(_masked(traceback.format_exc()))
     return _say(f"internal error: {error!r}; this is a bug in splitbrain, please report it", EXIT_INTERNAL)
 
 
 def _say(sentence: str, code: int) -> int:
-    write_error(f"splitbrain: {sentence}")
+    write_error(f"splitbrain: {_masked(sentence)}")
     return code
+
+
+def _masked(text: str) -> str:
+    from splitbrain.harness.credentials.masking import mask  # noqa: PLC0415 - only for an error
+
+    return mask(text)
 
 
 if __name__ == "__main__":

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.text import shell_command
 from splitbrain.harness.config import Config, changed_settings
+from splitbrain.harness.credentials.settings import concealed
 from splitbrain.harness.paths import from_here, map_paths
 from splitbrain.harness.requirements import requires_failover
 
@@ -29,7 +30,7 @@ def command_of(config: Config, seed: int) -> str:
     >>> command_of(Config(nodes=3, faults=("kill",), require_effect=False, workload_options={"cas": False}), 8)
     'splitbrain run --seed 8 --option cas=false --nodes 3 --fault kill --no-require-effect'
     """
-    config = map_paths(config, from_here)  # so that the command works in another checkout
+    config = map_paths(concealed(config), from_here)  # so that the command works in another checkout
     scenario = config.scenario
     if scenario is None:
         words = ["run"]

@@ -19,6 +19,7 @@ from typing import Any, Literal, TypeAlias, get_args
 
 import msgspec
 
+from splitbrain.harness.credentials.masking import mask_value
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.own_code import MAELSTROM, absolute, file_beside
 from splitbrain.harness.seeds import MAX_SEED
@@ -312,7 +313,7 @@ def _mistake(said: str, values: Mapping[str, Any]) -> str:
     name = place[1]
     wanted = re.match(r"Expected `(\w+)", said)
     kind = " or ".join(get_args(Depth)) if wanted is None else _KINDS.get(wanted[1], wanted[1])
-    value = values.get(name)
+    value = mask_value(name, values.get(name))
     example = f", as [{value!r}]" if kind == _KINDS["array"] and isinstance(value, str) else ""
     return f"{name} is {value!r}; give {_PLACES.get(name, kind)}{example}"
 
@@ -330,7 +331,7 @@ def _typed(config: Config) -> Config:
             values[name] = msgspec.to_builtins(value, enc_hook=_path_as_text)
         except TypeError:
             kind = _PLACES.get(name, "numbers and words, which can be stored")
-            raise ConfigError(f"{name} is {value!r}; give {kind}") from None
+            raise ConfigError(f"{name} is {mask_value(name, value)!r}; give {kind}") from None
     try:
         return msgspec.convert(values, Config)
     except msgspec.ValidationError as error:

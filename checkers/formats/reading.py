@@ -124,6 +124,7 @@ class Reading:
             truncated=self.truncated,
             locate=locator,
         )
+        history.is_parsed = True
         history.unused = self.unused
         is_nameless = not self.regular and any(op.process == "" for op in self.lines[:_SAMPLE])
         history.names_processes = self.names_processes and not is_nameless

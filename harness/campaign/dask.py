@@ -33,6 +33,7 @@ from splitbrain.harness import page, paths
 from splitbrain.harness.campaign import pool, remote
 from splitbrain.harness.campaign.loop import Work
 from splitbrain.harness.campaign.remote import Parcel
+from splitbrain.harness.credentials.settings import with_secrets_of
 from splitbrain.harness.errors import ConfigError, CutShort, SetupError
 from splitbrain.harness.interrupts import postponed
 from splitbrain.harness.plan import Plan
@@ -136,7 +137,7 @@ def unpack(parcel: Parcel) -> Result:
     try:
         with postponed():
             plan = msgspec.json.decode(parcel.plan, type=Plan)
-            plan = replace(plan, config=paths.with_files_of(plan.config, config))
+            plan = replace(plan, config=with_secrets_of(paths.with_files_of(plan.config, config), config))
             run_dir = store.create(Path(config.store), plan)
             _extract(parcel.archive, run_dir)
             _rename(run_dir, result.run_dir)

@@ -20,6 +20,7 @@ import msgspec
 
 from splitbrain.harness import paths
 from splitbrain.harness.config import Config
+from splitbrain.harness.credentials.settings import concealed
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.own_code import short
 from splitbrain.harness.record.store import unwritable
@@ -88,7 +89,9 @@ def create(directory: Path, header: Header) -> ResultsFile:
             suffix = f"-{attempt + 1}" if attempt else ""
             path = directory / f"{now:%Y%m%dT%H%M%S}-sweep-{short(header.config.system)}{suffix}.jsonl"
             if not path.exists():
-                stored = msgspec.structs.replace(header, config=paths.portable(header.config, directory))
+                stored = msgspec.structs.replace(
+                    header, config=paths.portable(concealed(header.config), directory)
+                )
                 path.write_bytes(msgspec.json.encode(stored) + b"\n")
                 return ResultsFile(path, header)
     except OSError as error:

@@ -15,6 +15,8 @@ from splitbrain.harness.clusters.real import fuse_disks, watcher
 from splitbrain.harness.clusters.sim import SimCluster
 from splitbrain.harness.clusters.sim.whole import WholeCluster
 from splitbrain.harness.clusters.ssh import SshCluster
+from splitbrain.harness.credentials.references import resolve
+from splitbrain.harness.credentials.settings import map_arguments, require_variables
 from splitbrain.harness.errors import ConfigError, InternalError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.platforms import require_unix
@@ -49,6 +51,7 @@ def check(plan: Plan) -> None:
     require(plan.config.cluster)
     if plan.config.cluster != "sim" or plan.config.depth == "whole":
         require_unix("--depth whole" if plan.config.cluster == "sim" else f"cluster {plan.config.cluster!r}")
+    require_variables(plan.config)
     system = system_of(plan.config)
     _check_driver(plan, system)
     if isinstance(system, ExternalDriver):
@@ -124,7 +127,7 @@ def make_cluster(plan: Plan, system: Driver, run_dir: Path | None = None) -> Clu
     if plan.config.cluster == "sim":
         _refuse_balancer(plan)
         if isinstance(system, MaelstromDriver):
-            return MaelstromCluster(plan, system.command, run_dir)
+            return MaelstromCluster(plan, map_arguments(system.command, resolve), run_dir)
         assert isinstance(system, SimDriver), "checked above"
         whole = plan.config.depth == "whole"
         return WholeCluster(plan, system, run_dir) if whole else SimCluster(plan, system)

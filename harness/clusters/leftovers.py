@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import time
 
-from splitbrain.harness.clusters import compose
+from splitbrain.harness.clusters import compose, log_masking
 from splitbrain.harness.clusters.docker import containers
 from splitbrain.harness.clusters.real import cgroups, scratch
 from splitbrain.nemesis.linux import netns
@@ -27,7 +27,9 @@ GIVE_UP_S = 600.0
 
 def sweep() -> list[str]:
     """Remove all of it; returns sentences on what was done."""
-    return netns.sweep() + compose.sweep() + scratch.sweep() + cgroups.sweep() + containers.sweep()
+    # Logs are masked after their writers have ended, and before the scratch directories go.
+    parts = (netns, compose, log_masking, scratch, cgroups, containers)
+    return [line for part in parts for line in part.sweep()]
 
 
 def main() -> None:

@@ -21,6 +21,7 @@ from splitbrain.harness.command_line import command_of
 from splitbrain.harness.commands import durations
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.console import Console
+from splitbrain.harness.credentials.masking import register_arguments
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
 from splitbrain.harness.own_code import short
 from splitbrain.harness.plan import Plan, timing_of
@@ -69,7 +70,7 @@ def _add_system_options(add: AddArgument, defaults: configs.Config) -> None:
     add(
         "--system-option", action="append", metavar="NAME=VALUE", dest="system_options",
         help="set an option of the built-in Raft store (see docs/raft.md), or an attribute of your "
-        "adapter; repeatable",
+        "adapter; repeatable. Give a secret as NAME=env:VARIABLE (see docs/secrets.md)",
     )  # fmt: skip
     add(
         "--binaries", metavar="DIR", help="take the system's programs from this directory (default: the PATH)"
@@ -360,6 +361,7 @@ def _settings(option: str, given: list[str] | None, see: str) -> dict[str, Any] 
     try:
         return dict(map(setting, given))
     except ValueError as error:
+        register_arguments(given)
         raise ConfigError(f"{option} {error}; see `{see}`") from None
 
 

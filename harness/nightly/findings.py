@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from splitbrain.harness.campaign.tally import Tally
+from splitbrain.harness.credentials.masking import mask
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.nightly.corpus import Saved
 from splitbrain.harness.nightly.evidence import CONFIDENCE, Evidence
@@ -186,6 +187,7 @@ class Night:
 
     def trouble(self, sentence: str) -> None:
         """Note what could not be done, once."""
+        sentence = mask(sentence)
         if sentence not in self.problems and len(self.problems) < PROBLEMS_MAX:
             self.problems.append(sentence)
 

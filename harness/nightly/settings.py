@@ -38,6 +38,8 @@ from splitbrain.harness import config as configs
 from splitbrain.harness import paths
 from splitbrain.harness.archive.prune import bytes_of
 from splitbrain.harness.config import Config
+from splitbrain.harness.credentials.masking import mask_value
+from splitbrain.harness.credentials.settings import with_secrets_of
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.search import stated_in
@@ -92,12 +94,10 @@ class Suite(msgspec.Struct, frozen=True):
         """Return a saved plan for the system, the user's code and the machines that the suite names today."""
         today = self.config
         config = replace(
-            paths.with_files_of(plan.config, today),
+            with_secrets_of(paths.with_files_of(plan.config, today), today),
             system_options=plan.config.system_options | today.system_options,
             **{name: getattr(today, name) for name in _OF_TODAY},
         )
-        if config.scenario is not None and today.scenario is not None:
-            config = replace(config, scenario=replace(config.scenario, arg=today.scenario.arg))
         return replace(plan, config=config)
 
 
@@ -238,7 +238,8 @@ def _with_versions(file: Path, tables: Mapping[str, Any]) -> dict[str, tuple[str
             versions and isinstance(versions, dict) and all(isinstance(v, dict) for v in versions.values())
         ):
             raise ConfigError(
-                f"{file}: suite {table!r}: versions is {versions!r}; give the settings of each version, as "
+                f"{file}: suite {table!r}: versions is {mask_value('versions', versions)!r}; "
+                "give the settings of each version, as "
                 f'versions = {{ "1.2" = {{ binaries = "DIR" }} }}{line_of(file, "versions", table)}'
             )
         for version, own in versions.items():

@@ -22,6 +22,7 @@ import msgspec
 from splitbrain.checkers.code_gate import CodeNotAllowedError, named_by
 from splitbrain.harness import paths, systems, workloads
 from splitbrain.harness.config import Config, located, validate
+from splitbrain.harness.credentials.settings import concealed
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.plan import documents, liveness, maelstrom
@@ -176,8 +177,8 @@ def with_faults(plan: Plan, file: Path) -> Plan:
 
 
 def encode(plan: Plan) -> bytes:
-    """The plan as JSON text, one operation and one fault a line."""
-    fields = msgspec.to_builtins(plan)
+    """The plan as JSON text, one operation and one fault a line, with references in place of secrets."""
+    fields = msgspec.to_builtins(msgspec.structs.replace(plan, config=concealed(plan.config)))
     parts = []
     for name, value in fields.items():
         if name in ("faults", "ops", "final"):

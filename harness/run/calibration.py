@@ -16,6 +16,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from splitbrain.harness import clusters
+from splitbrain.harness.clusters.log_masking import masked_afterwards
 from splitbrain.harness.clusters.real import RealCluster
 from splitbrain.harness.components import Components
 from splitbrain.harness.errors import CutShort, Interrupted, SetupError
@@ -57,7 +58,7 @@ def _on_new_cluster(plan: Plan, components: Components, adapter: System) -> tupl
     cluster = clusters.make_cluster(plan, components.system, run_dir)
     assert isinstance(cluster, RealCluster), "an adapter runs only on real nodes"
     try:
-        with store.under_way(run_dir), interruptible(cluster.interrupt):
+        with store.under_way(run_dir), masked_afterwards(run_dir), interruptible(cluster.interrupt):
             times = cluster.run(_Calibration(plan, components, adapter, cluster).main)
     except CutShort as error:
         raise SetupError(f"{error}; see the logs in {run_dir / 'nodes'}") from None

@@ -17,6 +17,7 @@ from splitbrain.checkers.user_checker import is_own
 from splitbrain.harness import clusters, page
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import compose, make_cluster
+from splitbrain.harness.clusters.log_masking import masked_afterwards
 from splitbrain.harness.components import Components, resolve
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, DisagreementError
@@ -75,7 +76,7 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execut
         online=online_check(plan, components.model) if plan.config.online else None,
     )
     try:
-        with interruptible(cluster.interrupt):
+        with masked_afterwards(run_dir), interruptible(cluster.interrupt):
             record = runner.run(plan, cluster, components, recorder, progress, live=live)
     finally:
         recorder.close()

@@ -15,6 +15,7 @@ import traceback
 from collections.abc import Mapping, Sequence
 
 from splitbrain.checkers.history import Op
+from splitbrain.harness.credentials.masking import mask
 from splitbrain.harness.errors import InternalError
 from splitbrain.harness.requirements import TEST_WAS_OVER
 from splitbrain.harness.sim.isolation.modules import is_user_file
@@ -53,11 +54,11 @@ def anomaly_of(error: BaseException) -> str:
 
 def _source_line(error: BaseException) -> str:
     frames = [frame for frame in traceback.extract_tb(error.__traceback__) if is_user_file(frame.filename)]
-    return (frames[-1].line or "") if frames else ""
+    return mask(frames[-1].line or "") if frames else ""
 
 
 def _detail(error: BaseException) -> str:
-    message = str(error) or (_source_line(error) if isinstance(error, AssertionError) else "")
+    message = mask(str(error)) or (_source_line(error) if isinstance(error, AssertionError) else "")
     return f": {message}" if message else ""
 
 
@@ -71,7 +72,7 @@ def check_properties(broken: Mapping[str, str]) -> Check:
     """Judge the properties; `broken` holds a message for the name of each one that did not hold."""
     if not broken:
         return Check("property", "valid")
-    return Check("property", "invalid", tuple(broken.values()), {"anomaly": next(iter(broken))})
+    return Check("property", "invalid", tuple(map(mask, broken.values())), {"anomaly": next(iter(broken))})
 
 
 def check_answers(ops: Sequence[Op]) -> Check:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 
 import msgspec
 
+from splitbrain.harness.credentials.masking import mask
 from splitbrain.harness.scenario.divergence import NONDETERMINISTIC, difference, first_divergence
 from splitbrain.harness.scenario.execute import ScenarioResult
 from splitbrain.harness.scenario.faults import FaultPlan
@@ -50,7 +51,7 @@ class Failure:
                 1, f'in this timeline, "{TEST}" is the host that runs the scenario and its clients'
             )
         notes = [f"note: {note}" for note in self.ran.notes]
-        return [*self.ran.lines, *self.place, *timeline, *filter(None, [self.note]), *notes]
+        return [*self.ran.lines, *map(mask, (*self.place, *timeline, *filter(None, [self.note]), *notes))]
 
     def text(self) -> str:
         """Return `lines` as the content of a file."""

@@ -10,6 +10,7 @@ import contextlib
 from collections.abc import Iterator
 from typing import Any
 
+from splitbrain.harness.credentials.masking import mask, mask_bytes
 from splitbrain.harness.scenario.payloads import readable
 from splitbrain.harness.scenario.variables import VariableRecorder, WatchList
 from splitbrain.harness.sim.world import TEST, World
@@ -50,6 +51,7 @@ class ScenarioObserver:
     def emit(self, source: str, line: str, kind: Kind = Kind.NOTABLE) -> None:
         """Record an event at the current time."""
         if self._world is not None and len(self.events) < EVENTS_MAX:
+            line = mask(line)
             shown = line if len(line) <= TEXT_MAX else f"{line[:TEXT_MAX]}... ({len(line)} characters)"
             self.events.append(Event(self._world.loop.now_us * 1000, source, shown, kind))
 
@@ -62,7 +64,7 @@ class ScenarioObserver:
 
     def arrived(self, src: str, dst: str, message: Any) -> None:
         """Record the bytes of a connection, or a datagram with its ports."""
-        data = message if isinstance(message, bytes) else message[-1]
+        data = mask_bytes(message if isinstance(message, bytes) else message[-1])
         is_short = len(data) <= READ_BYTES
         text = readable(data) if is_short else repr(data[:MESSAGE_MAX])
         more = "" if is_short and len(text) <= MESSAGE_MAX else f"... ({len(data)} bytes)"

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from splitbrain.checkers.words import counted
 from splitbrain.harness.config import Config, ScenarioConfig
+from splitbrain.harness.credentials.references import resolve
 from splitbrain.harness.scenario.context import Scenario
 from splitbrain.harness.scenario.execute import ScenarioResult, run
 from splitbrain.harness.scenario.faults import FaultPlan
@@ -58,7 +59,7 @@ class ScenarioRunner:
             seed,
             kinds=self.config.faults,
             limit_s=settings.time_limit_s,
-            arg=settings.arg,
+            arg=resolve("arg", settings.arg),
             events=events,
             watcher=watcher,
             lateness=delays,

@@ -27,6 +27,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, Self
 
+from splitbrain.harness.credentials.masking import mask
 from splitbrain.harness.sim.isolation.modules import is_user_file
 
 CHANGES_MAX = 20_000
@@ -328,10 +329,14 @@ class _BoundedRepr(reprlib.Repr):
         )
         self.maxstring = self.maxlong = self.maxother = VALUE_MAX
 
+    def repr_str(self, x: str, level: int) -> str:
+        """Mask secrets before the string is shortened."""
+        return super().repr_str(mask(x), level)
+
 
 def shown(value: Any) -> str:
     """Format a value deterministically."""
-    text = _ADDRESS.sub("", _text.repr(value))
+    text = _ADDRESS.sub("", mask(_text.repr(value)))
     is_short = not isinstance(value, (list, dict, set)) or len(value) <= ITEMS_MAX
     return text if is_short else f"{len(value)} items: {text}"
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 import msgspec
 
 from splitbrain.harness.config import Config
+from splitbrain.harness.credentials.masking import mask
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.own_code import short
 from splitbrain.harness.verdict.checks import Check, merged
@@ -222,5 +223,6 @@ def reason_in(evidence: Sequence[str]) -> str:
 
 def failed(task: Task, why: str) -> Result:
     """Return the result of a task that raised an exception, or whose worker died."""
+    why = mask(why)
     name = Signature("crashed", normalize(why), short(task.config.system))
     return Result(task.seed, "unknown", str(name), evidence=(why,), suite=task.suite)

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.command_line import command_of
 from splitbrain.harness.config import Config
+from splitbrain.harness.credentials.settings import require_variables
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.interrupts import UNINTERRUPTED
 from splitbrain.harness.requirements import fault_kinds, for_campaign
@@ -76,7 +77,8 @@ class ScenarioSubject:
         return task.plan if task.plan is not None else plan_of(task.config, task.seed)
 
     def validate(self, plan: Plan) -> None:
-        """Accept every plan: the simulator needs nothing of the machine."""
+        """Reject a plan whose argument is missing; the simulator needs nothing else of the machine."""
+        require_variables(plan.config)
 
     def run(self, task: Task) -> Result:
         """Run and check one seed; if `Task.keep` is set, store a failure."""

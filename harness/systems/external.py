@@ -21,11 +21,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.credentials.masking import known, mask
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.base import ClientOptions, Outcome
 from splitbrain.harness.systems.contract import OPERATIONS, Node, System, operation_of, serves
 from splitbrain.harness.systems.custom_faults import faults_of
-from splitbrain.harness.systems.options import options_of, with_options
+from splitbrain.harness.systems.options import options_of, register_secrets_of, with_options
 from splitbrain.harness.transport import Transport
 from splitbrain.nemesis.linux.programs import Order
 
@@ -125,8 +126,8 @@ class ExternalService:
         except Exception as error:
             where = traceback.extract_tb(error.__traceback__)[-1]
             raise ConfigError(
-                f"the system {self.name} does not say how a node is started: {type(error).__name__}: {error} "
-                f"({Path(where.filename).name}, line {where.lineno}); see docs/own-system.md"
+                f"the system {self.name} does not say how a node is started: {type(error).__name__}: "
+                f"{mask(str(error))} ({Path(where.filename).name}, line {where.lineno}); see docs/own-system.md"
             ) from error
 
     def serving_argv(self) -> list[str]:
@@ -196,6 +197,7 @@ class ExternalDriver:
         self, system: System, place: str, binaries: str | None = None, image: str | None = None
     ) -> None:
         self.system = system
+        register_secrets_of(system)
         self.tunables: Mapping[str, Sequence[Any]] = {
             name: (value,) for name, value in options_of(system).items()
         }
@@ -209,7 +211,8 @@ class ExternalDriver:
 
     def with_options(self, options: Mapping[str, Any]) -> ExternalDriver:
         """Return a driver whose adapter has these options, also in the clients' process."""
-        place = json.dumps([self.service.place, dict(options)])
+        secret_names = [name for name, value in options.items() if str(value) in known()]
+        place = json.dumps([self.service.place, dict(options), *secret_names])
         return ExternalDriver(with_options(self.system, options), place)
 
     def from_source(self, binaries: str | None, image: str | None) -> ExternalDriver:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness import workloads
+from splitbrain.harness.credentials.settings import concealed_system
 from splitbrain.harness.errors import ConfigError, CutShort
 from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.systems.base import ClientOptions, Outcome
@@ -28,13 +29,13 @@ class MaelstromDriver:
     service = None
 
     def __init__(self, name: str) -> None:
-        self.name = name
         try:
             self.command = shlex.split(name.removeprefix(MAELSTROM))
         except ValueError as error:
             raise ConfigError(f"system {name}: {error}; quote the command line as in a shell") from None
         if not self.command:
             raise ConfigError(f"system {name}: it names no program; give {MAELSTROM}PATH, or --bin PATH")
+        self.name = concealed_system(name)
         program = self.command[0]
         if "/" not in program and not Path(program).exists():
             program = shutil.which(program) or program

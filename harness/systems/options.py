@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import copy
+import inspect
 import json
 from collections.abc import Mapping
 from typing import Any
 
+from splitbrain.harness.credentials.masking import mask_value, register_secrets
 from splitbrain.harness.errors import TYPE_NAMES
 from splitbrain.harness.systems.contract import System
 
@@ -15,6 +17,13 @@ def options_of(system: System) -> dict[str, Any]:
     """Return the public strings, numbers and booleans of an adapter, without those that every `System` has."""
     names = [name for name in dir(type(system)) if not name.startswith("_") and not hasattr(System, name)]
     return {name: getattr(system, name) for name in names if type(getattr(type(system), name)) in TYPE_NAMES}
+
+
+def register_secrets_of(system: System) -> None:
+    """Mask the secrets among the adapter's attributes and environment variables, wherever their values come from."""
+    register_secrets(options_of(system) | vars(system))
+    if isinstance(environment := inspect.getattr_static(system, "environment"), Mapping):
+        register_secrets(environment)
 
 
 def with_options(system: System, options: Mapping[str, Any]) -> System:
@@ -35,6 +44,8 @@ def with_options(system: System, options: Mapping[str, Any]) -> System:
         kind = type(getattr(type(system), name))
         is_convertible = (kind, type(value)) in ((float, int), (str, int), (str, float))
         if type(value) is not kind and not is_convertible:
-            raise ValueError(f"{name} is {json.dumps(value, default=str)}; give {TYPE_NAMES[kind]}")
+            raise ValueError(
+                f"{name} is {json.dumps(mask_value(name, value), default=str)}; give {TYPE_NAMES[kind]}"
+            )
         setattr(changed, name, kind(value))
     return changed

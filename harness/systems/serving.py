@@ -51,6 +51,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
 
+from splitbrain.harness.credentials.masking import mask, register
 from splitbrain.harness.systems.adapters import system_at
 from splitbrain.harness.systems.contract import (
     Aborted,
@@ -62,7 +63,7 @@ from splitbrain.harness.systems.contract import (
     operation_of,
 )
 from splitbrain.harness.systems.custom_faults import faults_of
-from splitbrain.harness.systems.options import with_options
+from splitbrain.harness.systems.options import register_secrets_of, with_options
 from splitbrain.harness.systems.wiretap import ADDRESS, Wiretap
 
 if TYPE_CHECKING:
@@ -84,12 +85,12 @@ class Errors:
 
     def short(self, error: BaseException) -> str:
         """Its type, and the first line of what it says."""
-        said = " ".join(str(error).split())
+        said = " ".join(mask(str(error)).split())
         text = f"{type(error).__name__}: {said}" if said else type(error).__name__
         kind = re.sub(r"\d+", "#", text)
         if kind not in self._told and len(self._told) < TOLD_MAX:
             self._told.add(kind)
-            sys.stderr.write("".join(traceback.format_exception(error, limit=-6)))
+            sys.stderr.write(mask("".join(traceback.format_exception(error, limit=-6))))
             sys.stderr.flush()
         return text[:ERROR_CHARS]
 
@@ -348,7 +349,7 @@ class Server:
 
     async def _version(self, node: Node) -> dict[str, Any]:
         try:
-            return {"version": str(await call(self._looks, self._system.server_version, node))}
+            return {"version": mask(str(await call(self._looks, self._system.server_version, node)))}
         except (Exception, SystemExit) as error:  # noqa: BLE001 - a run needs no version
             return {"error": self._errors.short(error)}
 
@@ -509,8 +510,13 @@ def main() -> None:
 
 async def _main(place: str, answers: TextIO, keys: str = "") -> None:
     try:
-        name, options = json.loads(place) if place.startswith("[") else (place, {})
-        await serve(with_options(system_at(name), options), answers, keys)
+        spec: list[Any] = json.loads(place) if place.startswith("[") else [place, {}]
+        name, options, *secret_names = spec
+        for option in secret_names:
+            register(options[option])
+        system = with_options(system_at(name), options)
+        register_secrets_of(system)
+        await serve(system, answers, keys)
     finally:
         sys.stderr.flush()
         os._exit(0)  # whatever still hangs

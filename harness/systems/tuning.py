@@ -14,6 +14,7 @@ from typing import Any, Protocol, runtime_checkable
 
 from splitbrain.harness import systems
 from splitbrain.harness.config import Config
+from splitbrain.harness.credentials.references import resolve
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.external import ExternalDriver
@@ -40,8 +41,9 @@ def tuned(system: Driver, options: Mapping[str, Any]) -> Driver:
         close = difflib.get_close_matches(unknown, system.tunables, n=1)
         known = f"did you mean {close[0]!r}?" if close else f"it has {', '.join(system.tunables)}"
         raise ConfigError(f"the system {system.name} has no option {unknown!r}; {known}")
+    resolved = {name: resolve(name, value, system.tunables[name][0]) for name, value in options.items()}
     try:
-        return system.with_options(options)
+        return system.with_options(resolved)
     except ValueError as error:
         raise ConfigError(f"--system-option: {error}") from None
 

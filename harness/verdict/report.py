@@ -11,6 +11,7 @@ from splitbrain.checkers import Op
 from splitbrain.checkers.text import one_message
 from splitbrain.checkers.words import BEFORE, counted
 from splitbrain.harness import paths
+from splitbrain.harness.credentials.settings import concealed_system
 from splitbrain.harness.errors import JSON_VALID, VALID_OF_JSON, Valid
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files
@@ -70,7 +71,7 @@ def results(
         "sim_seconds": round(record.end_ns / 1e9, 3),
         "wall_seconds": round(wall_s, 3),
         "history_sha256": recorder.sha256,
-        "system": paths.map_name(plan.config.system, paths.from_here),
+        "system": paths.map_name(concealed_system(plan.config.system), paths.from_here),
         "workload": plan.config.workload,
         "cluster": plan.config.cluster,
         "bug": plan.config.bug,

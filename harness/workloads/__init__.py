@@ -12,6 +12,8 @@ from splitbrain.checkers.catalogue import run_checker
 from splitbrain.checkers.check import call_of
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
 from splitbrain.harness.config import Config
+from splitbrain.harness.credentials.masking import mask_value
+from splitbrain.harness.credentials.references import resolve
 from splitbrain.harness.errors import TYPE_NAMES, ConfigError, unknown_name
 from splitbrain.harness.own_code import MAELSTROM, is_place, made
 from splitbrain.harness.workloads.base import Option, Workload, defaults_of
@@ -150,7 +152,7 @@ def settings_of(config: Config) -> dict[str, Any]:
                 f"did you mean {close[0]!r}?" if close else f"its options: {', '.join(settings) or 'none'}"
             )
             raise ConfigError(f"the workload {workload.name} has no option {name!r}; {known}")
-        settings[name] = _fitting(name, value, workload.options[name])
+        settings[name] = _fitting(name, resolve(name, value, settings[name]), workload.options[name])
     if config.workload_options:
         _try_checkers(workload, settings)
     return settings
@@ -171,7 +173,9 @@ def _fitting(name: str, value: Any, option: Option) -> Any:
     if kind is float and type(value) is int:
         value = float(value)
     if type(value) is not kind:
-        raise ConfigError(f"workload option {name} is {json.dumps(value)}; give {TYPE_NAMES[kind]}")
+        raise ConfigError(
+            f"workload option {name} is {json.dumps(mask_value(name, value))}; give {TYPE_NAMES[kind]}"
+        )
     if isinstance(value, int | float) and kind is not bool and not option.low <= value <= option.high:
         raise ConfigError(f"workload option {name} is {value}; give {option.low:g} to {option.high:g}")
     return value

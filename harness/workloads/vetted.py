@@ -22,6 +22,7 @@ from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
 from splitbrain.checkers.models import model_by_name
 from splitbrain.checkers.user_checker import check_at, is_own, line_of
 from splitbrain.harness.config import Config
+from splitbrain.harness.credentials.masking import mask
 from splitbrain.harness.errors import ConfigError, SplitbrainError
 from splitbrain.harness.seeds import Streams
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings
@@ -131,7 +132,7 @@ class VettedWorkload:
         except SplitbrainError:
             raise
         except Exception as error:
-            said = f"{type(error).__name__}: {error}"
+            said = mask(f"{type(error).__name__}: {error}")
             if place := line_of(error, _files_of(type(self._workload))):
                 raise self._wrong(f"{fault}, since {place} raises {said}", "fix that line") from error
             raise self._wrong(f"{fault} ({said})", remedy) from error

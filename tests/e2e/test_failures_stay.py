@@ -54,7 +54,7 @@ def test_every_stored_check_counts(cli, valid_run, tmp_path, name, valid, code):
 
 @pytest.mark.parametrize(
     ("stored", "options", "code"),
-    [(False, [], 1), (False, ["--checker=stats"], 1), (False, ["--model=register"], 0), ("unknown", [], 0)],
+    [(False, [], 1), (False, ["--checker=causal"], 1), (False, ["--model=register"], 0), ("unknown", [], 0)],
 )
 def test_a_repeated_check_replaces_a_violation_only_on_request(
     cli, valid_run, tmp_path, stored, options, code

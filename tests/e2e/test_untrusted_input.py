@@ -89,6 +89,8 @@ def test_no_reader_runs_the_code_that_a_header_names(cli, stored_run, marker, he
                 splitbrain.check(history)
     with file.open() as opened, pytest.raises(splitbrain.HistoryError, match="allow_code=True"):
         splitbrain.check(opened)
+    with pytest.raises(splitbrain.HistoryError):
+        splitbrain.check([json.loads(line) for line in file.read_text().splitlines()])
     assert cli("check", file, "--model", "cas-register").returncode == 0
     assert not marker.exists()
     assert cli("check", file, "--allow-code").returncode == 0

@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.clusters.base import Hearing
+from splitbrain.harness.credentials.masking import mask
 from splitbrain.harness.record.files import MESSAGES
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.workloads.maelstrom.messages import Body, Message
@@ -111,7 +112,7 @@ class Journal:
         body = message.body
         row: list[Any] = [
             sent_us - self.opened_us, self._loop.now_us - self.opened_us, message.src, message.dest, body["type"],
-            _encode(body).decode(), lost,
+            mask(_encode(body).decode()), lost,
         ]  # fmt: skip
         self._lines.append(_encode(row))
         if len(self._lines) >= PART_LINES:
@@ -124,9 +125,8 @@ class Journal:
 
     def _show(self, what: str, message: Message) -> None:
         at_s = (self._loop.now_us - self.opened_us) / 1e6
-        sys.stderr.write(
-            f"{at_s:10.6f} s  {what:<7}  {message.src} -> {message.dest}  {_encode(message.body).decode()}\n"
-        )
+        body = mask(_encode(message.body).decode())
+        sys.stderr.write(f"{at_s:10.6f} s  {what:<7}  {message.src} -> {message.dest}  {body}\n")
 
     def close(self) -> None:
         """Write what is left; twice does nothing."""

@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from splitbrain.harness.clusters.maelstrom.idle import State, Watch
+from splitbrain.harness.credentials.masking import read_tail
 from splitbrain.harness.errors import ConfigError, CutShort
 
 PART_BYTES = 1 << 16
@@ -189,12 +190,7 @@ class NodeProcess:
 
     def last_words(self) -> str:
         """What it said last on standard error, as the end of a sentence."""
-        try:
-            with self.log.open("rb") as file:
-                file.seek(max(0, self.log.stat().st_size - WORDS_BYTES))
-                lines = file.read().decode(errors="replace").splitlines()[-WORDS_LINES:]
-        except OSError:
-            lines = []
+        lines = read_tail(self.log, WORDS_BYTES)[-WORDS_LINES:]
         if not lines:
             return "it wrote nothing to standard error"
         return "its last output on standard error:\n" + "\n".join(f"    {line}" for line in lines)

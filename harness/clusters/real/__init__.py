@@ -49,6 +49,7 @@ from splitbrain.harness.clusters.real.replicas import ReplicaWatch
 from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.clusters.real.slowness import SlowProcesses
 from splitbrain.harness.clusters.real.versions import Versions
+from splitbrain.harness.credentials.masking import mask, read_tail
 from splitbrain.harness.errors import CutShort, Interrupted, SetupError, SplitbrainError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record.facts import LogMatch
@@ -106,7 +107,7 @@ DURING_SYNC_PROBABILITY = 0.75
 
 
 def _words(error: Exception) -> str:
-    return str(error) if isinstance(error, SplitbrainError | NetworkError) else repr(error)
+    return mask(str(error) if isinstance(error, SplitbrainError | NetworkError) else repr(error))
 
 
 async def _cancelled(*tasks: asyncio.Future[None] | None) -> None:
@@ -503,12 +504,7 @@ class RealCluster(ABC):
 
     def last_words(self, node: str) -> str:
         """The end of a node's log, in one line."""
-        try:
-            with self.log_file(node).open("rb") as file:
-                file.seek(max(0, file.seek(0, 2) - LAST_WORDS_BYTES))
-                lines = file.read().decode(errors="replace").splitlines()
-        except OSError:
-            lines = []
+        lines = read_tail(self.log_file(node), LAST_WORDS_BYTES)
         return " / ".join(line.strip() for line in lines[-LAST_WORDS_LINES:]) or "nothing"
 
     async def _is_up(self, node: str) -> bool:

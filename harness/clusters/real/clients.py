@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.clusters.base import RefusedError
+from splitbrain.harness.credentials.masking import read_tail
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems.base import Digests
 from splitbrain.harness.systems.external import ExternalService
@@ -29,6 +30,7 @@ from splitbrain.nemesis.linux.children import start
 LINE_BYTES_MAX = 64 << 20
 UNANSWERED = ("open", "close")
 VERSION_CHARS = 200
+TAIL_BYTES = 4096
 DIGESTS_TIMEOUT_S = 5.0
 
 
@@ -169,10 +171,7 @@ class Clients:
                 future.set_exception(self._ended())
 
     def _ended(self) -> SetupError:
-        try:
-            words = self._log.read_text(encoding="utf-8", errors="replace").strip().splitlines()[-1:]
-        except OSError:
-            words = []
+        words = list(filter(str.strip, read_tail(self._log, TAIL_BYTES)))[-1:]
         return SetupError(
             f"the client process exited, last output: {words[0] if words else 'nothing'}; see {self._log}"
         )

@@ -9,11 +9,13 @@ from __future__ import annotations
 import contextlib
 import itertools
 import math
+import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import BinaryIO
 
+from splitbrain.harness.credentials.masking import mask
 from splitbrain.harness.record.facts import LogMatch
 
 LINE_BYTES_MAX = 64 << 10  # a longer line is searched in pieces
@@ -68,8 +70,10 @@ class LogPatterns:
             match = next(filter(None, (pattern.search(line) for pattern in self._patterns)), None)
             if match and counts[is_excused := self._is_excused(node, file.tell() - len(raw))] < MATCHES_MAX:
                 counts[is_excused] += 1
-                shown = line[max(0, match.start() - SHOWN_CHARS // 2) :][:SHOWN_CHARS]
-                message = line[match.start() :][:SHOWN_CHARS]
+                masked = mask(line)
+                start = len(os.path.commonprefix([masked, mask(line[: match.start()])]))  # noqa: RUF071 - no paths
+                shown = masked[max(0, start - SHOWN_CHARS // 2) :][:SHOWN_CHARS]
+                message = masked[start:][:SHOWN_CHARS]
                 yield LogMatch(node, number, message, (shown, *_peek(file)), is_excused)
             number += raw.endswith(b"\n")
 
@@ -83,4 +87,4 @@ def _peek(file: BinaryIO) -> list[str]:
     offset = file.tell()
     lines = list(itertools.islice(iter(lambda: file.readline(LINE_BYTES_MAX), b""), LINES_AFTER))
     file.seek(offset)
-    return [line.decode(errors="replace").rstrip()[:SHOWN_CHARS] for line in lines]
+    return [mask(line.decode(errors="replace")).rstrip()[:SHOWN_CHARS] for line in lines]
