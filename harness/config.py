@@ -21,7 +21,7 @@ import msgspec
 
 from splitbrain.harness.credentials.masking import mask_value
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.own_code import MAELSTROM, absolute, file_beside
+from splitbrain.harness.own_code import MAELSTROM, absolute, file_beside, short
 from splitbrain.harness.seeds import MAX_SEED
 from splitbrain.harness.toml_files import line_of
 from splitbrain.harness.toml_files import read_toml as read_toml  # noqa: PLC0414 - a released name of this module
@@ -248,6 +248,20 @@ def changed_settings(config: Config) -> dict[str, Any]:
     }
 
 
+def overlay(lower: Mapping[str, Any], upper: Mapping[str, Any]) -> dict[str, Any]:
+    """Merge two layers of settings; the upper one wins.
+
+    Tables of options are merged key by key, unless the two layers name different workloads or systems for them.
+    """
+    merged = {**lower, **upper}
+    for owner in ("workload", "system"):
+        below, above = (layer.get(f"{owner}_options") for layer in (lower, upper))
+        names = {short(str(layer[owner])) for layer in (lower, upper) if owner in layer}
+        if isinstance(below, dict) and isinstance(above, dict) and len(names) <= 1:
+            merged[f"{owner}_options"] = below | above
+    return merged
+
+
 def load(file: Path | None, options: Mapping[str, Any], *, beside: Path | None = None) -> Config:
     """Defaults, overlaid by the file, overlaid by the options that are not None.
 
@@ -260,7 +274,7 @@ def load(file: Path | None, options: Mapping[str, Any], *, beside: Path | None =
     try:
         if file is None:
             return _of_values(given, beside)
-        return _of_values(read_toml(file) | given, file.parent)
+        return _of_values(overlay(read_toml(file), given), file.parent)
     except ConfigError as error:
         if file is None or error.setting is None or error.setting in given:
             raise

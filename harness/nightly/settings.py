@@ -246,7 +246,7 @@ def _with_versions(file: Path, tables: Mapping[str, Any]) -> dict[str, tuple[str
             name = f"{table}-{version}" if version else table
             if name in suites:
                 raise ConfigError(f"{file}: two suites are named {name!r}; rename one of them")
-            suites[name] = table, shared | own
+            suites[name] = table, configs.overlay(shared, own)
     return suites
 
 

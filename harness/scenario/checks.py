@@ -77,8 +77,11 @@ def check_properties(broken: Mapping[str, str]) -> Check:
 
 def check_answers(ops: Sequence[Op]) -> Check:
     """Require that the model had something to check."""
-    if any(op.type in ("ok", "fail") for op in ops):
+    if any(op.type == "ok" for op in ops):
         return Check("stats", "valid")
+    if any(op.type == "fail" for op in ops):
+        why = f"none of the {len(ops) // 2} operations succeeded, so nothing was checked: find out why they fail"
+        return Check("stats", "unknown", (why,))
     why = (
         f"none of the {len(ops) // 2} operations was answered, so nothing was checked: call done() on the "
         "object that sim.operation() returns"

@@ -71,9 +71,10 @@ def load(file: Path | None, options: Mapping[str, Any], *, beside: Path | None =
     Raises:
         ConfigError: a setting is wrong, does not apply, or names something that does not exist.
     """
-    given = (configs.read_toml(file) if file is not None else {}) | {
-        name: value for name, value in options.items() if value is not None
-    }
+    given = configs.overlay(
+        configs.read_toml(file) if file is not None else {},
+        {name: value for name, value in options.items() if value is not None},
+    )
     test = given.pop("scenario", None)
     if test is None:
         from splitbrain.harness.run.execute import checked  # noqa: PLC0415 - slow to load
@@ -87,7 +88,7 @@ def load(file: Path | None, options: Mapping[str, Any], *, beside: Path | None =
         declared = load_test(located).settings
     except ConfigError as error:
         raise ConfigError(str(error).replace(located, test, 1), setting="scenario") from error
-    return configure(located, {**declared, **given}, beside)
+    return configure(located, configs.overlay(declared, given), beside)
 
 
 def configure(test: str, settings: Mapping[str, Any], beside: Path | None = None) -> Config:

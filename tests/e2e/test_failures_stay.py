@@ -159,3 +159,16 @@ def test_a_fixed_failure_that_returns_on_a_full_disk_is_open_again(night, tmp_pa
     assert night_on_full_disk(night, tmp_path, BROKEN).returncode == 1
     assert "Fixed since the last nightly run" in night(tmp_path, FIXED).stdout, "it needed new trials"
     assert "Fixed earlier" in night(tmp_path, FIXED).stdout
+
+
+def test_a_scenario_in_which_every_operation_fails_is_unknown_for_run_and_check(cli, tmp_path):
+    (tmp_path / "cases.py").write_text(
+        "async def rejected(sim):\n    sim.model = 'register'\n"
+        "    with sim.operation('write', 'k', 1) as operation:\n        operation.done(ok=False)\n"
+    )
+    commands = (
+        ["run", "--scenario=cases.py:rejected"],
+        ["check", "store/latest"],
+        ["sim", "run", "cases.py:rejected"],
+    )
+    assert [cli(*words, cwd=tmp_path).returncode for words in commands] == [2, 2, 2]
