@@ -14,6 +14,7 @@ from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import MemoryRecorder
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.progress import QuietProgress
+from splitbrain.harness.sim.kernel.gc_control import collector_paused
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.judge import check_run
 
@@ -32,6 +33,7 @@ class MemoryRun:
         return check_run(self.recorder.ops, self.components, self.recorder, self.record)
 
 
+@collector_paused()  # from before the cluster is created, so that all of a finished run is young garbage
 def run_in_memory(
     plan: Plan, *, prepare: Callable[[Cluster], None] | None = None, cpu_limit_s: float | None = None
 ) -> MemoryRun:

@@ -1,14 +1,15 @@
 """Control of Python's garbage collector during simulated runs.
 
 A run creates millions of objects, and reference counting frees nearly all of them. So the collector is off during a
-run, and older objects are frozen. Each run leaves some reference cycles, which are old by the time the collector is on
-again; it would hardly ever visit them, and a sweep would run out of memory. They are collected here before a later
-run, once there are enough to be worth the time.
+run, and older objects are frozen. Each run leaves some reference cycles. Those that are still young are collected before
+the next run, which is cheap. The collector would hardly ever visit the old ones, and a sweep would run out of memory.
+They are collected here once there are enough to be worth a visit to every object of the process.
 """
 
 from __future__ import annotations
 
 import gc
+import os
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -23,6 +24,16 @@ class _Stats:
 
     objects = runs = 0
 
+    @classmethod
+    def reset(cls) -> None:
+        """Measure growth from the next run on."""
+        cls.objects = cls.runs = 0
+
+
+# A worker that collected its parent's garbage would copy all the memory that they share.
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_Stats.reset)
+
 
 @contextmanager
 def collector_paused() -> Iterator[None]:
@@ -32,6 +43,7 @@ def collector_paused() -> Iterator[None]:
         return
     gc.disable()
     try:
+        gc.collect(1)
         gc.freeze()
         if _Stats.runs % RUNS_BETWEEN_COUNTS == 0:
             _collect_if_grown()

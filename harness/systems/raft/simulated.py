@@ -7,7 +7,6 @@ node refuses to start.
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Sequence
 from typing import Any
 
@@ -42,10 +41,11 @@ def process(
     return SimNode(node)
 
 
-@functools.lru_cache(maxsize=1)
 def _node_class(bug: str | None, watch: InvariantWatch) -> type[Node]:
-    node_class = assemble([bug] if bug is not None else [])
-    return node_class if watch.is_idle else watched(node_class, watch)
+    if bug not in watch.node_classes:
+        node_class = assemble([bug] if bug is not None else [])
+        watch.node_classes[bug] = node_class if watch.is_idle else watched(node_class, watch)
+    return watch.node_classes[bug]
 
 
 class SimStorage:

@@ -42,6 +42,7 @@ class InvariantWatch:
         is_idle: see `harness.systems.base.Watch`.
         checks_replies: state machines are compared with a model; to be set before the nodes start.
         write_histories: by node, at depth `whole`.
+        node_classes: by seeded bug. They refer to this watch, so a global cache would keep the whole run alive.
     """
 
     def __init__(self, now_us: Callable[[], int]) -> None:
@@ -51,6 +52,7 @@ class InvariantWatch:
         self.is_idle = False
         self.checks_replies = False
         self.write_histories: defaultdict[str, WriteHistory] = defaultdict(WriteHistory)
+        self.node_classes: dict[str | None, type[Node]] = {}
         self._now_us = now_us
         self._invariants = Invariants(now_us)
         self._promises = Promises()

@@ -1,5 +1,7 @@
 """The runner: what a run may not leave out, whatever happens to it."""
 
+import weakref
+
 import pytest
 from msgspec.structs import replace
 
@@ -111,3 +113,11 @@ def test_the_first_read_of_a_workload_that_only_adds_gets_the_whole_time_to_succ
 
     assert not before_any_operation("set").never_worked("read")
     assert before_any_operation("set-full").never_worked("read")
+
+
+def test_a_run_in_memory_is_freed_without_a_full_collection():
+    """A global reference to the last run, such as a cache, would make every run's objects old."""
+    plan = plans.draw(Config(time_limit_s=0.2, recovery_s=0.0), 0)
+    first = weakref.ref(run_in_memory(plan).cluster)
+    run_in_memory(plan)
+    assert first() is None
