@@ -31,7 +31,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.plan.search import nondefault_settings
 from splitbrain.harness.seeds import Streams, below
-from splitbrain.harness.shrink import edits, numbers
+from splitbrain.harness.shrink import edits
 from splitbrain.harness.shrink.attempt import Attempt, attempt
 from splitbrain.harness.shrink.burst import burst
 from splitbrain.harness.shrink.driver import Budget, BudgetSpent, Shrinker, Shrunk, Step
@@ -277,6 +277,8 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         return False
 
     def _numbers(self) -> None:
+        from splitbrain.harness.shrink import numbers  # noqa: PLC0415 - Hypothesis would delay every run
+
         def consider_quietly(candidate: Plan) -> bool:  # Hypothesis would take an exception for a failure
             self._begin("numbers")
             with contextlib.suppress(BudgetSpent, _Stalled):
