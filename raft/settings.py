@@ -304,7 +304,7 @@ def options_of(values: Mapping[str, Any], base: Options = DEFAULTS) -> Options:
             given[option] = 1000 * _integer(name, values[name])
     for name in _OTHER_OPTIONS:
         if name in values:
-            kind = type(getattr(Options(), name))
+            kind = type(getattr(DEFAULTS, name))
             convert = {bool: _boolean, int: _integer}.get(kind, _number)
             given[name] = convert(name, values[name])
     for name in ("snapshot_chunk_bytes", "bytes_per_append_max"):
