@@ -82,7 +82,7 @@ def run_in_subprocess(tmp_path, hash_seed, *args):
         [sys.executable, "-m", "splitbrain", "run", "--json", "--store", str(tmp_path), *args],
         env=env, capture_output=True, text=True, check=False, cwd=Path(__file__).parents[2],
     )  # fmt: skip
-    assert done.returncode in (0, 1), done.stderr
+    assert done.returncode == (1 if "--bug" in args else 0), done.stderr
     return json.loads(done.stdout.splitlines()[-1])
 
 

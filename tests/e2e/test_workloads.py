@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from itertools import islice
 
 import pytest
@@ -52,22 +53,22 @@ def test_a_workload_is_valid_on_the_system_without_a_bug(tmp_path, workload):
 
 
 FOUND_BY = [
-    ("append", "txn-in-two-parts", 6),
-    ("wr", "txn-in-two-parts", 6),
-    ("bank", "txn-in-two-parts", 6),
-    ("bank", "guards-unchecked", 6),
-    ("counter", "guards-unchecked", 6),
-    ("unique-ids", "guards-unchecked", 6),
-    ("queue", "guards-unchecked", 6),
-    ("total-queue", "guards-unchecked", 6),
-    ("lock", "guards-unchecked", 6),
-    ("log", "guards-unchecked", 6),
-    ("g2", "guards-unchecked", 6),
-    ("multi-register", "txn-in-two-parts", 6),
-    ("set", "ack-before-majority", 8),
-    ("set-full", "ack-before-majority", 8),
-    ("watch", "watch-gap", 15),
-    ("lease", "keep-alive-not-replicated", 15),
+    ("append", "txn-in-two-parts", 2),
+    ("wr", "txn-in-two-parts", 2),
+    ("bank", "txn-in-two-parts", 2),
+    ("bank", "guards-unchecked", 2),
+    ("counter", "guards-unchecked", 2),
+    ("unique-ids", "guards-unchecked", 2),
+    ("queue", "guards-unchecked", 2),
+    ("total-queue", "guards-unchecked", 2),
+    ("lock", "guards-unchecked", 2),
+    ("log", "guards-unchecked", 2),
+    ("g2", "guards-unchecked", 2),
+    ("multi-register", "txn-in-two-parts", 2),
+    ("set", "ack-before-majority", 3),
+    ("set-full", "ack-before-majority", 3),
+    ("watch", "watch-gap", 5),
+    ("lease", "keep-alive-not-replicated", 5),
 ]
 
 
@@ -77,7 +78,7 @@ def test_a_workload_finds_a_bug_of_its_kind_and_explains_it(tmp_path, workload, 
         _, own = run(new_directory(tmp_path, seed), workload, bug=bug, seed=seed, seconds=seconds)
         return [check for check in own.values() if check.valid == "invalid"]
 
-    bad = found_within(5, invalid_checks, until=bool)
+    bad = found_within(10, invalid_checks, until=bool)
     told = [
         check for check in bad if check.name != "revisions" or len(bad) == 1
     ]  # which only confirms the others
@@ -92,10 +93,24 @@ SURVIVABLE = tuple(name for name, kind in FAULTS.items() if kind.survivable)
 
 @pytest.mark.parametrize("workload", cases(WORKLOADS, default=["register", "lease", "membership"]))
 def test_a_workload_is_valid_under_the_whole_nemesis(tmp_path, workload):
-    """With this seed a leader also dies of the change of membership that the nemesis asks it for."""
     config = Config(workload=workload, time_limit_s=5.0, faults=SURVIVABLE)
     execution = execute(plans.draw(config, 4), tmp_path, QuietProgress())
     assert execution.result["valid"] is True, execution.report
+
+
+def test_a_leader_may_crash_in_the_change_of_membership_that_the_nemesis_requests(cli, tmp_path):
+    crash = {"fault": "crash", "aim": "leader", "nodes": ["n1"], "point": "membership"}
+    remove = {"fault": "membership", "aim": "named", "nodes": ["n5"], "change": "remove"}
+    faults = [
+        {"id": "crash", "start_ms": 500, "stop_ms": 1500, "fault": crash},
+        {"id": "remove", "start_ms": 700, "stop_ms": 2000, "fault": remove},
+    ]
+    (tmp_path / "faults.json").write_text(json.dumps(faults))
+    result = cli("run", "--fault-plan", "faults.json", "--time-limit", 3, "--seed", 0, cwd=tmp_path)
+    assert result.returncode == 0, result
+    event, _ = json.loads((tmp_path / "store/latest/results.json").read_text())["fault_events"]
+    assert (event["id"], event["proof"]) == ("crash", "proved")
+    assert re.match(rf"{event['leader']} .*from the injected crash", event["evidence"][0])
 
 
 def test_a_lease_that_cut_off_nodes_ended_by_themselves_is_missed_when_one_of_them_leads(tmp_path):
@@ -125,10 +140,10 @@ def test_a_stored_history_is_judged_by_the_checker_that_its_header_names(cli, tm
     assert result.returncode == 1
     again = result.json
     assert again["anomalies"] == own["list-append"].details["anomalies"]
-    assert cli("check", tmp_path, "--checker", "list-append:model=read-uncommitted", "--json").returncode in (
-        0,
-        1,
-    )
+    weaker = cli("check", tmp_path, "--checker", "list-append:model=read-uncommitted", "--json")
+    assert (weaker.returncode, weaker.json["model"]) == (1, "read-uncommitted")
+    assert "incompatible-order" in weaker.json["anomalies"], "no model allows it"
+    assert "G1c" in again["anomalies"].keys() - weaker.json["anomalies"].keys(), "this model allows it"
     result = cli("check", tmp_path, "--checker", "nonsense")
     assert result.returncode == 254
     assert "unknown checker 'nonsense'" in result.stderr

@@ -213,7 +213,10 @@ def test_hosts_whose_tmp_takes_no_programs(hosts, tmp_path, monkeypatch):
         finally:
             box.remove()
     assert done.returncode in (0, 2), "a fault may come late; " + done.stderr
-    assert json.loads((tmp_path / "latest" / "results.json").read_text())["checks"]["linearizable"]["valid"]
+    assert (
+        json.loads((tmp_path / "latest" / "results.json").read_text())["checks"]["linearizable"]["valid"]
+        is True
+    )
     assert left == ["", "", ""]
 
 

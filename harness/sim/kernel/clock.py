@@ -24,7 +24,7 @@ import math
 from splitbrain.harness.seeds import HasTime
 from splitbrain.nemesis.target import RIGHT_CLOCK, ClockRule
 
-EPOCH_S = 1_700_000_000  # `time.time()` at the start of a simulation
+EPOCH_S = 1_700_000_000  # the wall clock at the start of a simulation
 RATE_MIN, RATE_MAX = 0.01, 100.0
 
 

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import grimp
 import networkx as nx
-import pytest
 
 ROOT = Path(__file__).parents[3]
 PACKAGES = ("raft", "checkers", "nemesis", "harness")
@@ -24,37 +23,41 @@ def test_tests_are_no_package_and_shadow_none():
     assert [p for p in (ROOT / "tests").iterdir() if p.is_dir() and p.name in PACKAGES] == []
 
 
-@pytest.mark.parametrize("package", ["harness/sim", "raft/core", "nemesis"])
-def test_no_real_clock_and_no_unnamed_dice_where_a_seed_rules(package):
-    """A leak of real time or randomness would break replay; `Random(seed)` objects are fine."""
-    clocks = re.compile(
-        r"time\.time\(|time\.monotonic|perf_counter|datetime\.now|os\.urandom|uuid4|Random\(\)"
+#: The only files that may name a real clock or unseeded randomness.
+NONDETERMINISTIC = {
+    "harness/sim/kernel/cpython.py",  # its self-test inspects a clock method without calling it
+    "harness/sim/patches/install.py",  # in its docstring
+    # These replace the real functions.
+    "harness/sim/patches/random.py",
+    "harness/sim/patches/time.py",
+    # These run only on real machines.
+    "nemesis/linux/clock.py",
+    "nemesis/linux/fuse/gate.py",
+    "nemesis/linux/fuse/server.py",
+    "nemesis/linux/nfqueue.py",
+    "nemesis/linux/prober.py",
+    "nemesis/linux/programs.py",
+    "nemesis/linux/shells.py",
+}
+
+
+def is_nondeterministic(path):
+    """Whether a file names a real clock or unseeded randomness."""
+    code = path.read_text()
+    banned = r"time\.time(_ns)?\(|time\.monotonic|perf_counter|datetime\.now|os\.urandom|uuid4|Random\(\)"
+    if "import random\n" in code:
+        banned += r"|[^.\w]random\.(random|choice|shuffle|randint|seed)\("
+    return re.search(banned, code) is not None
+
+
+def test_simulated_code_uses_no_real_clock_and_no_unseeded_randomness():
+    """Either would break replay. An exemption that is no longer needed fails the test too."""
+    paths = (
+        path for package in ("harness/sim", "raft/core", "nemesis") for path in (ROOT / package).rglob("*.py")
     )
-    module_dice = re.compile(r"[^.\w]random\.(random|choice|shuffle|randint|seed)\(")
-    on_the_real_machine = {
-        "sqlite.py",  # called by simulated programs, whose clock that is
-        "cpython.py",  # its self-test inspects a clock method without calling it
-        "nfqueue.py",
-        "netns.py",
-        "backend.py",
-        "clock.py",
-        "shim.py",
-        "door.py",
-        "prober.py",
-        "programs.py",
-        "scenario.py",
-        "shells.py",
-    }
-    found = []
-    for path in sorted((ROOT / package).rglob("*.py")):
-        if path.name in on_the_real_machine or path.parent.name in ("patches", "fuse"):  # not simulated
-            continue
-        source = path.read_text()
-        rules = [clocks, module_dice] if re.search(r"^import random", source, re.MULTILINE) else [clocks]
-        found += [
-            f"{path}: {line}" for line in source.splitlines() if any(rule.search(line) for rule in rules)
-        ]
-    assert found == []
+    assert {
+        path.relative_to(ROOT).as_posix() for path in paths if is_nondeterministic(path)
+    } == NONDETERMINISTIC
 
 
 def test_no_import_cycle_in_the_harness():

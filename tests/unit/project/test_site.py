@@ -38,6 +38,6 @@ def test_the_site_builds(copy):
 def test_a_page_outside_the_menu_and_a_dead_link_stop_it(copy):
     (copy / "docs" / "lost.md").write_text("# Lost\n\n[nowhere](nowhere.md)\n")
     done = build(copy)
-    assert done.returncode != 0
+    assert done.returncode == 1
     assert "lost.md" in done.stderr
     assert "nowhere.md" in done.stderr

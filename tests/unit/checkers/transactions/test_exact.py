@@ -333,4 +333,7 @@ def test_brute_force_may_take_what_is_strictly_serializable_for_a_history_of_eve
 
 def test_every_model_has_a_name_that_can_be_asked_for():
     for model in MODELS:
-        assert check_rw_register(SKEW, model=model).valid in ("valid", "invalid")
+        forbids_write_skew = model.endswith(("repeatable-read", "serializable"))
+        assert check_rw_register(SKEW, model=model).valid == ("invalid" if forbids_write_skew else "valid"), (
+            model
+        )

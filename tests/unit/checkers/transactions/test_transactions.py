@@ -351,7 +351,7 @@ def test_strictly_serializable_histories_are_valid(write, check):
     rng = random.Random(5)
     for _ in range(150):
         verdict = check(random_history(rng, write=write))
-        assert verdict.valid in ("valid", "unknown"), verdict.lines()
+        assert verdict.valid == "valid", verdict.lines()
 
 
 def test_reads_that_miss_the_last_element_are_mostly_found():

@@ -113,7 +113,7 @@ def test_heal_tells_what_it_removed(cli, monkeypatch, tmp_path, found):
         assert Path(passing).name.startswith(f"{scratch.PREFIX}{os.getpid()}-"), "its maker may be killed too"
     assert json.loads(cli("doctor", "--heal", "--json").stdout)["healed"] == [*found, f"removed {abandoned}"]
     assert not abandoned.exists()
-    assert "nothing was left" in cli("doctor", "--heal").stdout or found
+    assert ("nothing was left" in cli("doctor", "--heal").stdout) == (not found)
 
 
 @pytest.mark.system

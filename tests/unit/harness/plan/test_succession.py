@@ -130,7 +130,12 @@ def test_a_run_is_the_same_without_the_faults_that_never_struck():
 
 
 def test_report_and_page_list_the_faults_that_struck(cli, tmp_path):
-    cli("run", "--fault", "succession", "--time-limit", "2", "--seed", "1", "--store", tmp_path)
+    assert (
+        cli(
+            "run", "--fault", "succession", "--time-limit", "2", "--seed", "1", "--store", tmp_path
+        ).returncode
+        == 0
+    )
     run_dir = tmp_path / "latest"
     injected = json.loads((run_dir / "results.json").read_text())["faults"]
     armed = [line for line in (run_dir / "report.txt").read_text().splitlines() if "triggered" in line]

@@ -49,7 +49,7 @@ def test_the_history_has_to_fit_the_model(tmp_path):
 
     with pytest.raises(SimulationFailed, match="invalid: not linearizable") as caught:
         test()
-    assert caught.value.__notes__ or "stored in" in str(caught.value)
+    assert f"stored in {tmp_path}" in "\n".join(caught.value.__notes__)
 
 
 def test_what_the_test_raises_is_raised(tmp_path):
