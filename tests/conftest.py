@@ -6,12 +6,14 @@ import os
 import re
 import signal
 import time
+import warnings
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.support.command import run_command
+from splitbrain.harness.campaign import pool
+from tests.support.command import InlineExecutor, run_command
 
 #: In CI a skip is a failure, unless its message matches one of these patterns. The value says why it is allowed.
 ALLOWED_SKIPS = {
@@ -24,6 +26,9 @@ ALLOWED_SKIPS = {
 # A shell starts what it runs in the background with Ctrl-C ignored, and so would be all that the tests start.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+# The collected tests are a large heap that never becomes garbage; by default Python would scan it a hundred times.
+gc.set_threshold(50_000)
 
 # How long an example takes, or making one up, says more about who else uses the machine than about the code. And the
 # same examples each time: a change is judged by what it changes. For others: `--hypothesis-profile other-examples`.
@@ -66,6 +71,21 @@ def user_state(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
         yield
+
+
+@pytest.fixture
+def inline_workers(monkeypatch):
+    """With `--jobs 1`, run tasks in this process: a fork of it is slow, and a nightly run makes one for each phase."""
+    local = pool.local
+    monkeypatch.setattr(pool, "local", lambda jobs: InlineExecutor if jobs == 1 else local(jobs))
+
+
+@pytest.fixture(scope="module")
+def unclosed_resources():
+    """Collect the connections and pipes that a module's programs left open, so that no later test is warned of them."""
+    yield
+    with warnings.catch_warnings(action="ignore", category=ResourceWarning):
+        gc.collect()
 
 
 @pytest.fixture

@@ -6,6 +6,12 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
 
+#: Options of a short run in which about every second seed has a stale read.
+STALE_READ = (
+    "--bug", "stale-read", "--nodes", "3", "--keys", "1", "--rate", "60", "--time-limit", "3",
+    "--fault", "partition-leader", "--fault-interval", "1",
+)  # fmt: skip
+
 
 def cases(values, *, default):
     """Parameters of which those in `default` run in `make test`, and the others in `make test-long`."""
@@ -34,3 +40,12 @@ def failing_plan(config, check="linearizable"):
         40, lambda seed: run_task(Task(config, seed, keep=False)), until=lambda one: check in one.broken
     )
     return plans.draw(config, result.seed)
+
+
+def stale_read_run(cli, cwd):
+    """Store a run of `STALE_READ` that is not linearizable below `cwd`, and return its summary."""
+    return found_within(
+        20,
+        lambda seed: cli("run", *STALE_READ, "--seed", seed, "--json", cwd=cwd).json,
+        until=lambda summary: any("invalid: not linearizable" in line for line in summary["explanation"]),
+    )

@@ -7,8 +7,8 @@
     broken_histories()       the same with one answer that no order of operations can explain
 
 >>> from splitbrain.checkers import check_linearizable
->>> from hypothesis import find
->>> lines = find(broken_histories(), lambda lines: True)
+>>> from hypothesis import Phase, find, settings
+>>> lines = find(broken_histories(), lambda lines: True, settings=settings(phases=[Phase.generate]))
 >>> check_linearizable(lines, "etcd-register").valid
 'invalid'
 

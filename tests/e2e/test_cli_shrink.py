@@ -6,22 +6,15 @@ import sys
 import pytest
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.subjects import run_task, single_run
-from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects import single_run
 from splitbrain.harness.verdict.results import read_run
-from tests.tiers import found_within
+from tests.tiers import stale_read_run
 
 
 @pytest.fixture(scope="module")
 def failing(cli, tmp_path_factory):
     cwd = tmp_path_factory.mktemp("shrink")
-    config = Config(bug="stale-read", time_limit_s=6.0)
-    result = found_within(
-        30, lambda seed: run_task(Task(config, 1 + seed, keep=False)), until=lambda one: one.broken
-    )
-    run = cli("run", "--bug", "stale-read", "--time-limit", 6, "--seed", result.seed, "--json", cwd=cwd)
-    assert run.returncode == 1
-    return cwd, run.json
+    return cwd, stale_read_run(cli, cwd)
 
 
 @pytest.mark.timeout(1200)

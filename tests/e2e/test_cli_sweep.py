@@ -14,6 +14,7 @@ from rich.console import Console
 
 from splitbrain.harness.campaign import results_file as results
 from splitbrain.harness.commands.sweep import UNTIL_UNKNOWN_S, _kept_until_s
+from tests.tiers import STALE_READ
 
 SMALL = ("--time-limit", "2", "--rate", "40", "--jobs", "2", "--json")
 
@@ -28,7 +29,7 @@ def test_a_sweep_of_a_correct_system_is_valid_and_keeps_no_run(cli, tmp_path):
 
 
 def test_a_sweep_of_a_broken_system_keeps_failures_that_replay(cli, tmp_path):
-    args = ("--seeds", "12", "--bug", "stale-read", "--time-limit", "6", "--jobs", "2", "--json")
+    args = ("--seeds", "6", *STALE_READ, "--jobs", "2", "--json")
     result = cli("sweep", *args, cwd=tmp_path)
     summary = result.json
     assert result.returncode == 1

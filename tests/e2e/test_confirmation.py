@@ -3,7 +3,6 @@
 import json
 import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 
@@ -12,20 +11,9 @@ import pytest
 
 import splitbrain
 from splitbrain.checkers import Op, linear, write_history
-from splitbrain.harness.campaign import pool
-from tests.tiers import found_within
+from tests.tiers import STALE_READ, stale_read_run
 
 SHORT = ["--time-limit", "6", "--seed", "1"]
-STALE_READ = [
-    "--bug",
-    "stale-read",
-    "--time-limit",
-    "8",
-    "--fault",
-    "partition-leader",
-    "--fault-interval",
-    "1",
-]
 CONFIRMED = "and confirmed the counterexample"
 
 
@@ -50,12 +38,6 @@ def break_fast_checkers(monkeypatch):
     return always
 
 
-@pytest.fixture
-def workers_in_this_process(monkeypatch):
-    """So that they have the broken checker too."""
-    monkeypatch.setattr(pool, "local", lambda _jobs: lambda: ThreadPoolExecutor(1))
-
-
 def history_file(last_read):
     rows = [("write", 1, 1), ("write", 2, 2), ("read", None, last_read)]
     lines = []
@@ -67,15 +49,9 @@ def history_file(last_read):
     return "histories/history.jsonl"
 
 
-@pytest.fixture(scope="module")
-def stale_read(cli, tmp_path_factory):
-    """The summary of a stored run that is not linearizable."""
-    store = tmp_path_factory.mktemp("stale-read")
-    return found_within(
-        10,
-        lambda seed: cli("run", *STALE_READ, "--seed", seed, "--store", store, "--json").json,
-        until=lambda summary: any("invalid: not linearizable" in line for line in summary["explanation"]),
-    )
+@pytest.fixture
+def stale_read(cli, tmp_path):
+    return stale_read_run(cli, tmp_path)
 
 
 @pytest.mark.parametrize("options", [[], ["--workload", "multi-register"]])
@@ -124,7 +100,7 @@ def test_a_sweep_confirms_a_counterexample(cli, stale_read):
     assert CONFIRMED in Path(results_file).read_text()
 
 
-@pytest.mark.usefixtures("workers_in_this_process")
+@pytest.mark.usefixtures("inline_workers")  # so that they have the broken checker too
 @pytest.mark.parametrize("command", ["sweep", "nightly"])
 def test_a_sweep_and_a_night_report_a_false_counterexample_and_keep_the_history(
     cli, break_fast_checkers, command
@@ -143,18 +119,19 @@ def test_a_sweep_and_a_night_report_a_false_counterexample_and_keep_the_history(
 
 
 @pytest.mark.parametrize(
-    ("command", "is_imported"),
+    ("command", "needs_networkx"),
     [
         (["check", "FILE", "--show-order"], False),
         (["check", "FILE", "--algorithm", "graph"], True),
         (["run", *SHORT], True),
     ],
 )
-def test_a_valid_file_does_not_import_networkx(command, is_imported):
+def test_slow_libraries_are_imported_only_when_needed(command, needs_networkx):
     command = [history_file(last_read=2) if word == "FILE" else word for word in command]
-    program = f"import sys; from splitbrain.harness.cli import main; print(main({command}), 'networkx' in sys.modules)"
+    program = f"import sys; from splitbrain.harness.cli import main; print(main({command}), *sys.modules)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    assert done.stdout.splitlines()[-1] == f"0 {is_imported}"
+    code, *modules = done.stdout.splitlines()[-1].split()
+    assert (code, "networkx" in modules, "hypothesis" in modules) == ("0", needs_networkx, False)
 
 
 def test_check_exports_the_counterexample_of_a_file_and_of_a_run(cli, stale_read):

@@ -38,7 +38,7 @@ fault_interval_s = 1
 
 
 @pytest.fixture
-def night(cli, tmp_path, monkeypatch):
+def night(cli, inline_workers, tmp_path, monkeypatch):
     """Runs a night, and gives its exit code, its summary and its page."""
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
     # Fewer trials than a real night makes; tests/e2e/test_saved_failures.py has the real numbers.
@@ -47,7 +47,7 @@ def night(cli, tmp_path, monkeypatch):
 
     def run(seed, more="", runs=4, *options):
         (tmp_path / "splitbrain.toml").write_text(SETTINGS.format(runs=runs, more=more))
-        result = cli("nightly", tmp_path / "splitbrain.toml", "--seed", seed, "--json", *options)
+        result = cli("nightly", tmp_path / "splitbrain.toml", "--seed", seed, "--jobs", 1, "--json", *options)
         return result.returncode, result.json, (tmp_path / "nightly/summary.md").read_text()
 
     return run

@@ -266,6 +266,7 @@ def under_pytest(tmp_path_factory):
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
+@pytest.mark.usefixtures("inline_workers")
 def test_a_scenario(cli, name, under_pytest):
     case, test = SCENARIOS[name], f"test_cases.py:{name}"
     answers = through_commands(cli, {"scenario": test}, alone=not case.needs_many_seeds)
@@ -293,6 +294,7 @@ def test_a_scenario(cli, name, under_pytest):
 
 
 @pytest.mark.parametrize("name", CLUSTERS)
+@pytest.mark.usefixtures("inline_workers")
 def test_a_simulated_cluster(cli, name):
     case = CLUSTERS[name]
     assert_agreement(case, through_commands(cli, case.settings) | {"run(config)": through_api(case.settings)})

@@ -76,8 +76,8 @@ def project(tmp_path):
     ("arguments", "told"),
     [
         (["splitbrain", "run", "--time-limit", "2", "--seed", "1"], "VALID"),
-        (["splitbrain", "sim", "run", "scenario.py:scenario"], "VALID"),
-        (["splitbrain", "sim", "run", "scenario:scenario"], "VALID"),
+        (["splitbrain", "sim", "run", "scenario.py:scenario", "--seeds", "2"], "VALID"),
+        (["splitbrain", "sim", "run", "scenario:scenario", "--seeds", "2"], "VALID"),
         (["splitbrain", "check", "history.jsonl", "--model", "model.py:Register"], "register of the user"),
         (["pytest", "-q", "-p", "no:cacheprovider"], "1 passed"),
     ],

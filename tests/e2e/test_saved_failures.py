@@ -3,7 +3,6 @@
 import asyncio
 import hashlib
 import json
-import os
 import random
 import shlex
 import shutil
@@ -50,7 +49,7 @@ SUITES = 'runs = {runs}\n[suites.rare]\nscenario = "cases.py:rare"\n[suites.heal
 
 
 @pytest.fixture
-def night(cli, tmp_path, monkeypatch):
+def night(cli, inline_workers, tmp_path, monkeypatch):
     """Runs a night in a project, and returns its exit code and its findings."""
     (tmp_path / "project").mkdir()
     monkeypatch.chdir(tmp_path / "project")
@@ -116,17 +115,14 @@ def test_other_jobs_leave_a_failure_alone_and_it_can_be_accepted(night):
     assert (code, accepted["state"], accepted["accepted"]) == (0, "known", "issue 12")
 
 
-def test_a_saved_failure_replays_in_another_checkout_with_the_code_there(night, tmp_path):
+def test_a_saved_failure_replays_in_another_checkout_with_the_code_there(cli, monkeypatch, night, tmp_path):
     _, (found,) = night(runs=30)
     assert not files_with(tmp_path)
     clone = shutil.copytree(".", tmp_path / "clone", ignore=shutil.ignore_patterns("nightly", "__pycache__"))
+    monkeypatch.setenv("STREAM", "changed")
 
     def replay(*options):
-        argv = [sys.executable, "-m", "splitbrain", "replay", found["directory"], *options]
-        env = os.environ | {"STREAM": "changed"}
-        done = subprocess.run(
-            argv, cwd=clone, env=env, capture_output=True, text=True, check=False, timeout=120
-        )
+        done = cli("replay", found["directory"], *options, cwd=clone)
         return done.returncode, done.stdout.splitlines()[-1]
 
     code, last_line = replay()

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.tiers import STALE_READ, found_within
+
 SMALL = ["--depth", "whole", "--nodes", "3", "--concurrency", "5", "--rate", "40"]
 
 
@@ -39,16 +41,17 @@ def test_a_run_repeats_itself_in_another_process(cli, tmp_path):
     assert "started term=0" in log
 
 
-@pytest.mark.parametrize("bug", ["stale-read", pytest.param("vote-not-persisted", marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "bug",
+    [STALE_READ, pytest.param(("--bug", "vote-not-persisted", "--time-limit", "20"), marks=pytest.mark.long)],
+    ids=lambda options: options[1],
+)
 def test_a_seeded_bug_is_found_in_the_real_program(cli, tmp_path, bug):
     """Within ten seeds: which one moves with every change of the program, for it is the program that runs."""
-    for seed in range(10):
-        options = ("--seed", str(seed), "--bug", bug, "--time-limit", "20")
-        code, result = run(cli, tmp_path, *options)
-        if code == 1:
-            assert result["valid"] is False
-            return
-    pytest.fail(f"{bug} was not found in ten seeds")
+    _, result = found_within(
+        10, lambda seed: run(cli, tmp_path, *bug, "--seed", seed), until=lambda ran: ran[0] == 1
+    )
+    assert result["valid"] is False
 
 
 @pytest.mark.timeout(1800)  # on a busy machine

@@ -7,7 +7,9 @@ resource limits, hash seeds, imported modules, installation.
 import contextlib
 import io
 import json
+import pickle
 import sys
+from concurrent.futures import Executor, Future
 from pathlib import Path
 from typing import NamedTuple
 
@@ -32,6 +34,16 @@ class CommandResult(NamedTuple):
         """The summary that `--json` prints as the last line."""
         assert self.stdout, self.stderr
         return json.loads(self.stdout.splitlines()[-1])
+
+
+class InlineExecutor(Executor):
+    """An executor that runs each task when it is submitted. Arguments and results are pickled, as for a worker."""
+
+    def submit(self, function, /, *args):
+        future = Future()
+        result = function(*pickle.loads(pickle.dumps(args)))
+        future.set_result(pickle.loads(pickle.dumps(result)))
+        return future
 
 
 def run_command(*args, cwd="."):

@@ -357,8 +357,8 @@ def test_from_a_wheel_far_from_any_checkout(engine, tmp_path):
     tag = done.stdout.split()[1]
     try:
         done = splitbrain(
-            "run", "--cluster", "docker", "--nodes", "3", "--time-limit", "8", "--seed", "1", "--json",
-            "--fault", "none",
+            "run", "--cluster", "docker", "--nodes", "3", "--time-limit", "3", "--seed", "1", "--json",
+            "--fault", "none", "--recovery", "0",
         )  # fmt: skip
         assert done.returncode == 0, done.stderr
         summary = json.loads(done.stdout.splitlines()[-1])

@@ -150,8 +150,9 @@ def commands(page: str) -> list[str]:
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 def test_commands_and_their_options_are_there(page):
+    top = parser()
     for command in commands(page.read_text()):
-        here, words = parser(), command.split()[1:]
+        here, words = top, command.split()[1:]
         while (below := subcommands(here)) and words and not words[0].startswith("-"):
             if words[0] in ("COMMAND", "..."):
                 break

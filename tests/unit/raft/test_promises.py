@@ -169,7 +169,8 @@ def test_a_follower_whose_log_does_not_refuses_all_that_comes_after_the_snapshot
     [
         ("leader-not-counted-in-contact", {"nodes": 3, "faults": ("kill",)}, "Elections: n. stepped down as leader"),
         ("outsider-campaigns", {"faults": ("membership",)}, "Elections: n. requests votes, but is not a voter"),
-        ("recovering-follower-elects", {"faults": ("kill", "partition")}, r"Elections: n. requests .* ms after"),
+        ("recovering-follower-elects", {"faults": ("kill", "partition"), "rate_hz": 10.0},
+         "Elections: n. requests .* ms after"),
         ("removed-leader-stays", {"faults": ("membership",)}, "Membership: n. is still leader of term"),
         ("stale-read", {"faults": ("partition-leader",)}, "Fresh Reads: n. served a read after applying only"),
         ("read-round-of-earlier-term", {"nodes": 3, "faults": ("stragglers", "transfer-often")}, "Fresh .* round"),

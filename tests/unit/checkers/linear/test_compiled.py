@@ -11,6 +11,7 @@ from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.problem import compile_problem
 from splitbrain.checkers.linear.search import Levels, Meter, Searcher
 from splitbrain.checkers.linear.witness import replay, verify
+from tests.tiers import cases
 
 
 def random_operations(rng, count, clients, info, values, *, broken):
@@ -62,13 +63,14 @@ def meter(configurations=10**5):
     return Meter(configurations, 10**9, time.process_time() + 1000)
 
 
-def test_compiled_searches_agree():
+@pytest.mark.parametrize("large_below", cases([500, 3_000], default=[500]))
+def test_compiled_searches_agree(large_below):
     """Both orders, small histories against the oracle and larger ones against the plain searches."""
     verdicts = []
     for seed in range(3_000):
         rng = random.Random(f"compiled {seed}")
         model = model_by_name(rng.choice(("cas-register", "etcd-register")), 0)
-        small = seed % 50 > 0
+        small = seed % 50 > 0 or seed >= large_below
         lines = random_operations(
             rng,
             rng.randint(1, 11) if small else rng.randint(40, 160),

@@ -229,6 +229,11 @@ def test_a_model_is_named_by_its_file(tmp_path):
         check(lines, place.replace("Ones", "Twos"))
 
 
+@pytest.fixture
+def impatient_watchdog(monkeypatch):
+    monkeypatch.setattr("splitbrain.checkers.models.watchdog.PATIENCE_S", 0.1)
+
+
 def never_returns(_self, state, operation):
     while operation.f == "read":
         with contextlib.suppress(Exception):
@@ -236,6 +241,7 @@ def never_returns(_self, state, operation):
     return state
 
 
+@pytest.mark.usefixtures("impatient_watchdog")
 def test_a_step_that_never_returns_ends_with_the_budget():
     """It names the operation, and nothing is left of the timer."""
     handlers = [signal.getsignal(number) for number in (signal.SIGPROF, signal.SIGVTALRM)]
@@ -251,6 +257,7 @@ def test_a_step_that_never_returns_ends_with_the_budget():
     assert signal.getitimer(signal.ITIMER_PROF) == signal.getitimer(signal.ITIMER_VIRTUAL) == (0, 0)
 
 
+@pytest.mark.usefixtures("impatient_watchdog")
 def test_an_effect_that_never_returns_is_told_too():
     """The searches ask it before any step."""
 

@@ -61,12 +61,11 @@ def test_only_the_cycles_of_the_proof_are_searched():
 def test_no_graph_waits_for_the_paused_garbage_collector(monkeypatch, part_max):
     monkeypatch.setattr(violations, "PART_MAX", part_max)
     history = interleaved(0, transactions=60)
-    gc.collect()
-    before = sum(isinstance(item, nx.DiGraph) for item in gc.get_objects())
+    gc.collect(0)
     gc.disable()
     try:
         assert check_rw_register(history).valid == "invalid"
-        assert sum(isinstance(item, nx.DiGraph) for item in gc.get_objects()) == before
+        assert not any(isinstance(item, nx.DiGraph) for item in gc.get_objects(generation=0))
     finally:
         gc.enable()
 

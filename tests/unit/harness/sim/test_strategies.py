@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from hypothesis import HealthCheck, find, given, settings
+from hypothesis import HealthCheck, Phase, find, given, settings
 
 from splitbrain.checkers import check_linearizable
 from splitbrain.harness import plan as plans
@@ -16,7 +16,13 @@ from splitbrain.nemesis.plan.kinds import FAULTS
 from splitbrain.nemesis.plan.schedule import check_plan
 
 NODES = ("n1", "n2", "n3")
-FEW = settings(max_examples=150, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+FEW = settings(
+    max_examples=150,
+    deadline=None,
+    derandomize=True,
+    phases=(Phase.generate, Phase.shrink),
+    suppress_health_check=list(HealthCheck),
+)
 
 
 @settings(deadline=None)

@@ -1,12 +1,10 @@
 """Programs that start other Python programs: the same on a real machine and on a simulated host."""
 
 import asyncio
-import gc
 import os
 import signal
 import subprocess
 import sys
-import warnings
 
 import pytest
 
@@ -133,13 +131,11 @@ async def pipes():
     return found
 
 
-@pytest.fixture(autouse=True)
-def _quiet():
-    """Pipes are left to the garbage collector, on which Python remarks."""
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", ResourceWarning)
-        yield
-        gc.collect()
+# The programs leave their pipes to the garbage collector.
+pytestmark = [
+    pytest.mark.usefixtures("unclosed_resources"),
+    pytest.mark.filterwarnings("ignore::ResourceWarning"),
+]
 
 
 PROGRAMS = [a_server_takes_sigterm, input_output_and_an_exception, exit_codes, subprocess_in_a_thread, pipes]

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import fcntl
-import gc
 import inspect
 import os
 import select
@@ -11,7 +10,6 @@ import signal
 import socket
 import ssl
 import subprocess
-import warnings
 
 import pytest
 
@@ -304,14 +302,18 @@ async def a_thread_can_have_a_loop_of_its_own():
     return await asyncio.to_thread(lambda: asyncio.run(five()))
 
 
+# The programs leave their connections to the garbage collector.
+pytestmark = [
+    pytest.mark.usefixtures("unclosed_resources"),
+    pytest.mark.filterwarnings("ignore::ResourceWarning"),
+]
+
+
 @pytest.fixture(autouse=True)
-def _collected(caplog):
-    """These programs leave their connections to the garbage collector, on which Python remarks."""
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", ResourceWarning)
-        yield
-        caplog.get_records("call").clear()  # they have errors, and these the connections
-        gc.collect()
+def _log_cleared(caplog):
+    """Logged exceptions would keep the connections alive."""
+    yield
+    caplog.get_records("call").clear()
 
 
 PROGRAMS = [
