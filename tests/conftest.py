@@ -13,7 +13,9 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from splitbrain.harness.campaign import pool
-from tests.support.command import InlineExecutor, run_command
+from splitbrain.harness.sim.isolation import global_state
+from splitbrain.harness.sim.kernel import gc_control
+from tests.support.command import InlineExecutor, run_command, user_code_unloaded
 
 #: In CI a skip is a failure, unless its message matches one of these patterns. The value says why it is allowed.
 ALLOWED_SKIPS = {
@@ -27,8 +29,15 @@ ALLOWED_SKIPS = {
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# The collected tests are a large heap that never becomes garbage; by default Python would scan it a hundred times.
+# The collected tests are a large heap that never becomes garbage; Python and the simulator would scan it very often.
 gc.set_threshold(50_000)
+gc_control.GROWTH_MIN = 1_000_000
+
+# The simulator guards every module of a loaded package in each run. No simulated test uses these packages.
+global_state.TOOLS |= {
+    "Cython", "bson", "cryptography", "docker", "grimp", "invoke", "jinja2", "kazoo", "nacl", "networkx", "paramiko",
+    "pika", "psycopg", "psycopg_binary", "pymongo", "pymysql", "pysyncobj", "yaml",
+}  # fmt: skip
 
 # How long an example takes, or making one up, says more about who else uses the machine than about the code. And the
 # same examples each time: a change is judged by what it changes. For others: `--hypothesis-profile other-examples`.
@@ -57,6 +66,13 @@ def collect_garbage_of_system_tests(request):
     yield
     if request.config.getoption("markexpr").startswith("system"):
         gc.collect()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def unload_user_code():
+    """Many test modules load a `mine.py` of their own, and must not find that of an earlier one."""
+    with user_code_unloaded():
+        yield
 
 
 @pytest.fixture(scope="session")

@@ -58,7 +58,7 @@ def test_a_log_that_lacks_what_clients_saw(cli, tmp_path):
 
 
 def test_check_needs_a_log(cli, tmp_path):
-    _, summary, _ = run(cli, tmp_path)
+    _, summary, _ = run(cli, tmp_path, "--time-limit=1")
     result = cli("check", summary["run_dir"], "--with-log")
     assert result.returncode == 254
     assert "a run stores its committed log with `run --with-log`" in result.stderr

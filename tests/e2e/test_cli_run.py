@@ -6,6 +6,7 @@ import hashlib
 import importlib
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -58,7 +59,7 @@ def test_a_run_of_the_correct_system_is_valid_and_stored(cli, tmp_path):
 
 def test_the_seed_is_printed_first_and_last(cli, tmp_path):
     """So that nobody has to look for it."""
-    code, out, _ = cli("run", "--store", tmp_path, "--seed", "11", *SHORT)
+    code, out, _ = cli("run", "--store", tmp_path, "--seed", "11", "--time-limit", 1)
     assert code == 0
     lines = out.strip().splitlines()
     assert lines[0].startswith("seed 11")
@@ -98,24 +99,37 @@ def test_two_processes_with_different_hash_seeds_record_the_same_bytes(tmp_path,
     assert c["history_sha256"] != a["history_sha256"]
 
 
-def test_replay_repeats_the_history(cli, tmp_path):
+@pytest.fixture(scope="module")
+def shared_run(cli, tmp_path_factory):
+    folder = tmp_path_factory.mktemp("shared")
+    return folder, cli("run", "--seed", 5, "--time-limit", 3, "--rate", 60, "--json", cwd=folder).json
+
+
+@pytest.fixture
+def stored(shared_run, tmp_path):
+    """The summary of a valid run with faults, copied to the store in `tmp_path`."""
+    folder, summary = shared_run
+    assert (summary["valid"], summary["faults"] > 0) == (True, True)
+    shutil.copytree(folder / "store", tmp_path / "store", symlinks=True)
+    return summary | {"run_dir": tmp_path / summary["run_dir"]}
+
+
+def test_replay_repeats_the_history(stored, cli, tmp_path):
     """Byte for byte, and it says so."""
-    _, result, _ = run_json(cli, tmp_path, "--seed", "5", *SHORT)
-    code, out, err = cli("replay", result["run_dir"], "--json")
+    code, out, err = cli("replay", stored["run_dir"], "--json")
     replayed = json.loads(out.splitlines()[-1])
     assert code == 0
     assert replayed["identical"] is True
-    assert replayed["history_sha256"] == result["history_sha256"]
+    assert replayed["history_sha256"] == stored["history_sha256"]
     assert "byte for byte the same" in err
 
 
-def test_replay_of_an_edited_plan_follows_the_edit_and_says_where_it_parts(cli, tmp_path):
+def test_replay_of_an_edited_plan_follows_the_edit_and_says_where_it_parts(stored, cli, tmp_path):
     """A plan is data: take all faults out, and the run has none."""
-    _, result, _ = run_json(cli, tmp_path, "--seed", "5", *SHORT)
-    plan_file = Path(result["run_dir"]) / "plan.json"
+    plan_file = stored["run_dir"] / "plan.json"
     plan = json.loads(plan_file.read_text())
     plan_file.write_text(json.dumps(plan | {"faults": []}))
-    code, out, err = cli("replay", result["run_dir"], "--json")
+    code, out, err = cli("replay", stored["run_dir"], "--json")
     replayed = json.loads(out.splitlines()[-1])
     assert replayed["faults"] == 0
     assert replayed["identical"] is False
@@ -123,12 +137,9 @@ def test_replay_of_an_edited_plan_follows_the_edit_and_says_where_it_parts(cli, 
     assert code == 255
 
 
-def test_a_plan_alone_is_run_without_a_history_to_compare_with(cli, tmp_path):
-    _, result, _ = run_json(cli, tmp_path, "--seed", "5", *SHORT)
+def test_a_plan_alone_is_run_without_a_history_to_compare_with(stored, cli, tmp_path):
     edited = tmp_path / "edited.json"
-    edited.write_text(
-        json.dumps(json.loads((Path(result["run_dir"]) / "plan.json").read_text()) | {"faults": []})
-    )
+    edited.write_text(json.dumps(json.loads((stored["run_dir"] / "plan.json").read_text()) | {"faults": []}))
     code, out, err = cli("replay", edited, "--store", tmp_path / "new", "--json")
     replayed = json.loads(out.splitlines()[-1])
     assert (code, replayed["faults"], replayed["identical"]) == (0, 0, None)
@@ -139,7 +150,7 @@ FAULT = {"id": "cut", "start_ms": 2000, "stop_ms": 4000}
 GRUDGE = {"fault": "partition", "topology": "custom", "grudge": {"n1": ["n2"], "n3": ["n1", "n2"]}}
 
 
-def test_faults_are_written_by_hand(cli, tmp_path):
+def test_faults_are_written_by_hand(stored, cli, tmp_path):
     """A grudge for two seconds; that it was in force is demanded and proved as of drawn faults."""
     plan = tmp_path / "faults.json"
     plan.write_text(json.dumps([FAULT | {"fault": GRUDGE}]))
@@ -412,10 +423,9 @@ def test_bugs_are_listed(cli):
     ],
 )
 def test_a_different_history_is_an_internal_error_only_within_one_version(
-    cli, tmp_path, recorded_by, code, named
+    stored, cli, tmp_path, recorded_by, code, named
 ):
-    _, result, _ = run_json(cli, tmp_path, "--seed", "5", "--time-limit", "3")
-    history, version = (Path(result["run_dir"]) / name for name in ("history.jsonl", "version.json"))
+    history, version = (stored["run_dir"] / name for name in ("history.jsonl", "version.json"))
     history.write_text(history.read_text().replace('"process":1,', '"process":91,'))
     stored = json.loads(version.read_text())
     assert set(stored) == {"version", "commit", "source_sha256"}

@@ -66,6 +66,12 @@ def night(cli, inline_workers, tmp_path, monkeypatch):
     return run
 
 
+@pytest.fixture
+def short_measurement(monkeypatch):
+    """Measure the rate of a new failure only until it has been reproduced twice."""
+    monkeypatch.setitem(recheck.MEASURED_TIMES, True, 2)
+
+
 def files_with(path):
     """Return the files below the current folder that name this path."""
     files = (file for file in Path().rglob("*") if file.is_file() and file.suffix != ".pyc")
@@ -100,6 +106,7 @@ def test_a_failure_is_not_fixed_while_another_one_is_new_beside_it(night):
     assert states(night(bug="second")) == (1, ["not-reproduced", "new"])
 
 
+@pytest.mark.usefixtures("short_measurement")
 def test_one_passing_run_of_an_earlier_release_is_no_evidence(night, monkeypatch):
     _, (found,) = night(runs=30)
     old = {"suite": "rare", "signature": found["signature"], "since": "2026-01-02", "found_by": "0.2.0"}
@@ -108,6 +115,7 @@ def test_one_passing_run_of_an_earlier_release_is_no_evidence(night, monkeypatch
     assert states(night(bug="none")) == (2, ["not-reproduced"])
 
 
+@pytest.mark.usefixtures("short_measurement")
 def test_other_jobs_leave_a_failure_alone_and_it_can_be_accepted(night):
     _, (found,) = night("--shard", "1/2", runs=30)
     assert night("--shard", "2/2") == night("--suite", "healthy") == (0, [])
@@ -115,6 +123,7 @@ def test_other_jobs_leave_a_failure_alone_and_it_can_be_accepted(night):
     assert (code, accepted["state"], accepted["accepted"]) == (0, "known", "issue 12")
 
 
+@pytest.mark.usefixtures("short_measurement")
 def test_a_saved_failure_replays_in_another_checkout_with_the_code_there(cli, monkeypatch, night, tmp_path):
     _, (found,) = night(runs=30)
     assert not files_with(tmp_path)

@@ -53,7 +53,7 @@ def run_command(*args, cwd="."):
         contextlib.chdir(cwd),
         contextlib.redirect_stdout(stdout),
         contextlib.redirect_stderr(stderr),
-        _user_code_unloaded(),
+        user_code_unloaded(),
     ):
         try:
             code = cli.main([str(arg) for arg in args])
@@ -63,7 +63,7 @@ def run_command(*args, cwd="."):
 
 
 @contextlib.contextmanager
-def _user_code_unloaded():
+def user_code_unloaded():
     """Unload the user-defined code that the block loads, so that the next command imports it as a new process would."""
     path, modules = [*sys.path], {*sys.modules}
     try:

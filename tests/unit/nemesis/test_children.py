@@ -41,9 +41,10 @@ def test_a_failure_beside_a_command_leaves_no_process(monkeypatch, begin, turns)
         assert not task.done()
         raise OSError("another node did not start")
 
+    gc.collect(1)  # so that the objects of this test stay young
     with pytest.raises(OSError, match="another node"):
         asyncio.run(main())
-    gc.collect()
+    gc.collect(1)
     assert running(seconds) == []
 
 

@@ -256,9 +256,8 @@ def test_every_kind_resolves_on_every_cluster_it_is_meant_for(name, count):
     for fault in (next(faults) for _ in range(30)):
         for leader in (None, *nodes):
             effect = resolve(fault, nodes, Now(leader=leader))
-            if count > 2:  # of two nodes both are the majority, so a ring is whole
-                acts = needs(fault, nodes)
-                assert acts, effect.description
+        if count > 2:  # of two nodes both are the majority, so a ring is whole
+            assert needs(fault, nodes), effect.description
 
 
 def test_minorities_leave_a_majority():

@@ -130,8 +130,9 @@ def test_real_io_is_refused():
 
 
 @pytest.mark.long
-def test_circles_that_runs_leave_behind_do_not_pile_up():
+def test_circles_that_runs_leave_behind_do_not_pile_up(monkeypatch):
     """A sweep is thousands of runs in one process."""
+    monkeypatch.setattr("splitbrain.harness.sim.kernel.gc_control.GROWTH_MIN", 10_000)  # as outside the tests
 
     class Cluster:
         """Knows its nodes, which know it."""
@@ -144,7 +145,7 @@ def test_circles_that_runs_leave_behind_do_not_pile_up():
 
     def judged():
         cluster = run(main(), SimLoop())
-        gc.collect(0)  # as happens by itself while a run is judged
+        gc.collect(1)  # as happens by itself while a run is judged
         return weakref.ref(cluster)
 
     assert gc.isenabled()

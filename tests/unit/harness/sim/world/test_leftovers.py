@@ -69,11 +69,11 @@ def run(program, *, is_killed):
 
 
 @pytest.mark.parametrize("is_killed", [True, False])
-@pytest.mark.parametrize("program", PROGRAMS, ids=lambda program: program.__name__)
-def test_nothing_is_heard_of_programs_that_are_over(program, is_killed, monkeypatch):
+def test_nothing_is_heard_of_programs_that_are_over(is_killed, monkeypatch):
     heard = []
     monkeypatch.setattr(sys, "unraisablehook", lambda found: heard.append(found.exc_value))
-    run(program, is_killed=is_killed)
+    for program in PROGRAMS:
+        run(program, is_killed=is_killed)
     gc.collect()
     assert heard == []
 
