@@ -1,7 +1,7 @@
 """Control of Python's garbage collector during simulated runs.
 
 A run creates millions of objects, and reference counting frees nearly all of them. So the collector is off during a
-run, and older objects are frozen. Each run leaves some reference cycles. Those that are still young are collected before
+run, and older objects are frozen. Each run leaves some reference cycles. Young ones are collected before
 the next run, which is cheap. The collector would hardly ever visit the old ones, and a sweep would run out of memory.
 They are collected here once there are enough to be worth a visit to every object of the process.
 """
