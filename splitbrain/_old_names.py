@@ -240,6 +240,8 @@ class OldNames:
         spec = module.__spec__
         assert spec is not None, "the import system has set it"
         module.__spec__ = spec.loader_state
+        # A finder that was installed ahead of ours, such as pytest's, would load its submodules a second time.
+        sys.meta_path[:] = sorted(sys.meta_path, key=lambda finder: not hasattr(finder, "finds_old_names"))
         # A package may export a function under the name of a submodule. Importing that submodule by its old name
         # would overwrite the function, unless Python finds it loaded already.
         for name, value in list(vars(module).items()):

@@ -20,6 +20,8 @@ OLD_NAMES = frozenset(("raft", "harness", "checkers", "nemesis"))
 class OldNameFinder:
     """Passes imports from the four packages, under either of their names, to `splitbrain._old_names`."""
 
+    finds_old_names = True
+
     @staticmethod
     def find_spec(name: str, path: object = None, target: object = None) -> "ModuleSpec | None":
         """Return the spec for an old name, or None."""

@@ -77,6 +77,15 @@ def test_an_old_module_name_leads_to_the_same_module(prefix):
         assert module.__spec__.name == f"splitbrain.{new}"
 
 
+def test_a_later_finder_makes_no_second_copy_of_a_moved_module(tmp_path):
+    program = (
+        "import importlib.machinery, sys; sys.meta_path.insert(0, importlib.machinery.PathFinder)\n"
+        "import splitbrain.harness.sweep.pool as pool\n"
+        "assert pool.__name__ == 'splitbrain.harness.campaign.pool', pool"
+    )
+    subprocess.run([sys.executable, "-c", program], cwd=tmp_path, check=True, timeout=60)
+
+
 def test_importing_an_old_module_name_does_not_hide_the_function_of_that_name(tmp_path):
     program = "import raft.testing.storm; from raft.testing import storm; assert callable(storm), storm"
     subprocess.run([sys.executable, "-c", program], cwd=tmp_path, check=True, timeout=60)
