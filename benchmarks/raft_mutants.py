@@ -50,7 +50,7 @@ import splitbrain
 from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.commands.sweep import SEEDS_DEFAULT
 from splitbrain.harness.config import Config
-from splitbrain.harness.seeds import seed_range
+from splitbrain.harness.config.seeds import seed_range
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.verdict.signature import CRASH

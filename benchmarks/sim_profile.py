@@ -30,7 +30,7 @@ PARTS = (
     ("raft node and store", ("/raft/kv.py", "/raft/keys.py", "/raft/node.py", "/raft/sessions.py", "/raft/storage.py")),
     ("raft server", ("/raft/server", "/raft/http", "/raft/peers", "/raft/file_storage")),
     ("invariants", ("/raft/invariants.py", "/raft_watch.py")),
-    ("simulated links and dice", ("/sim/kernel/network.py", "/harness/seeds.py", "/sim/net/transports.py")),
+    ("simulated links and dice", ("/sim/kernel/network.py", "/harness/config/seeds.py", "/sim/net/transports.py")),
     ("simulated hosts and disks", ("/sim/messages/", "/sim/fs/disk.py", "/sim/kernel/clock.py", "/sim/world/")),
     ("event loop", ("/sim/kernel/loop.py", "/sim/world/loop.py", "/asyncio/", "_heapq", "_asyncio", "contextvars")),
     ("clients", ("/harness/systems/", "/harness/clusters/")),

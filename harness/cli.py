@@ -19,12 +19,12 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 import splitbrain
-from splitbrain.harness import out_of_memory
 from splitbrain.harness.commands import COMMANDS, GROUPS, NOT_BEGUN, completion, load
+from splitbrain.harness.commands.terminal import EscapingStream, escaped_output, write_error
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_INTERNAL, EXIT_UNKNOWN, SplitbrainError
-from splitbrain.harness.interrupts import terminated_as_interrupted
-from splitbrain.harness.platforms import PORTABLE_COMMANDS, require_unix
-from splitbrain.harness.terminal import EscapingStream, escaped_output, write_error
+from splitbrain.harness.process import out_of_memory
+from splitbrain.harness.process.interrupts import terminated_as_interrupted
+from splitbrain.harness.process.platforms import PORTABLE_COMMANDS, require_unix
 
 DESCRIPTION = """\
 Find consistency bugs in distributed systems: run clients against a cluster,
@@ -53,7 +53,7 @@ class _Parser(argparse.ArgumentParser):
         return super().parse_known_args(args, namespace)
 
     def error(self, message: str) -> NoReturn:
-        from splitbrain.harness.credentials.masking import register_arguments  # noqa: PLC0415 - only for a mistake
+        from splitbrain.harness.config.credentials.masking import register_arguments  # noqa: PLC0415 - only for a mistake
 
         register_arguments(self._words)
         unknown = re.match(r"argument COMMAND: invalid choice: '(.*?)'", message)
@@ -171,7 +171,7 @@ def _say(sentence: str, code: int) -> int:
 
 
 def _masked(text: str) -> str:
-    from splitbrain.harness.credentials.masking import mask  # noqa: PLC0415 - only for an error
+    from splitbrain.harness.config.credentials.masking import mask  # noqa: PLC0415 - only for an error
 
     return mask(text)
 

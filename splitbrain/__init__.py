@@ -41,15 +41,15 @@ if TYPE_CHECKING:
     from splitbrain.harness.plan import Plan
     from splitbrain.harness.plan import draw as draw_plan
     from splitbrain.harness.plan import read as read_plan
-    from splitbrain.harness.properties import always, buggify, sometimes
+    from splitbrain.harness.record.results import CheckResult, FaultResult, Run, read_run
     from splitbrain.harness.scenario import Ran, Sim, Test
     from splitbrain.harness.scenario import run as run_scenario
+    from splitbrain.harness.sim.properties import always, buggify, sometimes
     from splitbrain.harness.sim.world.host import Host
     from splitbrain.harness.subjects.single_run import run
     from splitbrain.harness.systems.contract import Node, Refused, System
     from splitbrain.harness.systems.custom_faults import fault
     from splitbrain.harness.testing.simulate import simulate
-    from splitbrain.harness.verdict.results import CheckResult, FaultResult, Run, read_run
     from splitbrain.harness.workloads.own import Workload
 
 __version__ = "0.4.0.dev0"
@@ -104,11 +104,11 @@ if not os.path.isdir(os.path.join(__path__[0], "raft")):  # noqa: PTH112, PTH118
 #: type checkers; a test compares them.
 _PLACES = {
     "Budget": "checkers.linear",
-    "CheckResult": "harness.verdict.results",
+    "CheckResult": "harness.record.results",
     "Config": "harness.config",
     "ConfigError": "harness.errors",
     "Effect": "checkers.models.effects",
-    "FaultResult": "harness.verdict.results",
+    "FaultResult": "harness.record.results",
     "History": "checkers.history",
     "HistoryError": "checkers.history",
     "Host": "harness.sim.world.host",
@@ -120,7 +120,7 @@ _PLACES = {
     "Plan": "harness.plan",
     "Ran": "harness.scenario",
     "Refused": "harness.systems.contract",
-    "Run": "harness.verdict.results",
+    "Run": "harness.record.results",
     "SetupError": "harness.errors",
     "Sim": "harness.scenario",
     "SplitbrainError": "harness.errors",
@@ -128,18 +128,18 @@ _PLACES = {
     "Test": "harness.scenario",
     "Verdict": "checkers.verdict",
     "Workload": "harness.workloads.own",
-    "always": "harness.properties",
-    "buggify": "harness.properties",
+    "always": "harness.sim.properties",
+    "buggify": "harness.sim.properties",
     "check": "checkers.check",
     "draw_plan": "harness.plan:draw",
     "fault": "harness.systems.custom_faults",
     "read_history": "checkers.formats",
     "read_plan": "harness.plan:read",
-    "read_run": "harness.verdict.results",
+    "read_run": "harness.record.results",
     "run": "harness.subjects.single_run",
     "run_scenario": "harness.scenario:run",
     "simulate": "harness.testing.simulate",
-    "sometimes": "harness.properties",
+    "sometimes": "harness.sim.properties",
     "write_history": "checkers.formats",
 }
 #: Packages and modules of this one, as what they are.

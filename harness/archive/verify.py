@@ -23,7 +23,7 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.archive.listing import files_of
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.record import files, store
-from splitbrain.harness.verdict.results import run_of
+from splitbrain.harness.record.results import run_of
 
 FAULTS_MAX = 5
 _decode = msgspec.json.Decoder(Op).decode

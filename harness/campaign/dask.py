@@ -29,16 +29,17 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain._origin import install_command
-from splitbrain.harness import page, paths
 from splitbrain.harness.campaign import pool, remote
 from splitbrain.harness.campaign.loop import Work
 from splitbrain.harness.campaign.remote import Parcel
-from splitbrain.harness.credentials.settings import with_secrets_of
+from splitbrain.harness.config import paths
+from splitbrain.harness.config.credentials.settings import with_secrets_of
 from splitbrain.harness.errors import ConfigError, CutShort, SetupError
-from splitbrain.harness.interrupts import postponed
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.process.interrupts import postponed
 from splitbrain.harness.record import files, store
 from splitbrain.harness.record import version as versions
+from splitbrain.harness.report import page
 from splitbrain.harness.subjects.base import Result, Task
 
 NO_WORKER_S_MAX = 30.0  # time for a worker to be restarted

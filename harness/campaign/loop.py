@@ -11,7 +11,7 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from splitbrain.harness.campaign.tally import Tally
-from splitbrain.harness.requirements import for_single_run
+from splitbrain.harness.config.requirements import for_single_run
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task, failed
 

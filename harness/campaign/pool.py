@@ -34,7 +34,7 @@ from types import FrameType
 from typing import Any, Generic, NamedTuple, TypeVar, cast
 
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.interrupts import UNINTERRUPTED, answer, held, postponed
+from splitbrain.harness.process.interrupts import UNINTERRUPTED, answer, held, postponed
 
 JOBS_MAX = 10_000
 POLL_S = 0.5

@@ -18,11 +18,10 @@ from typing import Self
 
 import msgspec
 
-from splitbrain.harness import paths
-from splitbrain.harness.config import Config
-from splitbrain.harness.credentials.settings import concealed
+from splitbrain.harness.config import Config, paths
+from splitbrain.harness.config.credentials.settings import concealed
+from splitbrain.harness.config.own_code import short
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.own_code import short
 from splitbrain.harness.record.store import unwritable
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result
 from splitbrain.harness.verdict.stored import signature_of

@@ -4,7 +4,7 @@ A campaign is invalid if any seed is. Otherwise it is valid only if it tested wh
 
     - a seed is unknown, except for a thin one (`Result.is_thin`) among enough others;
     - no seed ran, or it was interrupted;
-    - a required kind of fault took effect in no seed (`harness.requirements`);
+    - a required kind of fault took effect in no seed (`harness.config.requirements`);
     - faults hit the leader, and no seed had a failover (`harness.verdict.exercise`);
     - a `splitbrain.sometimes` held in no seed.
 """
@@ -19,8 +19,8 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.words import counted
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.requirements import campaign_faults, campaign_requires_failover
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, Valid
-from splitbrain.harness.requirements import campaign_faults, campaign_requires_failover
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result
 from splitbrain.harness.verdict.exercise import Exercise
 

@@ -15,11 +15,11 @@ from splitbrain.harness.clusters.real import fuse_disks, watcher
 from splitbrain.harness.clusters.sim import SimCluster
 from splitbrain.harness.clusters.sim.whole import WholeCluster
 from splitbrain.harness.clusters.ssh import SshCluster
-from splitbrain.harness.credentials.references import resolve
-from splitbrain.harness.credentials.settings import map_arguments, require_variables
+from splitbrain.harness.config.credentials.references import resolve
+from splitbrain.harness.config.credentials.settings import map_arguments, require_variables
 from splitbrain.harness.errors import ConfigError, InternalError
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.platforms import require_unix
+from splitbrain.harness.process.platforms import require_unix
 from splitbrain.harness.systems.base import Driver, RandomCommandDriver, Service, SimDriver
 from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.systems.maelstrom import MaelstromDriver

@@ -13,7 +13,7 @@ from typing import Any, Protocol, TypeVar, runtime_checkable
 from splitbrain.harness.record.facts import LogMatch
 from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.systems.base import CommittedRequests
-from splitbrain.harness.transport import Transport
+from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.target import Target
 
 T = TypeVar("T")

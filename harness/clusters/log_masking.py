@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from splitbrain.harness.clusters.real import scratch
-from splitbrain.harness.credentials import masking
+from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.record.files import EVENTS
 
 _NOTE = "unmasked.json"

@@ -12,7 +12,7 @@ from rich.padding import Padding
 from rich.text import Text
 
 from splitbrain.harness import systems
-from splitbrain.harness.console import Console
+from splitbrain.harness.commands.console import Console
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

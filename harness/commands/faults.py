@@ -8,7 +8,7 @@ import sys
 
 from splitbrain.harness.commands.listing import print_listing
 from splitbrain.harness.config import Config
-from splitbrain.harness.own_code import short
+from splitbrain.harness.config.own_code import short
 from splitbrain.harness.plan import catalogue_of
 from splitbrain.nemesis.plan.kinds import DEFAULT_MIX, HUES, KINDS, FaultKind
 

@@ -15,8 +15,8 @@ from splitbrain.checkers.words import counted
 from splitbrain.harness import systems
 from splitbrain.harness.campaign import hunt, pool
 from splitbrain.harness.campaign.hunt import Detection, HuntResult, Mutant
+from splitbrain.harness.commands.console import Console
 from splitbrain.harness.config import Config, seconds
-from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError, unknown_name
 from splitbrain.harness.verdict.signature import CRASH
 

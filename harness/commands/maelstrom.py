@@ -24,15 +24,15 @@ from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.clusters.maelstrom.cluster import LOGS
 from splitbrain.harness.clusters.maelstrom.journal import Journal
 from splitbrain.harness.clusters.maelstrom.network import DISTRIBUTIONS
-from splitbrain.harness.command_line import command_of
 from splitbrain.harness.commands import durations
+from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress
-from splitbrain.harness.console import Console
+from splitbrain.harness.config.command_line import command_of
+from splitbrain.harness.config.own_code import MAELSTROM
+from splitbrain.harness.config.seeds import fresh_seed
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.run.execute import Execution, checked
-from splitbrain.harness.seeds import fresh_seed
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.cluster import ClusterSubject, summarize
 from splitbrain.harness.workloads.maelstrom import WORKLOADS

@@ -32,8 +32,8 @@ from splitbrain.harness import systems, workloads
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.config import Config, changed_settings
+from splitbrain.harness.config.own_code import short
 from splitbrain.harness.errors import Interrupted, SetupError
-from splitbrain.harness.own_code import short
 from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.subjects.base import Result, Task

@@ -13,13 +13,13 @@ from splitbrain.checkers.words import counted
 from splitbrain.harness.archive import prune
 from splitbrain.harness.archive.listing import shown_size
 from splitbrain.harness.campaign import pool
-from splitbrain.harness.console import Console
+from splitbrain.harness.commands.console import Console
+from splitbrain.harness.config.seeds import MAX_SEED, fresh_seed
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError, SetupError, SplitbrainError
 from splitbrain.harness.nightly import night, reports, settings
 from splitbrain.harness.nightly.findings import Night
 from splitbrain.harness.nightly.settings import Settings
 from splitbrain.harness.record.files import taken
-from splitbrain.harness.seeds import MAX_SEED, fresh_seed
 
 JOB_PAGE = "GITHUB_STEP_SUMMARY"  # GitHub Actions names a file there, and shows what is appended to it
 

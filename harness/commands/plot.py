@@ -11,7 +11,7 @@ import msgspec
 
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.record import store
-from splitbrain.harness.verdict import plot
+from splitbrain.harness.report import plot
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -15,8 +15,8 @@ from pathlib import Path
 
 from splitbrain.harness.commands import NOT_BEGUN
 from splitbrain.harness.errors import Interrupted
-from splitbrain.harness.interrupts import interruptible
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import files, store
 
 

@@ -14,15 +14,15 @@ from rich.markup import escape
 
 from splitbrain.checkers.formats import unpack
 from splitbrain.checkers.text import one_line
+from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress
-from splitbrain.harness.console import Console
+from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, JSON_VALID, ConfigError
 from splitbrain.harness.nightly.replay import Replay
-from splitbrain.harness.paths import from_here
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store, version
-from splitbrain.harness.record.older import same_values
+from splitbrain.harness.record.legacy import same_values
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects.cluster import summarize
 from splitbrain.harness.verdict import report

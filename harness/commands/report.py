@@ -9,15 +9,14 @@ from pathlib import Path
 from splitbrain.checkers.code_gate import CodeNotAllowedError, named_by
 from splitbrain.checkers.formats.unpack import stored
 from splitbrain.checkers.text import one_line
-from splitbrain.harness import page
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands import check
 from splitbrain.harness.commands.check import one
 from splitbrain.harness.errors import EXIT_INTERNAL, EXIT_VALID, ConfigError
-from splitbrain.harness.page import judged
-from splitbrain.harness.page.source import results_of
 from splitbrain.harness.record import files, store
-from splitbrain.harness.run import trace
+from splitbrain.harness.report import page, trace
+from splitbrain.harness.report.page import judged
+from splitbrain.harness.report.page.source import results_of
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -17,17 +17,17 @@ from splitbrain.checkers.text import one_line, shell_command
 from splitbrain.checkers.words import counted
 from splitbrain.harness import clusters
 from splitbrain.harness import config as configs
-from splitbrain.harness.command_line import command_of
 from splitbrain.harness.commands import durations
+from splitbrain.harness.commands.console import Console
+from splitbrain.harness.commands.progress import LiveProgress, PlainProgress
 from splitbrain.harness.commands.recording import new_run
-from splitbrain.harness.console import Console
-from splitbrain.harness.credentials.masking import register_arguments
+from splitbrain.harness.config.command_line import command_of
+from splitbrain.harness.config.credentials.masking import register_arguments
+from splitbrain.harness.config.own_code import short
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
-from splitbrain.harness.own_code import short
 from splitbrain.harness.plan import Plan, timing_of
 from splitbrain.harness.plan.search import stated_in
 from splitbrain.harness.run.execute import Execution
-from splitbrain.harness.run.progress import LiveProgress, PlainProgress
 from splitbrain.harness.subjects import settings, single_run, subject_of
 from splitbrain.harness.verdict import report
 from splitbrain.harness.verdict.signature import describe_and_quote

@@ -14,12 +14,13 @@ from splitbrain.checkers.text import one_line
 from splitbrain.checkers.words import counted
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands import durations
+from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.recording import kept, new_run
-from splitbrain.harness.console import Console
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, store
-from splitbrain.harness.run.execute import Execution, execute, present
+from splitbrain.harness.report.artifacts import present
+from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.shrink.driver import Step
 from splitbrain.harness.subjects import subject_of

@@ -17,17 +17,17 @@ from splitbrain.checkers.text import one_line, shell_command
 from splitbrain.checkers.words import counted
 from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.campaign.tally import Group
-from splitbrain.harness.command_line import command_of
 from splitbrain.harness.commands import durations
 from splitbrain.harness.config import SCENARIO_S_MAX, Config
+from splitbrain.harness.config.command_line import command_of
+from splitbrain.harness.config.requirements import for_campaign
+from splitbrain.harness.config.seeds import seed_range
 from splitbrain.harness.errors import JSON_VALID, ConfigError, SetupError, Valid
 from splitbrain.harness.record import files
-from splitbrain.harness.requirements import for_campaign
-from splitbrain.harness.scenario.failure import SHRINK_S
-from splitbrain.harness.seeds import seed_range
 from splitbrain.harness.subjects import settings, subject_of
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.scenario import ScenarioSubject
+from splitbrain.harness.subjects.scenario_failure import SHRINK_S
 
 SEEDS_SHOWN = 10
 
@@ -413,7 +413,7 @@ def _status(*, is_shown: bool) -> Iterator[Callable[[str], None]]:
         return
     from rich.status import Status  # noqa: PLC0415 - slow to load
 
-    from splitbrain.harness.console import Console  # noqa: PLC0415
+    from splitbrain.harness.commands.console import Console  # noqa: PLC0415
 
     with Status("", console=Console(stderr=True)) as status:
         yield status.update

@@ -16,11 +16,11 @@ from splitbrain.harness.campaign import pool, results_file
 from splitbrain.harness.campaign.loop import Campaign, Workers
 from splitbrain.harness.campaign.results_file import Header, ResultsFile
 from splitbrain.harness.commands import run
+from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.sweep_display import SweepDisplay
 from splitbrain.harness.config import seconds
-from splitbrain.harness.console import Console
+from splitbrain.harness.config.seeds import seed_range
 from splitbrain.harness.errors import ConfigError, CutShort
-from splitbrain.harness.seeds import seed_range
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.fitting import fitted

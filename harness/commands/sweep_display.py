@@ -15,7 +15,7 @@ from rich.text import Text
 from splitbrain.checkers.text import one_line
 from splitbrain.checkers.words import counted
 from splitbrain.harness.campaign.tally import Group, Tally
-from splitbrain.harness.console import Console
+from splitbrain.harness.commands.console import Console
 from splitbrain.harness.errors import JSON_VALID
 from splitbrain.harness.record import files
 from splitbrain.harness.subjects.base import Result

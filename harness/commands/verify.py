@@ -18,13 +18,13 @@ from splitbrain.harness import config as configs
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import compose
 from splitbrain.harness.clusters.real import RealCluster, scratch
-from splitbrain.harness.console import Console
+from splitbrain.harness.commands.adapter_checks import Finding, Verifier
+from splitbrain.harness.commands.console import Console
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError
-from splitbrain.harness.interrupts import interruptible
+from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.subjects.fitting import adapted
 from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.systems.tuning import system_of
-from splitbrain.harness.verify import Finding, Verifier
 
 NODES = 3
 MARKS = {"ok": "[green]ok     [/]", "wrong": "[bold red]FAILED [/]", "unknown": "[yellow]unknown[/]"}

@@ -15,9 +15,9 @@ from splitbrain.harness import clusters, systems, workloads
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import compose
 from splitbrain.harness.commands import durations
+from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.measure import BUGS, is_served, table
 from splitbrain.harness.config import Config, changed_settings, load, located
-from splitbrain.harness.console import Console
 from splitbrain.harness.errors import ConfigError, unknown_name
 from splitbrain.harness.subjects.fitting import adapted
 from splitbrain.harness.workloads import WORKLOADS

@@ -23,10 +23,10 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness import plan as plans
+from splitbrain.harness.config.own_code import short
+from splitbrain.harness.config.paths import DEFAULT_STORE
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.nightly.evidence import Evidence
-from splitbrain.harness.own_code import short
-from splitbrain.harness.paths import DEFAULT_STORE
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record.files import FAILURE, ORIGINAL, PLAN, STORY, write_whole
 from splitbrain.harness.subjects.base import Result

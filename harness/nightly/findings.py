@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from splitbrain.harness.campaign.tally import Tally
-from splitbrain.harness.credentials.masking import mask
+from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.nightly.corpus import Saved
 from splitbrain.harness.nightly.evidence import CONFIDENCE, Evidence

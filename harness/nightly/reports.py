@@ -31,9 +31,9 @@ import msgspec
 from splitbrain.checkers.linear.explain import TABLE_HEADINGS
 from splitbrain.checkers.text import one_line, printable, shell_command
 from splitbrain.checkers.words import counted
+from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.errors import JSON_VALID, SetupError, Valid
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
-from splitbrain.harness.paths import from_here
 from splitbrain.harness.record.files import PAGE, STORY, write_whole
 from splitbrain.harness.verdict.signature import describe
 

@@ -35,11 +35,11 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness import config as configs
-from splitbrain.harness import paths
 from splitbrain.harness.archive.prune import bytes_of
-from splitbrain.harness.config import Config
-from splitbrain.harness.credentials.masking import mask_value
-from splitbrain.harness.credentials.settings import with_secrets_of
+from splitbrain.harness.config import Config, paths
+from splitbrain.harness.config.credentials.masking import mask_value
+from splitbrain.harness.config.credentials.settings import with_secrets_of
+from splitbrain.harness.config.toml_files import line_of
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.search import stated_in
@@ -47,7 +47,6 @@ from splitbrain.harness.subjects import settings as subject_settings
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.fitting import adapted
-from splitbrain.harness.toml_files import line_of
 
 DEFAULT_FILE = Path("splitbrain.toml")
 _FILES_MAX = 100  # searched for the suites of other jobs

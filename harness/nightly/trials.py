@@ -14,10 +14,10 @@ from random import Random
 
 from msgspec.structs import replace
 
+from splitbrain.harness.config.requirements import waived
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.nightly.corpus import Saved
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.requirements import waived
-from splitbrain.harness.seeds import Streams
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.nemesis.plan.schedule import FaultEvent
 

@@ -37,8 +37,8 @@ import msgspec
 
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.seeds import Streams, pick
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
-from splitbrain.harness.seeds import Streams, pick
 from splitbrain.harness.workloads.base import OpTuple, Workload, own_key
 from splitbrain.nemesis.draws import shuffled
 from splitbrain.nemesis.plan.descriptions import describe_injection

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from random import Random
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.seeds import Streams, between
+from splitbrain.harness.config.seeds import Streams, between
 from splitbrain.harness.sim.kernel.network import NetworkParams
 from splitbrain.harness.workloads import settings_of
 from splitbrain.nemesis.plan.faults import Fault, Topology

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
-from splitbrain.harness.seeds import Streams, pick
+from splitbrain.harness.config.seeds import Streams, pick
 from splitbrain.nemesis.plan.kinds import FAULTS, kind
 from splitbrain.nemesis.plan.timing import is_disruptive
 

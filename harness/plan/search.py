@@ -37,11 +37,11 @@ import msgspec
 
 from splitbrain.harness import systems, workloads
 from splitbrain.harness.config import OPERATIONS_MAX, Config, changed_settings
+from splitbrain.harness.config.own_code import MAELSTROM
+from splitbrain.harness.config.seeds import Streams, pick
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.plan.focus import BROAD, PERIOD, PERIODIC, ROUND, Focus
-from splitbrain.harness.platforms import require_unix
-from splitbrain.harness.seeds import Streams, pick
+from splitbrain.harness.process.platforms import require_unix
 from splitbrain.harness.sim.kernel.cpython import check_interpreter
 from splitbrain.harness.systems.tuning import TunableDriver, tuned
 from splitbrain.nemesis.plan.kinds import FAULTS, FaultKind

@@ -15,7 +15,7 @@ from __future__ import annotations
 import msgspec
 
 from splitbrain.harness.config import DEFAULT_FAULTS, Config
-from splitbrain.harness.seeds import Streams, pick
+from splitbrain.harness.config.seeds import Streams, pick
 
 MIX = ("partition", "latency", "kill", "pause", "loss", "duplicate")
 RATE_FACTORS = (0.25, 0.5, 1.0, 1.0, 2.0)

@@ -33,8 +33,8 @@ import msgspec
 
 from splitbrain.checkers.linear.commit_log import LoggedRequest, encode_log
 from splitbrain.harness import plan as plans
+from splitbrain.harness.config.own_code import short
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.own_code import short
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import version
 from splitbrain.harness.record.files import (

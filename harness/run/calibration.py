@@ -18,10 +18,10 @@ from msgspec.structs import replace
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters.log_masking import masked_afterwards
 from splitbrain.harness.clusters.real import RealCluster
-from splitbrain.harness.components import Components
 from splitbrain.harness.errors import CutShort, Interrupted, SetupError
-from splitbrain.harness.interrupts import interruptible
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.components import Components
+from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import store
 from splitbrain.harness.systems.base import ClientOptions
 from splitbrain.harness.systems.contract import System

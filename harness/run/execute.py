@@ -14,22 +14,22 @@ from splitbrain.checkers import own_code
 from splitbrain.checkers.linear.online import Online
 from splitbrain.checkers.models import Model, Register
 from splitbrain.checkers.user_checker import is_own
-from splitbrain.harness import clusters, page
+from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import compose, make_cluster
 from splitbrain.harness.clusters.log_masking import masked_afterwards
-from splitbrain.harness.components import Components, resolve
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, DisagreementError
-from splitbrain.harness.interrupts import interruptible
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.components import Components, resolve
+from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import store
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
-from splitbrain.harness.run import runner, trace
+from splitbrain.harness.run import runner
 from splitbrain.harness.run.by_test import Conductor
-from splitbrain.harness.run.runner import Progress
-from splitbrain.harness.verdict import judge, plot, report
+from splitbrain.harness.run.progress import Progress
+from splitbrain.harness.verdict import judge, report
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.nemesis.plan.composition import kinds_in, parse
 from splitbrain.nemesis.plan.faults import FaultError
@@ -115,18 +115,6 @@ def seal(
         if check.is_disagreement:
             raise DisagreementError(check.details["cause"], str(run_dir))
     return Execution(run_dir, result, checks, text, plan)
-
-
-def present(execution: Execution) -> None:
-    """Draw what came of a run, and make its page.
-
-    Raises:
-        SetupError: the directory cannot be written any more.
-    """
-    run_dir = execution.run_dir
-    plot.save(run_dir, execution.result, run_dir / store.PLOT)
-    trace.save(run_dir, execution.plan, execution.result)
-    page.save(run_dir)
 
 
 def checked(config: Config) -> Config:

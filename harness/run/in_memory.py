@@ -7,9 +7,9 @@ from dataclasses import dataclass
 
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.base import Cluster
-from splitbrain.harness.components import Components, resolve
-from splitbrain.harness.interrupts import interrupted_after
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.components import Components, resolve
+from splitbrain.harness.process.interrupts import interrupted_after
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import MemoryRecorder
 from splitbrain.harness.run import runner

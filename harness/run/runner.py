@@ -24,7 +24,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from dataclasses import replace
-from typing import Any, Protocol
+from typing import Any
 
 import msgspec
 
@@ -38,11 +38,12 @@ from splitbrain.harness.clusters.base import (
     Recovering,
     Replicated,
 )
-from splitbrain.harness.components import Components, resolve
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.errors import CutShort, Interrupted, NodeCrash
 from splitbrain.harness.generators.base import Event, Kind
 from splitbrain.harness.generators.simulate import GeneratorError
 from splitbrain.harness.plan import Plan, timing_of
+from splitbrain.harness.plan.components import Components, resolve
 from splitbrain.harness.plan.liveness import RETRY_PAUSE_S, LivenessRecord, among_members
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp, keys_of
 from splitbrain.harness.record.facts import FaultRecord, RunRecord
@@ -50,7 +51,7 @@ from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.run import by_test
 from splitbrain.harness.run.by_generator import drive
 from splitbrain.harness.run.injector import Injector
-from splitbrain.harness.seeds import Streams
+from splitbrain.harness.run.progress import Progress
 from splitbrain.harness.systems.base import Client, ClientOptions, Driver, LoggedClient
 from splitbrain.nemesis.plan.schedule import quiet_at_end_ms
 
@@ -66,13 +67,6 @@ SILENT_MIN = 3
 NO_ANSWERS = ("refused", "timeout")  # of operations that failed: nobody took them
 PROGRESS_INTERVAL_S = 0.25
 US_PER_S = 1_000_000
-
-
-class Progress(Protocol):
-    """Who wants to know how far a run is."""
-
-    def update(self, now_s: float, recorder: Recorder, faults_in_force: list[str]) -> None:
-        """Called a few times per second of the run."""
 
 
 def run(

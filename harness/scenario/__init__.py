@@ -4,7 +4,7 @@ A scenario is a function that takes a `Sim`, adds nodes and returns the test, an
 
     context, assertions, antithesis    what a scenario and its programs can call
     execute, faults, checks, runner    run and judge one seed
-    failure                            explains a failing seed with the other modules
+    observer, capture, variables       record what explains a failing seed
 """
 
 from splitbrain.harness.scenario.context import Operation, Scenario, Sim, Test

@@ -1,4 +1,4 @@
-"""Redirects the assertions of the Antithesis SDK (`antithesis.assertions`) to `harness.properties`.
+"""Redirects the assertions of the Antithesis SDK (`antithesis.assertions`) to `harness.sim.properties`.
 
 Programs import these functions by name, some before the run, so the code object of each function is replaced for the
 length of the run. No private part of the SDK is used. It is slow to import, so it is patched when a program imports it.
@@ -15,7 +15,7 @@ import types
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from splitbrain.harness import properties
+from splitbrain.harness.sim import properties
 
 MODULE = "antithesis.assertions"
 HANDLERS_NAME = "_splitbrain_heard"  # the variable of that module through which the patched code calls us

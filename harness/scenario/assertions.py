@@ -1,4 +1,4 @@
-"""Collects the assertions of a run's programs: `harness.properties` and those of the Antithesis SDK."""
+"""Collects the assertions of a run's programs: `harness.sim.properties` and those of the Antithesis SDK."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ import random
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from splitbrain.harness import properties
 from splitbrain.harness.scenario import antithesis
 from splitbrain.harness.scenario.observer import ASSERTION_FAILED
 from splitbrain.harness.scenario.variables import Location, current_location, cut, shown
+from splitbrain.harness.sim import properties
 from splitbrain.harness.sim.world import World
 
 BROKEN_MAX = 30

@@ -15,9 +15,9 @@ import traceback
 from collections.abc import Mapping, Sequence
 
 from splitbrain.checkers.history import Op
-from splitbrain.harness.credentials.masking import mask
+from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.config.requirements import TEST_WAS_OVER
 from splitbrain.harness.errors import InternalError
-from splitbrain.harness.requirements import TEST_WAS_OVER
 from splitbrain.harness.sim.isolation.modules import is_user_file
 from splitbrain.harness.sim.kernel.loop import SimDeadlock
 from splitbrain.harness.verdict.checks import Check

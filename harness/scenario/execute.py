@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.checkers.history import Op
 from splitbrain.harness.errors import ConfigError, InternalError, Interrupted, SplitbrainError, Valid
-from splitbrain.harness.interrupts import interruptible
+from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.scenario import blind_assertions
 from splitbrain.harness.scenario.capture import Capture
 from splitbrain.harness.scenario.checks import check_answers, check_faults, check_properties, check_test

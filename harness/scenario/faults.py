@@ -11,10 +11,10 @@ from dataclasses import dataclass
 import msgspec
 
 from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.record.events import NEMESIS
+from splitbrain.harness.record.fault_events import fault_text
 from splitbrain.harness.scenario.context import Test
 from splitbrain.harness.sim.world import World
-from splitbrain.harness.timeline.events import NEMESIS
-from splitbrain.harness.timeline.faults import fault_text
 from splitbrain.nemesis.live.nemesis import Nemesis
 from splitbrain.nemesis.plan.composition import kinds_in, parse
 from splitbrain.nemesis.plan.faults import FaultError

@@ -10,11 +10,11 @@ import contextlib
 from collections.abc import Iterator
 from typing import Any
 
-from splitbrain.harness.credentials.masking import mask, mask_bytes
+from splitbrain.harness.config.credentials.masking import mask, mask_bytes
+from splitbrain.harness.record.events import EVENTS_MAX, Event, Kind
 from splitbrain.harness.scenario.payloads import readable
 from splitbrain.harness.scenario.variables import VariableRecorder, WatchList
 from splitbrain.harness.sim.world import TEST, World
-from splitbrain.harness.timeline.events import EVENTS_MAX, Event, Kind
 
 ASSERTION_FAILED = "assertion failed"  # of `splitbrain.always`
 TEXT_MAX = 300

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from splitbrain.checkers.words import counted
 from splitbrain.harness.config import Config, ScenarioConfig
-from splitbrain.harness.credentials.references import resolve
+from splitbrain.harness.config.credentials.references import resolve
 from splitbrain.harness.scenario.context import Scenario
 from splitbrain.harness.scenario.execute import ScenarioResult, run
 from splitbrain.harness.scenario.faults import FaultPlan

@@ -25,9 +25,9 @@ from splitbrain.harness.archive import listing
 from splitbrain.harness.archive.listing import STATES, shown_size
 from splitbrain.harness.errors import SplitbrainError
 from splitbrain.harness.nightly import reports
-from splitbrain.harness.page import POLICY as REPORT_POLICY
-from splitbrain.harness.page import page_of
 from splitbrain.harness.record import files
+from splitbrain.harness.report.page import POLICY as REPORT_POLICY
+from splitbrain.harness.report.page import page_of
 from splitbrain.harness.serve import history
 from splitbrain.harness.serve.site import NIGHTS_SHOWN, Run, Site
 from splitbrain.harness.serve.trends import charts

@@ -2,7 +2,7 @@
 
     driver         the search that all kinds share: budget, candidates already run, the best case so far
     simulated      the passes for a plan in the simulator
-    real_nodes     the passes for a plan on real nodes; those for a scenario are in `harness.scenario.shrinking`
+    real_nodes     the passes for a plan on real nodes; those for a scenario are in `harness.shrink.scenario`
     attempt        runs a plan in memory and locates its violations
 
 Candidates come from `ddmin` and `edits` (systematic), from `fault_window`, `burst`, `mutations` and `leader_churn`

@@ -15,9 +15,9 @@ import random
 
 from msgspec.structs import replace
 
+from splitbrain.harness.config.seeds import below, pick
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.seeds import below, pick
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.shrink.fault_window import (
     FAULTS_MAX,

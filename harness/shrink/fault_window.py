@@ -16,9 +16,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from splitbrain.harness.config.seeds import below, between, pick
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.seeds import below, between, pick
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.verdict.violations import Violation
 from splitbrain.nemesis.plan.schedule import FaultEvent

@@ -12,8 +12,8 @@ import random
 
 from msgspec.structs import replace
 
+from splitbrain.harness.config.seeds import below, pick
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.seeds import below, pick
 from splitbrain.harness.shrink import edits
 from splitbrain.nemesis.plan.schedule import FaultEvent
 

@@ -12,9 +12,9 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from splitbrain.harness.config.seeds import below, between
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.seeds import below, between
 from splitbrain.harness.shrink import edits
 
 JITTERS_MS = (0.5, 2.0, 10.0, 40.0, 150.0)

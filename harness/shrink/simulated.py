@@ -27,10 +27,10 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from splitbrain.checkers import Op
+from splitbrain.harness.config.seeds import Streams, below
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.plan.search import nondefault_settings
-from splitbrain.harness.seeds import Streams, below
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.shrink.attempt import Attempt, attempt
 from splitbrain.harness.shrink.burst import burst

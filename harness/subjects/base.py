@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 import msgspec
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.credentials.masking import mask
+from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.config.own_code import short
 from splitbrain.harness.errors import Valid
-from splitbrain.harness.own_code import short
 from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.harness.verdict.signature import CRASH, Signature, by_relevance, normalize, signature
@@ -19,7 +19,7 @@ from splitbrain.harness.verdict.signature import CRASH, Signature, by_relevance,
 if TYPE_CHECKING:
     from splitbrain.harness.plan import Plan
     from splitbrain.harness.run.execute import Execution
-    from splitbrain.harness.run.runner import Progress
+    from splitbrain.harness.run.progress import Progress
     from splitbrain.harness.shrink.driver import Shrunk, Step
 
 SHRINK_S, SHRINK_MAELSTROM_S, SHRINK_REAL_S = 60.0, 300.0, 900.0  # the default budgets of `Subject.shrink`

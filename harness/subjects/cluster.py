@@ -14,20 +14,20 @@ from msgspec.structs import replace
 from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.base import Cluster, Insight
-from splitbrain.harness.command_line import command_of
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.command_line import command_of
+from splitbrain.harness.config.requirements import fault_kinds, for_campaign
 from splitbrain.harness.errors import JSON_VALID, DisagreementError, InternalError, SetupError, Valid
-from splitbrain.harness.interrupts import UNINTERRUPTED
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.profiles import profiled
 from splitbrain.harness.plan.search import varied
 from splitbrain.harness.plan.swarm import swarmed
+from splitbrain.harness.process.interrupts import UNINTERRUPTED
 from splitbrain.harness.record import store
-from splitbrain.harness.requirements import fault_kinds, for_campaign
-from splitbrain.harness.run.execute import Execution, execute, present
+from splitbrain.harness.report.artifacts import present
+from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.in_memory import run_in_memory
-from splitbrain.harness.run.progress import QuietProgress
-from splitbrain.harness.run.runner import Progress
+from splitbrain.harness.run.progress import Progress, QuietProgress
 from splitbrain.harness.subjects import shrinking
 from splitbrain.harness.subjects.base import Reduction, Result, StoredRun, Task, effects_of, result_of
 from splitbrain.harness.subjects.coverage import Observer

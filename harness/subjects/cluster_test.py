@@ -17,14 +17,14 @@ from msgspec.structs import replace
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.config import changed_settings
+from splitbrain.harness.config.requirements import for_campaign
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.requirements import for_campaign
 from splitbrain.harness.run.by_test import Ask
 from splitbrain.harness.run.execute import Execution, checked, execute
-from splitbrain.harness.run.runner import Progress
+from splitbrain.harness.run.progress import Progress
 from splitbrain.harness.scenario.checks import check_test
 from splitbrain.harness.scenario.context import eventually
-from splitbrain.harness.seeds import Streams
 from splitbrain.harness.subjects.base import Reduction, StoredRun, Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
 from splitbrain.harness.subjects.fitting import fitted

@@ -22,11 +22,11 @@ from splitbrain.harness import clusters, workloads
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import suitable
 from splitbrain.harness.clusters.real import remembered
-from splitbrain.harness.components import resolve
 from splitbrain.harness.config import DEFAULT_FAULTS, OPERATIONS_MAX, Config
+from splitbrain.harness.config.own_code import MAELSTROM
+from splitbrain.harness.config.requirements import fault_kinds
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.own_code import MAELSTROM
-from splitbrain.harness.requirements import fault_kinds
+from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.run import calibration
 from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.systems.tuning import system_of

@@ -14,15 +14,14 @@ from typing import TYPE_CHECKING, Self
 
 from msgspec.structs import replace
 
-from splitbrain.harness.command_line import command_of
 from splitbrain.harness.config import Config
-from splitbrain.harness.credentials.settings import require_variables
+from splitbrain.harness.config.command_line import command_of
+from splitbrain.harness.config.credentials.settings import require_variables
+from splitbrain.harness.config.requirements import fault_kinds, for_campaign
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.interrupts import UNINTERRUPTED
-from splitbrain.harness.requirements import fault_kinds, for_campaign
+from splitbrain.harness.process.interrupts import UNINTERRUPTED
 from splitbrain.harness.scenario import Scenario, ScenarioResult
 from splitbrain.harness.scenario.divergence import NONDETERMINISTIC, difference
-from splitbrain.harness.scenario.failure import Failure, explain
 from splitbrain.harness.scenario.faults import FaultPlan
 from splitbrain.harness.scenario.observer import ScenarioObserver
 from splitbrain.harness.scenario.runner import ScenarioRunner
@@ -35,13 +34,14 @@ from splitbrain.harness.subjects.base import (
     effects_of,
     result_of,
 )
+from splitbrain.harness.subjects.scenario_failure import Failure, explain
 from splitbrain.harness.subjects.settings import load_test
 from splitbrain.harness.verdict.checks import Check
 
 if TYPE_CHECKING:
     from splitbrain.harness.plan import Plan
     from splitbrain.harness.run.execute import Execution
-    from splitbrain.harness.run.runner import Progress
+    from splitbrain.harness.run.progress import Progress
 
 
 class ScenarioSubject:

@@ -12,10 +12,9 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness import config as configs
-from splitbrain.harness import own_code
-from splitbrain.harness.config import Config, ScenarioConfig
+from splitbrain.harness.config import Config, ScenarioConfig, own_code
+from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.scenario.faults import LIMIT_S, check_kinds
 from splitbrain.harness.sim.patches import install as patches
 

@@ -11,10 +11,12 @@ from splitbrain.checkers import Op, read_history
 from splitbrain.checkers.formats import unpack
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters.maelstrom.cluster import tracer_of
-from splitbrain.harness.components import resolve
-from splitbrain.harness.own_code import MAELSTROM
+from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.record import files, store
+from splitbrain.harness.report.timeline.cluster import ClusterTimeline
+from splitbrain.harness.report.timeline.observer import ClusterObserver, recorded_events
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.shrink import simulated
 from splitbrain.harness.shrink.attempt import attempt
@@ -29,8 +31,6 @@ from splitbrain.harness.subjects.base import (
     StoredRun,
     result_of,
 )
-from splitbrain.harness.timeline.cluster import ClusterTimeline
-from splitbrain.harness.timeline.observer import ClusterObserver, recorded_events
 from splitbrain.harness.verdict import judge, report
 from splitbrain.harness.verdict.violations import INVARIANT
 

@@ -10,17 +10,17 @@ from msgspec.structs import replace
 
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config, changed_settings
+from splitbrain.harness.config.requirements import for_single_run, requires_failover
+from splitbrain.harness.config.seeds import fresh_seed
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
-from splitbrain.harness.requirements import for_single_run, requires_failover
+from splitbrain.harness.record.results import Run, run_of
 from splitbrain.harness.run.execute import checked
 from splitbrain.harness.run.progress import QuietProgress
-from splitbrain.harness.seeds import fresh_seed
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
 from splitbrain.harness.subjects.fitting import adapted, fitted
-from splitbrain.harness.verdict.results import Run, run_of
 
 
 def draw(config: Config, stated: Collection[str] = (), fault_plan: Path | None = None) -> Plan:

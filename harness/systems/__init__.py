@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cache
 from typing import TYPE_CHECKING
 
-from splitbrain.harness.own_code import MAELSTROM
+from splitbrain.harness.config.own_code import MAELSTROM
 
 if TYPE_CHECKING:
     from splitbrain.harness.systems.base import Driver

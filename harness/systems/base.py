@@ -19,10 +19,10 @@ from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
-from splitbrain.harness.seeds import HasRandom
+from splitbrain.harness.config.seeds import HasRandom
 from splitbrain.harness.sim.fs.disk import SimFiles
 from splitbrain.harness.sim.messages.host import Process, SimHost
-from splitbrain.harness.transport import Transport
+from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.target import CrashPoint, Members
 
 

@@ -21,13 +21,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.credentials.masking import known, mask
+from splitbrain.harness.config.credentials.masking import known, mask
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.base import ClientOptions, Outcome
 from splitbrain.harness.systems.contract import OPERATIONS, Node, System, operation_of, serves
 from splitbrain.harness.systems.custom_faults import faults_of
 from splitbrain.harness.systems.options import options_of, register_secrets_of, with_options
-from splitbrain.harness.transport import Transport
+from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.linux.programs import Order
 
 PROGRAMS = "programs"  # beside the directory of a node on another machine

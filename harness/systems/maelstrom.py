@@ -12,11 +12,11 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness import workloads
-from splitbrain.harness.credentials.settings import concealed_system
+from splitbrain.harness.config.credentials.settings import concealed_system
+from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.errors import ConfigError, CutShort
-from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.systems.base import ClientOptions, Outcome
-from splitbrain.harness.transport import NotSent, Transport
+from splitbrain.harness.systems.transport import NotSent, Transport
 from splitbrain.harness.workloads.maelstrom.base import Workload
 from splitbrain.harness.workloads.maelstrom.messages import Body, MistakeError, RpcError, told
 

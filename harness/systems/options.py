@@ -8,7 +8,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from splitbrain.harness.credentials.masking import mask_value, register_secrets
+from splitbrain.harness.config.credentials.masking import mask_value, register_secrets
 from splitbrain.harness.errors import TYPE_NAMES
 from splitbrain.harness.systems.contract import System
 

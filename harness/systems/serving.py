@@ -51,7 +51,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
 
-from splitbrain.harness.credentials.masking import mask, register
+from splitbrain.harness.config.credentials.masking import mask, register
 from splitbrain.harness.systems.adapters import system_at
 from splitbrain.harness.systems.contract import (
     Aborted,

@@ -14,7 +14,7 @@ from typing import Any, Protocol, runtime_checkable
 
 from splitbrain.harness import systems
 from splitbrain.harness.config import Config
-from splitbrain.harness.credentials.references import resolve
+from splitbrain.harness.config.credentials.references import resolve
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.external import ExternalDriver

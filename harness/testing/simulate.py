@@ -28,12 +28,12 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, Interrupted, SetupError, SplitbrainError
 from splitbrain.harness.scenario import blind_assertions
 from splitbrain.harness.scenario.checks import is_pytest_outcome
-from splitbrain.harness.scenario.failure import SHRINK_S
 from splitbrain.harness.sim.isolation.import_effects import remember_imports
 from splitbrain.harness.sim.isolation.modules import is_user_file
 from splitbrain.harness.sim.isolation.usage import Tripwire
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.scenario import ScenarioSubject
+from splitbrain.harness.subjects.scenario_failure import SHRINK_S
 from splitbrain.harness.subjects.settings import Declaration, configure
 
 if TYPE_CHECKING:

@@ -41,9 +41,9 @@ from hypothesis import strategies as st
 from splitbrain.checkers import Op
 from splitbrain.harness import plan as plans_
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.seeds import Streams
 from splitbrain.nemesis.plan.faults import Fault
 from splitbrain.nemesis.plan.kinds import FAULTS, kind
 from splitbrain.nemesis.plan.schedule import FaultEvent, with_shared_victims

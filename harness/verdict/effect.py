@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 
 from splitbrain.checkers import History, Op
 from splitbrain.checkers.history import paired_places
+from splitbrain.harness.config.requirements import TEST_WAS_OVER
 from splitbrain.harness.record.facts import FaultRecord
-from splitbrain.harness.requirements import TEST_WAS_OVER
 
 NEVER_NS = 2**63
 INDEXES_MAX = 1_000

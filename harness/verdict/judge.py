@@ -15,7 +15,7 @@
                    the history fits the model and the system's own log (`--with-log`, `checkers.linear.commit_log`)
     harness        the harness did all it was asked to: faults injected and healed, final reads made, no node died by
                    itself, not interrupted
-    faults         every kind of fault had an effect; unknown otherwise, if that is required (`harness.requirements`)
+    faults         every kind of fault had an effect; unknown otherwise, if that is required (`harness.config.requirements`)
 
 Merged as invalid > unknown > valid. A checker that crashes is ``unknown``, and says with what.
 """
@@ -37,14 +37,14 @@ from splitbrain.checkers import (
 from splitbrain.checkers.catalogue import CheckerCall, run_checker
 from splitbrain.checkers.linear.commit_log import CHECKER, LoggedRequest, check_with_log
 from splitbrain.checkers.verdict import ConfirmationScope
-from splitbrain.harness.components import Components, resolve
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.requirements import fault_kinds, requires_failover
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.plan import liveness
+from splitbrain.harness.plan.components import Components, resolve
 from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
-from splitbrain.harness.requirements import fault_kinds, requires_failover
 from splitbrain.harness.verdict import availability, effect, exercise
 from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import Span

@@ -10,8 +10,8 @@ from typing import Any
 from splitbrain.checkers import Op
 from splitbrain.checkers.text import one_message
 from splitbrain.checkers.words import BEFORE, counted
-from splitbrain.harness import paths
-from splitbrain.harness.credentials.settings import concealed_system
+from splitbrain.harness.config import paths
+from splitbrain.harness.config.credentials.settings import concealed_system
 from splitbrain.harness.errors import JSON_VALID, VALID_OF_JSON, Valid
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files

@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from splitbrain.checkers.words import BEFORE, meaning
-from splitbrain.harness.own_code import short
+from splitbrain.harness.config.own_code import short
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.invariants import RULES
 

@@ -9,8 +9,8 @@ from typing import Any
 from splitbrain.checkers import History, Model, Op
 from splitbrain.checkers.catalogue import run_checker
 from splitbrain.checkers.linear.anomalies import find_anomalies
-from splitbrain.harness.components import resolve
 from splitbrain.harness.config import Config
+from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.signature import CRASH, anomaly_of
 

@@ -12,10 +12,10 @@ from splitbrain.checkers.catalogue import run_checker
 from splitbrain.checkers.check import call_of
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
 from splitbrain.harness.config import Config
-from splitbrain.harness.credentials.masking import mask_value
-from splitbrain.harness.credentials.references import resolve
+from splitbrain.harness.config.credentials.masking import mask_value
+from splitbrain.harness.config.credentials.references import resolve
+from splitbrain.harness.config.own_code import MAELSTROM, is_place, made
 from splitbrain.harness.errors import TYPE_NAMES, ConfigError, unknown_name
-from splitbrain.harness.own_code import MAELSTROM, is_place, made
 from splitbrain.harness.workloads.base import Option, Workload, defaults_of
 from splitbrain.harness.workloads.collections import QUEUE, SET, SET_FULL, TOTAL_QUEUE
 from splitbrain.harness.workloads.coordination import (

@@ -23,7 +23,7 @@ from typing import Any, Protocol
 
 from splitbrain.checkers.catalogue import CheckerCall
 from splitbrain.harness.config import Config
-from splitbrain.harness.seeds import Streams
+from splitbrain.harness.config.seeds import Streams
 
 OpTuple = tuple[int, int, str, Any, Any]  # at_us, worker, f, key, value
 Settings = Mapping[str, Any]

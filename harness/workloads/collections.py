@@ -18,8 +18,8 @@ from typing import Any
 
 from splitbrain.checkers.catalogue import CheckerCall
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.generators import ask
-from splitbrain.harness.seeds import Streams
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings
 from splitbrain.harness.workloads.planning import Keys, finals, forever, planned
 

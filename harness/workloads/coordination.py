@@ -22,8 +22,8 @@ from typing import Any
 
 from splitbrain.checkers.catalogue import CheckerCall
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.seeds import Streams, below
 from splitbrain.harness.generators import ask, each_thread
-from splitbrain.harness.seeds import Streams, below
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings, own_key
 from splitbrain.harness.workloads.planning import Keys, finals, forever, planned
 from splitbrain.harness.workloads.register import RegisterWorkload

@@ -27,8 +27,8 @@ from typing import Any
 
 from splitbrain.checkers.catalogue import CheckerCall
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.seeds import Streams
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings
 from splitbrain.harness.workloads.planning import finals, planned
 

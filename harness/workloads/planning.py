@@ -21,9 +21,9 @@ from itertools import count
 from typing import Any
 
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.seeds import Streams, below, between
 from splitbrain.harness.generators import Context, Event, clients, simulate, stagger
 from splitbrain.harness.generators.base import Kind
-from splitbrain.harness.seeds import Streams, below, between
 from splitbrain.harness.workloads.base import OpTuple
 
 LATENCY_US = 5_000  # of the ideal cluster, at least, and at most three times that

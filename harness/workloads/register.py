@@ -23,7 +23,7 @@ from collections.abc import Mapping, Sequence
 
 from splitbrain.checkers.catalogue import CheckerCall
 from splitbrain.harness.config import Config
-from splitbrain.harness.seeds import Streams, below, between, pick
+from splitbrain.harness.config.seeds import Streams, below, between, pick
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings
 from splitbrain.harness.workloads.planning import Keys, finals
 

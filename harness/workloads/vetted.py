@@ -22,9 +22,9 @@ from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
 from splitbrain.checkers.models import model_by_name
 from splitbrain.checkers.user_checker import check_at, is_own, line_of
 from splitbrain.harness.config import Config
-from splitbrain.harness.credentials.masking import mask
+from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.errors import ConfigError, SplitbrainError
-from splitbrain.harness.seeds import Streams
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings
 
 MANUAL = "docs/own-workload.md"

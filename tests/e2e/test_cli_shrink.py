@@ -6,8 +6,8 @@ import sys
 import pytest
 
 from splitbrain.harness.config import Config
+from splitbrain.harness.record.results import read_run
 from splitbrain.harness.subjects import single_run
-from splitbrain.harness.verdict.results import read_run
 from tests.tiers import stale_read_run
 
 

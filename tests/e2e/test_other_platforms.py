@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from splitbrain.harness.commands import COMMANDS
-from splitbrain.harness.platforms import PORTABLE_COMMANDS
+from splitbrain.harness.process.platforms import PORTABLE_COMMANDS
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="takes the names of Linux away")
 

@@ -10,8 +10,8 @@ from urllib.parse import quote
 
 import pytest
 
-from splitbrain.harness.credentials import masking
-from splitbrain.harness.credentials.detection import is_secret
+from splitbrain.harness.config.credentials import masking
+from splitbrain.harness.config.credentials.detection import is_secret
 from splitbrain.harness.nightly import recheck
 from tests.support.leaks import PASSWORD, leaks
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import splitbrain
-from splitbrain.harness.page import page_of
+from splitbrain.harness.report.page import page_of
 from splitbrain.harness.serve.app import make_app
 from splitbrain.harness.serve.site import Site
 from tests.support.asgi import request

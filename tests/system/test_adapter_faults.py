@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.clusters.real import fuse_disks
-from splitbrain.harness.page import source, timeline
+from splitbrain.harness.report.page import source, timeline
 from tests.system.verdicts import demand_valid
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(1500)]

@@ -6,7 +6,8 @@ import os
 
 import pytest
 
-from splitbrain.harness import cli, page
+from splitbrain.harness import cli
+from splitbrain.harness.report import page
 from tests.system import browser
 
 NASTY = "</script><img src=x onerror=alert(1)><b>&amp;"

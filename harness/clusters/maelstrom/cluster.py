@@ -26,12 +26,12 @@ from splitbrain.harness.clusters.maelstrom.real_time import RealTimePace
 from splitbrain.harness.clusters.maelstrom.services import served, services
 from splitbrain.harness.clusters.maelstrom.virtual_time import VirtualTimePace, find_tracer
 from splitbrain.harness.clusters.sim.base import SimulatedCluster
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.errors import ConfigError, CutShort, SetupError
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.seeds import Streams
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.sim.kernel.clock import SimClock
-from splitbrain.harness.transport import NotSent
+from splitbrain.harness.systems.transport import NotSent
 from splitbrain.harness.workloads.maelstrom.base import Workload
 from splitbrain.harness.workloads.maelstrom.messages import (
     Body,

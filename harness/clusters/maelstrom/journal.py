@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.clusters.base import Hearing
-from splitbrain.harness.credentials.masking import mask
+from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.record.files import MESSAGES
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.workloads.maelstrom.messages import Body, Message

@@ -18,8 +18,8 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.harness.config.seeds import HasRandom, Streams
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.seeds import HasRandom, Streams
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import NetworkParams, SimNetwork, _Link
 from splitbrain.harness.workloads.maelstrom.messages import Message

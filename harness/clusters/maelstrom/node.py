@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from splitbrain.harness.clusters.maelstrom.idle import State, Watch
-from splitbrain.harness.credentials.masking import read_tail
+from splitbrain.harness.config.credentials.masking import read_tail
 from splitbrain.harness.errors import ConfigError, CutShort
 
 PART_BYTES = 1 << 16

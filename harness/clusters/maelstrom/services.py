@@ -19,7 +19,7 @@ from typing import Any, Protocol
 
 import msgspec
 
-from splitbrain.harness.seeds import HasRandom, Streams, below
+from splitbrain.harness.config.seeds import HasRandom, Streams, below
 from splitbrain.harness.workloads.maelstrom.messages import ERRORS, Body, RpcError
 
 REPLICAS = 5

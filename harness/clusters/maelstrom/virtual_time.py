@@ -27,8 +27,8 @@ from typing import Any
 from splitbrain.harness.clusters.maelstrom.node import NodeProcess, why_not_started
 from splitbrain.harness.clusters.maelstrom.pace import INIT_S, Machine, Pace
 from splitbrain.harness.clusters.real.remembered import cache_directory
+from splitbrain.harness.config.seeds import Streams, below, pick
 from splitbrain.harness.errors import ConfigError, NodeCrash, SetupError
-from splitbrain.harness.seeds import Streams, below, pick
 from splitbrain.harness.sim.kernel.loop import NEVER_US, US_PER_S, SimLoop
 from splitbrain.nemesis.linux import tracer
 from splitbrain.nemesis.linux.shim import ShimError

@@ -49,7 +49,7 @@ from splitbrain.harness.clusters.real.replicas import ReplicaWatch
 from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.clusters.real.slowness import SlowProcesses
 from splitbrain.harness.clusters.real.versions import Versions
-from splitbrain.harness.credentials.masking import mask, read_tail
+from splitbrain.harness.config.credentials.masking import mask, read_tail
 from splitbrain.harness.errors import CutShort, Interrupted, SetupError, SplitbrainError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record.facts import LogMatch

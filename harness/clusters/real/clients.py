@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.clusters.base import RefusedError
-from splitbrain.harness.credentials.masking import read_tail
+from splitbrain.harness.config.credentials.masking import read_tail
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems.base import Digests
 from splitbrain.harness.systems.external import ExternalService
@@ -193,7 +193,7 @@ class Clients:
 
 
 class ClientsTransport:
-    """How the clients of a run get there; see `harness.transport`."""
+    """How the clients of a run get there; see `harness.systems.transport`."""
 
     def __init__(self, clients: Clients) -> None:
         self._clients = clients

@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, NamedTuple
 
 from splitbrain.harness.systems.base import Call, HttpCodec, Service
-from splitbrain.harness.transport import Lost, NotSent
+from splitbrain.harness.systems.transport import Lost, NotSent
 
 # Long against a connection on one machine, short against the client's time for an attempt, so that it is the
 # transport that gives up: it knows that nothing was sent.
@@ -59,7 +59,7 @@ Dial = Callable[[str], Awaitable[Connection]]
 
 
 class HttpTransport:
-    """The connections of one client process; see `harness.transport`."""
+    """The connections of one client process; see `harness.systems.transport`."""
 
     def __init__(
         self,

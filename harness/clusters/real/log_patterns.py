@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import BinaryIO
 
-from splitbrain.harness.credentials.masking import mask
+from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.record.facts import LogMatch
 
 LINE_BYTES_MAX = 64 << 10  # a longer line is searched in pieces

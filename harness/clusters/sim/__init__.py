@@ -13,14 +13,14 @@ from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from splitbrain.harness.clusters.sim.base import SimulatedCluster
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.seeds import Streams
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.sim.kernel.network import SimNetwork
 from splitbrain.harness.sim.messages.disk import SimDisk
 from splitbrain.harness.sim.messages.host import SimHost
 from splitbrain.harness.systems.base import RandomCommandDriver, SimDriver
-from splitbrain.harness.transport import Lost, NotSent
+from splitbrain.harness.systems.transport import Lost, NotSent
 from splitbrain.nemesis.target import ClockRule, CrashPoint, Damage, DiskRule, Ruleset
 
 T = TypeVar("T")
@@ -165,7 +165,7 @@ class SimTransport:
         self._timer_us = 0  # when it fires, or 0; like a node's, it is set anew when it fires too early
 
     def request(self, node: str, request: Any, timeout_s: float) -> asyncio.Future[Any]:
-        """A future of the answer; see `harness.transport`."""
+        """A future of the answer; see `harness.systems.transport`."""
         cluster = self._cluster
         loop = cluster.loop
         until_us = loop.now_us + round(timeout_s * 1_000_000)

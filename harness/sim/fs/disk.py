@@ -11,7 +11,7 @@ Theory of operation
 
     Syncing a new file does not make its name durable. Here the synced bytes always survive, but the name may not:
 
-    >>> from splitbrain.harness.seeds import Streams
+    >>> from splitbrain.harness.config.seeds import Streams
     >>> class Clock:
     ...     now_us = 0
     >>> def after_crash(seed, syncs_names):
@@ -39,7 +39,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
-from splitbrain.harness.seeds import HasRandom, HasTime, below, skewed
+from splitbrain.harness.config.seeds import HasRandom, HasTime, below, skewed
 from splitbrain.harness.sim.kernel.failures import NothingToDamage, eio, enospc, matches
 from splitbrain.nemesis.crash_model import SECTOR_BYTES, Truncate, Write, surviving_changes, surviving_names
 from splitbrain.nemesis.target import HEALTHY_DISK, CrashPoint, Damage, DiskRule

@@ -22,7 +22,7 @@ from typing import Any, Protocol
 
 import msgspec
 
-from splitbrain.harness.seeds import Dice, HasRandom, Streams
+from splitbrain.harness.config.seeds import Dice, HasRandom, Streams
 from splitbrain.harness.sim.kernel.link_control import LinkControl
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset

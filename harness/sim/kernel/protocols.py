@@ -8,7 +8,7 @@ import random
 from collections.abc import Callable
 from typing import Protocol
 
-from splitbrain.harness.seeds import Streams
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import SimNetwork

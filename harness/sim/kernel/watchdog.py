@@ -10,7 +10,7 @@ from __future__ import annotations
 from contextlib import AbstractContextManager
 from types import CodeType, FrameType
 
-from splitbrain.harness.interrupts import called_after
+from splitbrain.harness.process.interrupts import called_after
 
 
 class Stuck(RuntimeError):

@@ -20,7 +20,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.seeds import Dice, below
+from splitbrain.harness.config.seeds import Dice, below
 from splitbrain.harness.sim.kernel.failures import DiskError, NothingToDamage, enospc
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.nemesis.target import HEALTHY_DISK, Damage, DiskRule

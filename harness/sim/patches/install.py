@@ -27,7 +27,7 @@ import types
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from splitbrain.harness.platforms import require_unix
+from splitbrain.harness.process.platforms import require_unix
 from splitbrain.harness.sim.isolation.modules import Bookmark
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.unsupported import OWN_PACKAGE, NotSimulated

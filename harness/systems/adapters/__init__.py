@@ -10,8 +10,8 @@ import pkgutil
 from importlib import resources
 
 from splitbrain._origin import install_command
+from splitbrain.harness.config.own_code import is_place, made
 from splitbrain.harness.errors import ConfigError, SetupError, unknown_name
-from splitbrain.harness.own_code import is_place, made
 from splitbrain.harness.systems.contract import System
 
 SHARED = frozenset(

@@ -14,8 +14,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 
-from splitbrain.harness.seeds import HasRandom, below, pick
-from splitbrain.harness.transport import Lost, NotSent, Transport
+from splitbrain.harness.config.seeds import HasRandom, below, pick
+from splitbrain.harness.systems.transport import Lost, NotSent, Transport
 from splitbrain.raft import api
 
 PREFIX = "~"

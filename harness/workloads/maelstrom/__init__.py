@@ -5,8 +5,8 @@ from __future__ import annotations
 import difflib
 from collections.abc import Mapping
 
+from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.own_code import MAELSTROM
 from splitbrain.harness.workloads.maelstrom.base import Workload
 from splitbrain.harness.workloads.maelstrom.broadcast import Broadcast
 from splitbrain.harness.workloads.maelstrom.converging import GCounter, GSet, PnCounter

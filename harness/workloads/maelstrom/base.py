@@ -41,7 +41,7 @@ from typing import Any, Protocol
 
 from splitbrain.checkers.catalogue import CheckerCall
 from splitbrain.harness.config import Config
-from splitbrain.harness.seeds import Streams, below, between
+from splitbrain.harness.config.seeds import Streams, below, between
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings
 from splitbrain.harness.workloads.maelstrom.messages import Body, MistakeError, told
 

@@ -12,7 +12,7 @@ from typing import Any
 from splitbrain.checkers.catalogue import CheckerCall
 from splitbrain.checkers.workloads.convergence import FINAL
 from splitbrain.harness.config import Config
-from splitbrain.harness.seeds import Streams
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.workloads.base import OpTuple, Settings
 from splitbrain.harness.workloads.maelstrom.base import Workload, everywhere, field
 from splitbrain.harness.workloads.maelstrom.messages import Body

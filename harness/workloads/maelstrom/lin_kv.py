@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.seeds import Streams
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.workloads.base import OpTuple, Settings, defaults_of
 from splitbrain.harness.workloads.maelstrom.base import Client, Workload, field
 from splitbrain.harness.workloads.maelstrom.messages import Body, RpcError

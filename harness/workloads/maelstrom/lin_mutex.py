@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.seeds import Streams
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings
 from splitbrain.harness.workloads.maelstrom.base import Client, Workload
 from splitbrain.harness.workloads.maelstrom.messages import Body, RpcError

@@ -12,7 +12,7 @@ from typing import Any
 
 from splitbrain.checkers.catalogue import CheckerCall
 from splitbrain.harness.config import Config
-from splitbrain.harness.seeds import Streams, below
+from splitbrain.harness.config.seeds import Streams, below
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings
 from splitbrain.harness.workloads.maelstrom.base import Workload, arrivals, field
 from splitbrain.harness.workloads.maelstrom.messages import Body, MistakeError

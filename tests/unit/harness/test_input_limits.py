@@ -11,8 +11,9 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from splitbrain.checkers.formats.nesting import DEPTH_MAX
-from splitbrain.harness import config, plan, toml_files
+from splitbrain.harness import config, plan
 from splitbrain.harness.commands import init
+from splitbrain.harness.config import toml_files
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.nightly import settings as nightly
 from splitbrain.harness.plan import documents

@@ -10,10 +10,10 @@ import pytest
 
 import splitbrain
 from splitbrain.harness.commands.check import one
-from splitbrain.harness.console import Console
+from splitbrain.harness.commands.console import Console
+from splitbrain.harness.commands.terminal import EscapingStream
 from splitbrain.harness.nightly import reports
 from splitbrain.harness.nightly.findings import Finding
-from splitbrain.harness.terminal import EscapingStream
 from splitbrain.harness.verdict import judge
 from splitbrain.harness.verdict.checks import Check
 

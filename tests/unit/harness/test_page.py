@@ -12,10 +12,10 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from splitbrain.checkers import History, Op, check_linearizable, encode_header, encode_op
-from splitbrain.harness import page
 from splitbrain.harness.archive.packing import pack
 from splitbrain.harness.config import Config
-from splitbrain.harness.page import charts, nodes, operations, words
+from splitbrain.harness.report import page
+from splitbrain.harness.report.page import charts, nodes, operations, words
 from splitbrain.harness.subjects.single_run import run
 from tests.support import etcd_reports
 from tests.tiers import failing_plan

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.seeds import Dice, skewed
+from splitbrain.harness.config.seeds import Dice, skewed
 
 
 class PlainDice:

@@ -13,7 +13,7 @@ import pytest
 from splitbrain.checkers import History, Op
 from splitbrain.checkers.catalogue import CheckerCall, run_checker
 from splitbrain.harness.config import Config
-from splitbrain.harness.record.older import same_values
+from splitbrain.harness.record.legacy import same_values
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
 

@@ -18,11 +18,11 @@ from splitbrain.harness.campaign import results_file as results
 from splitbrain.harness.campaign.results_file import Header
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.commands import sweep_display
+from splitbrain.harness.commands.console import Console
 from splitbrain.harness.config import Config
-from splitbrain.harness.console import Console
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.interrupts import held, interruptible, postponed
 from splitbrain.harness.plan.swarm import swarmed
+from splitbrain.harness.process.interrupts import held, interruptible, postponed
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Result, Task, failed

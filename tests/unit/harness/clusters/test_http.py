@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.harness.clusters.real.http import CONNECT_TIMEOUT_S, Connection, HttpTransport, fetch
 from splitbrain.harness.systems.base import Call
-from splitbrain.harness.transport import Lost, NotSent
+from splitbrain.harness.systems.transport import Lost, NotSent
 
 
 class Echo:

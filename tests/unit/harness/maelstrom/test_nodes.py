@@ -16,13 +16,13 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.maelstrom.idle import State, Watch
 from splitbrain.harness.clusters.maelstrom.network import MessageNetwork
 from splitbrain.harness.clusters.maelstrom.services import LinKv, LinTso, LwwKv, SeqKv, served
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.seeds import Streams
+from splitbrain.harness.report.timeline.cluster import ClusterTimeline
+from splitbrain.harness.report.timeline.observer import recorded_events
 from splitbrain.harness.shrink.attempt import Violation
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import NetworkParams
-from splitbrain.harness.timeline.cluster import ClusterTimeline
-from splitbrain.harness.timeline.observer import recorded_events
 from splitbrain.harness.workloads.maelstrom.messages import Message, MistakeError, RpcError, decode
 from tests.unit.harness.maelstrom.programs import ECHO, GOSSIP, HEAD, READY, config_of, lines_of, results, run
 

@@ -10,9 +10,9 @@ import pytest
 from splitbrain.harness import config as configs
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.seeds import Streams, skewed
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.record.older import same_values
-from splitbrain.harness.seeds import Streams, skewed
+from splitbrain.harness.record.legacy import same_values
 from splitbrain.nemesis.plan.kinds import FAULTS
 
 

@@ -6,10 +6,10 @@ import pytest
 from splitbrain.harness import plan as plans
 from splitbrain.harness import systems
 from splitbrain.harness.clusters import make_cluster
-from splitbrain.harness.components import resolve
 from splitbrain.harness.config import Config, load
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import liveness
+from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.shrink.attempt import MemoryRecorder

@@ -10,9 +10,9 @@ from splitbrain.harness import cli, clusters
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import suitable
 from splitbrain.harness.clusters.real import linked
-from splitbrain.harness.command_line import command_of
 from splitbrain.harness.commands import run
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.command_line import command_of
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.nightly import schedule, settings
 from splitbrain.harness.plan.profiles import profiled

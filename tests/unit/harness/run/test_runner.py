@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from splitbrain.harness import plan as plans
 from splitbrain.harness import systems
 from splitbrain.harness.clusters import make_cluster
-from splitbrain.harness.components import resolve
 from splitbrain.harness.config import Config
+from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.run.injector import Injector

@@ -7,8 +7,8 @@ from hypothesis import strategies as st
 
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.seeds import Streams
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.shrink.attempt import Violation, attempt
 from splitbrain.harness.shrink.burst import burst

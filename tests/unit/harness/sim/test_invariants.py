@@ -5,8 +5,8 @@ import pytest
 from splitbrain.harness import plan as plans
 from splitbrain.harness import systems
 from splitbrain.harness.clusters import make_cluster
-from splitbrain.harness.components import resolve
 from splitbrain.harness.config import Config
+from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.shrink.attempt import MemoryRecorder

@@ -10,11 +10,11 @@ import pytest
 
 import splitbrain
 from splitbrain.harness.scenario import run
-from splitbrain.harness.scenario.failure import explain
 from splitbrain.harness.scenario.observer import ScenarioObserver
 from splitbrain.harness.scenario.runner import ScenarioRunner
 from splitbrain.harness.scenario.variables import VariableRecorder, WatchList
 from splitbrain.harness.sim.kernel.loop import SimDeadlock
+from splitbrain.harness.subjects.scenario_failure import explain
 from splitbrain.harness.subjects.settings import configure
 
 

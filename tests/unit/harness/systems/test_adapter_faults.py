@@ -9,8 +9,8 @@ import splitbrain
 from splitbrain.harness import clusters, config, plan
 from splitbrain.harness.clusters.real import fuse_disks, log_patterns
 from splitbrain.harness.clusters.real.log_patterns import LogPatterns
-from splitbrain.harness.components import resolve
 from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.run.roles import Roles
 from splitbrain.harness.subjects import fitting

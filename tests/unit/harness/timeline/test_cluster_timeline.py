@@ -13,15 +13,15 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
 from splitbrain.harness.plan.search import nondefault_settings
+from splitbrain.harness.record.events import Event, Kind
+from splitbrain.harness.report.timeline import cluster
+from splitbrain.harness.report.timeline.explanation import GUARANTEES, INVARIANTS, LINEARIZABILITY, explain
+from splitbrain.harness.report.timeline.text import ROWS_MAX, render
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.shrinking import timeline
 from splitbrain.harness.systems.raft import simulated
-from splitbrain.harness.timeline import cluster
-from splitbrain.harness.timeline.events import Event, Kind
-from splitbrain.harness.timeline.explanation import GUARANTEES, INVARIANTS, LINEARIZABILITY, explain
-from splitbrain.harness.timeline.text import ROWS_MAX, render
 from splitbrain.harness.verdict.signature import CRASH
 from splitbrain.harness.verdict.violations import INVARIANT, LIVENESS, Violation
 from splitbrain.nemesis.plan import descriptions

@@ -11,10 +11,9 @@ from msgspec.structs import replace
 import splitbrain
 from splitbrain.checkers import Op
 from splitbrain.harness import plan as plans
-from splitbrain.harness import requirements
 from splitbrain.harness.campaign.tally import Tally
-from splitbrain.harness.command_line import command_of
-from splitbrain.harness.config import Config
+from splitbrain.harness.config import Config, requirements
+from splitbrain.harness.config.command_line import command_of
 from splitbrain.harness.nightly import trials
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.subjects import fitting, single_run

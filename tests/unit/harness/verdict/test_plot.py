@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from splitbrain.harness.verdict import plot
+from splitbrain.harness.report import plot
 from splitbrain.harness.verdict.effect import NEVER_NS, Span
 from splitbrain.nemesis.plan.kinds import FAULTS
 

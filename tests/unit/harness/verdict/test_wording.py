@@ -12,7 +12,7 @@ from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.plan.operations import LivenessPlan
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.replicas import Replicas
-from splitbrain.harness.timeline.explanation import INVARIANTS
+from splitbrain.harness.report.timeline.explanation import INVARIANTS
 from splitbrain.harness.verdict import judge
 from splitbrain.harness.verdict.invariants import RULES
 from splitbrain.harness.verdict.signature import describe, signature

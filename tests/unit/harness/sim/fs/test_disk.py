@@ -4,7 +4,7 @@ import collections
 
 import pytest
 
-from splitbrain.harness.seeds import Streams
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.sim.fs.disk import SECTOR_BYTES, SimFiles
 from splitbrain.harness.sim.kernel.failures import DiskError, NothingToDamage
 from splitbrain.nemesis.target import HEALTHY_DISK, Damage, DiskRule

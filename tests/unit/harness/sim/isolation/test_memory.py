@@ -14,8 +14,8 @@ import types
 import pytest
 
 import splitbrain
-from splitbrain.harness import own_code
 from splitbrain.harness import scenario as scenarios
+from splitbrain.harness.config import own_code
 from splitbrain.harness.sim.isolation import memory
 
 PACKAGE = """

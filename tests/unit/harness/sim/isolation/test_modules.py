@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
-from splitbrain.harness import own_code
 from splitbrain.harness import scenario as scenarios
+from splitbrain.harness.config import own_code
 
 APP = """
 STATE = []

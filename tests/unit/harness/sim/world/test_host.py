@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from splitbrain.harness.seeds import Streams
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.sim.kernel.failures import NothingToDamage
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import LinkParams, NetworkParams, SimNetwork

@@ -1,0 +1,35 @@
+"""The rich console of all commands; see `harness.commands.terminal`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import IO, Any
+
+from rich import console
+from rich.segment import Segment
+
+from splitbrain.checkers.text import printable
+
+
+class Console(console.Console):
+    """A console that escapes control characters in text, and never replaces `:name:` by an emoji."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(emoji=False, **options)
+
+    @property
+    def file(self) -> IO[str]:
+        """The stream behind an `EscapingStream`."""
+        file = super().file
+        return getattr(file, "unescaped", file)
+
+    @file.setter
+    def file(self, new_file: IO[str]) -> None:
+        self._file = new_file
+
+    def render(
+        self, renderable: console.RenderableType, options: console.ConsoleOptions | None = None
+    ) -> Iterable[Segment]:
+        """Render as rich does, and escape every segment that is not rich's own cursor control."""
+        for segment in super().render(renderable, options):
+            yield segment if segment.control else Segment(printable(segment.text), segment.style)

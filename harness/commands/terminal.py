@@ -1,0 +1,60 @@
+"""Output of the command line, in which control characters of users' text are escaped.
+
+Rules of this module
+    1. While a command runs, `sys.stdout` and `sys.stderr` escape everything that is written to them.
+    2. Colors and progress displays need escape sequences. They go through `harness.commands.console.Console`, which escapes the
+       text that it renders and writes to the real stream.
+    3. A stream cannot tell a user's newline from ours. `Verdict.lines` escapes them (`checkers.text.one_line`); error
+       messages and reports, which may quote a log, mark the lines that follow (`checkers.text.one_message`).
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from typing import Any, TextIO
+
+
+class EscapingStream:
+    """A text stream that escapes control characters other than newlines and tabs."""
+
+    def __init__(self, stream: TextIO) -> None:
+        self.unescaped = stream
+
+    def write(self, text: str) -> int:
+        """Write the text, escaped."""
+        if text.replace("\n", "").isprintable():
+            return self.unescaped.write(text)
+        from splitbrain.checkers.text import printable  # noqa: PLC0415 - importing the checkers delays every command
+
+        self.unescaped.write(printable(text))
+        return len(text)
+
+    def writelines(self, lines: Iterable[str]) -> None:
+        """Write each text, escaped."""
+        for line in lines:
+            self.write(line)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.unescaped, name)
+
+
+def write_error(message: str) -> None:
+    """Write a message to standard error; no text in it can pass for another line of output."""
+    if not message.isprintable():
+        from splitbrain.checkers.text import one_message  # noqa: PLC0415 - as above
+
+        message = one_message(message)
+    sys.stderr.write(f"{message}\n")
+
+
+@contextmanager
+def escaped_output() -> Iterator[None]:
+    """Replace the standard streams by ones that escape."""
+    streams = sys.stdout, sys.stderr
+    sys.stdout, sys.stderr = map(EscapingStream, streams)
+    try:
+        yield
+    finally:
+        sys.stdout, sys.stderr = streams

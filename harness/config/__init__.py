@@ -1,0 +1,45 @@
+"""What the user asks for: the settings of a run, their files and flags, the root seed, and secrets."""
+
+from splitbrain.harness.config.model import (
+    DEFAULT_FAULTS,
+    DISK_BACKENDS,
+    FILE_NAME_BYTES_MAX,
+    LATE_MAX,
+    OPERATIONS_MAX,
+    SCENARIO_S_MAX,
+    VIA,
+    Config,
+    Depth,
+    ScenarioConfig,
+    changed_settings,
+    load,
+    located,
+    overlay,
+    parse_duration,
+    seconds,
+    setting_in,
+    validate,
+)
+from splitbrain.harness.config.toml_files import read_toml
+
+__all__ = [
+    "DEFAULT_FAULTS",
+    "DISK_BACKENDS",
+    "FILE_NAME_BYTES_MAX",
+    "LATE_MAX",
+    "OPERATIONS_MAX",
+    "SCENARIO_S_MAX",
+    "VIA",
+    "Config",
+    "Depth",
+    "ScenarioConfig",
+    "changed_settings",
+    "load",
+    "located",
+    "overlay",
+    "parse_duration",
+    "read_toml",
+    "seconds",
+    "setting_in",
+    "validate",
+]

@@ -1,0 +1,310 @@
+"""Plans: every random choice of a run, as a value that is saved before anything starts.
+
+Theory of operation
+    `draw` turns a configuration and a seed into operations with times and workers, faults with times and targets,
+    and the conditions of network and disk. What is left to the run (the delay of one message, the length of one
+    sync) comes from streams that are named after what they belong to, so an edited plan changes only what was
+    edited. `replay` and `shrink` start from a stored plan.
+
+    A plan is stored as JSON with one operation and one fault a line, to be read and edited by hand.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from splitbrain.checkers.code_gate import CodeNotAllowedError, named_by
+from splitbrain.harness import systems, workloads
+from splitbrain.harness.config import Config, located, paths, validate
+from splitbrain.harness.config.credentials.settings import concealed
+from splitbrain.harness.config.own_code import MAELSTROM
+from splitbrain.harness.config.seeds import Streams, fresh_seed
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.plan import documents, liveness, maelstrom
+from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
+from splitbrain.harness.sim.kernel.network import NetworkParams
+from splitbrain.harness.sim.messages.disk import DiskParams
+from splitbrain.harness.systems.external import ExternalDriver
+from splitbrain.harness.workloads.base import OpTuple
+from splitbrain.nemesis.plan.composition import parse
+from splitbrain.nemesis.plan.faults import FaultError
+from splitbrain.nemesis.plan.kinds import KINDS, FaultKind
+from splitbrain.nemesis.plan.schedule import FaultEvent, check_plan, hint
+from splitbrain.nemesis.plan.schedule import draw as draw_faults
+from splitbrain.nemesis.plan.timing import Timing
+
+PLAN_VERSION = 1
+SLOW_START_MS = 200.0  # of real connections, behind which real time-outs have grown
+LIVENESS_OVERLAP_MS = 5_000.0
+BEYOND_S_MAX = 60.0  # a run waits for what is planned, so long after its time limit at most
+
+
+class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """The input of a run: its configuration, timed operations and faults, and network and disk conditions.
+
+    A plan is saved as JSON before the run starts. It can be edited, replayed and shrunk.
+
+    Attributes:
+        ops: the client operations, in order of time.
+        final: the final reads. They run in order after all faults are healed, and are retried until they succeed.
+        liveness: the liveness check that precedes the final reads, or None.
+        is_replay: whether the plan replays a run on real nodes, so that all its faults must be injected, in order.
+        shares_operations: whether an operation whose worker is busy goes to any free worker, so that clients stay on
+            the same keys when the system falls behind.
+        reads_every_node: whether the final reads cover only the keys that were used, and are repeated on each node.
+    """
+
+    version: int
+    seed: int
+    config: Config
+    nodes: tuple[str, ...]
+    network: NetworkParams
+    disk: DiskParams
+    faults: tuple[FaultEvent, ...]
+    ops: tuple[PlannedOp, ...]
+    final: tuple[PlannedOp, ...]
+    liveness: LivenessPlan | None = None
+    is_replay: bool = False
+    shares_operations: bool = False
+    reads_every_node: bool = False
+
+
+def draw(config: Config, seed: int | None = None) -> Plan:
+    """Generate a plan from a configuration, making the random choices of operations and faults.
+
+    Raises:
+        ConfigError: the workload or a kind of fault is unknown.
+    """
+    chosen = seed if seed is not None else config.seed
+    root = chosen if chosen is not None else fresh_seed()
+    # Through JSON's types and back, so that a whole number in a field of floats is stored as it is read again.
+    config = msgspec.convert(msgspec.to_builtins(located(msgspec.structs.replace(config, seed=root))), Config)
+    streams = Streams(root)
+    by_number = tuple(f"n{i + 1}" for i in range(config.nodes))
+    nodes = config.hosts if config.cluster == "compose" else by_number
+    network = NetworkParams(slow_start_ms=SLOW_START_MS if config.depth == "whole" else 0.0)
+    is_maelstrom = config.system.startswith(MAELSTROM)
+    if is_maelstrom:
+        nodes, network = maelstrom.node_names(config), maelstrom.network(config)
+    workload = workloads.by_name(config.workload)
+    ops, final = workload.plan(config, workloads.settings_of(config), streams) if config.rate_hz else ((), ())
+    longer: Sequence[OpTuple] = ()
+    if config.liveness:
+        longer, last = liveness.longer(config, workload, streams)
+        final = [*final, *liveness.beside(last, final)]
+    try:
+        if is_maelstrom and not any("(" in one for one in config.faults):
+            faults = maelstrom.draw_faults(config, nodes, streams)
+        else:
+            faults = _draw_faults(config, workload.faults, nodes, streams)
+    except FaultError as error:
+        raise ConfigError(str(error)) from None
+    return Plan(
+        version=PLAN_VERSION,
+        seed=root,
+        config=config,
+        nodes=nodes,
+        network=network,
+        disk=DiskParams(),
+        faults=msgspec.convert(msgspec.to_builtins(faults), tuple[FaultEvent, ...]),  # likewise
+        ops=tuple(PlannedOp(*op) for op in ops),
+        final=tuple(PlannedOp(*op) for op in final),
+        liveness=liveness.draw(config, nodes, streams, longer) if config.liveness else None,
+        shares_operations=config.cluster != "sim" and workloads.has_interchangeable_clients(config),
+        reads_every_node=config.cluster != "sim",
+    )
+
+
+def catalogue_of(config: Config) -> Mapping[str, FaultKind]:
+    """Return the kinds of fault that a configuration can name: the built-in ones, and those of its system."""
+    is_ours = config.is_scenario or config.system == systems.RAFT or config.system.startswith(MAELSTROM)
+    if is_ours or not isinstance(system := systems.by_name(config.system), ExternalDriver):
+        return KINDS
+    return {**KINDS, **{name: method.kind(name) for name, method in system.service.faults.items()}}
+
+
+def timing_of(config: Config) -> Timing | None:
+    """Return the recovery times of the system; None if the configuration has none."""
+    if config.failover_s is None and config.restart_s is None:
+        return None
+    return Timing(1000 * (config.failover_s or 0.0), 1000 * (config.restart_s or 0.0))
+
+
+def _draw_faults(
+    config: Config, brought: Sequence[str], nodes: tuple[str, ...], streams: Streams
+) -> tuple[FaultEvent, ...]:
+    kinds = tuple(dict.fromkeys((*config.faults, *brought)))
+    limit_ms = config.time_limit_s * 1000
+    rhythm: dict[str, Any] = {
+        "interval_ms": config.fault_interval_s * 1000,
+        "intensity": config.fault_intensity,
+        "timing": timing_of(config),
+        "catalogue": catalogue_of(config),
+        "damaged_nodes": config.damaged_nodes,
+    }
+    if (config.damaged_nodes or 0) > len(nodes):
+        raise FaultError(
+            f"damaged nodes is {config.damaged_nodes}; give at most the number of nodes, {len(nodes)}"
+        )
+    if not config.liveness:
+        return draw_faults(kinds, nodes, limit_ms, streams.stream, **rhythm)
+    # No quiet time before the end: the healing of the core is to find the cluster in the middle of its troubles.
+    longer_ms = limit_ms + LIVENESS_OVERLAP_MS
+    faults = draw_faults(kinds, nodes, longer_ms, streams.stream, quiet_ms=0.0, **rhythm)
+    return liveness.up_to_the_end(faults, config)
+
+
+def with_faults(plan: Plan, file: Path) -> Plan:
+    """The same plan with the faults of a file, which was written by hand, in the place of the drawn ones.
+
+    Raises:
+        ConfigError: the file cannot be read, or has no faults for this plan.
+    """
+    config = msgspec.structs.replace(plan.config, faults=())
+    plan = msgspec.structs.replace(plan, config=config, faults=documents.read_faults(file))
+    try:
+        check_plan(plan.faults, plan.nodes)
+    except FaultError as error:
+        raise documents.bad_fault_plan(file, str(error).removeprefix("the fault plan ")) from None
+    _check_times(plan, f"fault plan {file}")
+    return plan
+
+
+def encode(plan: Plan) -> bytes:
+    """The plan as JSON text, one operation and one fault a line, with references in place of secrets."""
+    fields = msgspec.to_builtins(msgspec.structs.replace(plan, config=concealed(plan.config)))
+    parts = []
+    for name, value in fields.items():
+        if name in ("faults", "ops", "final"):
+            lines = ",\n".join("    " + json.dumps(item, ensure_ascii=False) for item in value)
+            parts.append(f'  "{name}": [\n{lines}\n  ]' if value else f'  "{name}": []')
+        else:
+            parts.append(f'  "{name}": {json.dumps(value, ensure_ascii=False)}')
+    return ("{\n" + ",\n".join(parts) + "\n}\n").encode()
+
+
+def encode_for(plan: Plan, folder: Path) -> bytes:
+    """Encode a plan for a file in this folder, with paths relative to it."""
+    return encode(msgspec.structs.replace(plan, config=paths.portable(plan.config, folder)))
+
+
+def read(path: str | Path, *, allow_code: bool = False) -> Plan:
+    """Read a plan from a file.
+
+    Args:
+        path: the file.
+        allow_code: whether to import the user-defined system and workload that the plan names, in order to validate
+            the names of its operations and faults.
+
+    Raises:
+        ConfigError: the file cannot be read, or is not a valid plan of the supported version.
+    """
+    try:
+        path = Path(path)
+        data = documents.read_json(path, "plan", documents.PLAN_BYTES_MAX)
+    except OSError as error:
+        raise ConfigError(f"plan {path}: {error.strerror}; give the directory of a stored run") from None
+    try:
+        plan = msgspec.json.decode(data, type=Plan, strict=False)  # 200.0 is a whole number
+    except msgspec.DecodeError as error:
+        reason = documents.with_line(str(error), data) + hint(str(error))
+        raise ConfigError(f"plan {path}: {reason}; fix the file or run again") from None
+    if plan.version != PLAN_VERSION:
+        raise ConfigError(
+            f"plan {path}: version {plan.version}; this splitbrain reads version {PLAN_VERSION}"
+        )
+    is_saved_failure = path.with_name("failure.json").exists()
+    plan = msgspec.structs.replace(
+        plan, config=paths.located(plan.config, path, is_saved_failure=is_saved_failure)
+    )
+    validate(plan.config)
+    with named_by(path, allow_code=allow_code), contextlib.suppress(CodeNotAllowedError):
+        check_operations(plan, f"plan {path}")
+        _check_fault_kinds(plan, path)
+    if plan.config.is_scenario:
+        _check_faults(plan, path)
+    else:
+        _check(plan, path)
+    return plan
+
+
+def _operations_of(plan: Plan) -> tuple[PlannedOp, ...]:
+    return (*plan.ops, *plan.final, *(plan.liveness.ops if plan.liveness is not None else ()))
+
+
+def check_operations(plan: Plan, where: str) -> None:
+    """Raise `ConfigError` for an operation that the workload lacks. This imports a user-defined system or workload."""
+    if plan.config.is_scenario:
+        return
+    contract = systems.by_name(plan.config.system).contracts.get(
+        workloads.contract_of(plan.config.workload), {}
+    )
+    for op in _operations_of(plan):
+        if contract and op.f not in contract:
+            raise ConfigError(
+                f"{where}: it has an operation {op.f!r}, but the workload {plan.config.workload} has "
+                f"{', '.join(contract)}; fix the operation"
+            )
+
+
+def _check_fault_kinds(plan: Plan, path: Path) -> None:
+    try:
+        for kinds in plan.config.faults:
+            parse(kinds, catalogue_of(plan.config))
+    except FaultError as error:
+        raise ConfigError(f"plan {path}: {error}") from None
+
+
+def _check(plan: Plan, path: Path) -> None:
+    for op in _operations_of(plan):
+        if not 0 <= op.worker < plan.config.concurrency:
+            raise ConfigError(
+                f"plan {path}: it has an operation of worker {op.worker}, but the plan has workers 0 to "
+                f"{plan.config.concurrency - 1}; fix the operation or raise concurrency"
+            )
+    if not plan.nodes or len(set(plan.nodes)) != len(plan.nodes):
+        raise ConfigError(f"plan {path}: nodes are {list(plan.nodes)}; give at least one, each name once")
+    strangers = [link for link in plan.network.links if not set(link.split("->", 1)) <= {*plan.nodes}]
+    if strangers:
+        raise ConfigError(
+            f"plan {path}: network.links has {strangers[0]!r}; name two nodes, as {plan.nodes[0]}->{plan.nodes[-1]}"
+        )
+    _check_faults(plan, path)
+    _check_times(plan, f"plan {path}")
+
+
+def _check_faults(plan: Plan, path: Path) -> None:
+    try:
+        check_plan(plan.faults, plan.nodes)
+        if plan.liveness is not None:
+            check_plan(plan.liveness.outside, plan.nodes)
+    except FaultError as error:
+        raise ConfigError(f"plan {path}: {error}") from None
+
+
+def _seconds(count: int, per_second: int) -> str:
+    """Format a time, which may be too large for a float."""
+    return f"{count / per_second:g}" if count < 10**300 else "more than 1e+294"
+
+
+def _check_times(plan: Plan, where: str) -> None:
+    """Refuse what a run would wait for long after its load."""
+    limit_s = plan.config.time_limit_s
+    last = max(plan.faults, key=lambda event: event.stop_ms, default=None)
+    if last is not None and last.stop_ms > (limit_s + BEYOND_S_MAX) * 1000:
+        raise ConfigError(
+            f"{where}: the fault {last.id} lasts until {_seconds(last.stop_ms, 1000)} s, but the time limit is "
+            f"{limit_s:g} s; heal it by then, or raise the time limit"
+        )
+    at_us = max((op.at_us for op in plan.ops), default=0)
+    if at_us > (limit_s + BEYOND_S_MAX) * 1e6:
+        raise ConfigError(
+            f"{where}: an operation is planned at {_seconds(at_us, 10**6)} s, but the time limit is "
+            f"{limit_s:g} s; fix the operation, or raise the time limit"
+        )

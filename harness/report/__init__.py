@@ -1,0 +1,21 @@
+"""Presentation of finished runs. Nothing that performs or checks a run imports this package.
+
+artifacts   writes all of the below into a run directory
+plot        latencies, rates and faults as one SVG image
+timeline    the events that led to a failure, as text
+trace       the last messages before a failure
+page        one HTML page that works offline
+"""
+
+from __future__ import annotations
+
+import importlib
+from typing import TYPE_CHECKING
+
+if not TYPE_CHECKING:
+
+    def __getattr__(name: str) -> object:
+        """In version 0.1.0, `harness.report` was the module that is now `harness.verdict.report`."""
+        if name not in ("results", "text"):
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return getattr(importlib.import_module("splitbrain.harness.verdict.report"), name)

@@ -1,0 +1,289 @@
+"""The HTML document of a run or a history; see `harness.report.page`."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import zlib
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from html import escape
+from importlib import resources
+from typing import Any
+
+import msgspec
+
+from splitbrain.checkers import drawing
+from splitbrain.checkers.catalogue import CHECKERS
+from splitbrain.checkers.text import printable, shell_command
+from splitbrain.checkers.words import counted
+from splitbrain.harness.record import files
+from splitbrain.harness.report.page import charts, lamport, words
+from splitbrain.harness.report.page.source import EVENT_US, Source
+from splitbrain.harness.report.page.timeline import payload
+from splitbrain.nemesis.plan.descriptions import describe_injection, describe_proof, describe_trigger
+
+
+def _static(name: str) -> str:
+    return resources.files(__package__).joinpath("static", name).read_text(encoding="utf-8")
+
+
+def _hash(text: str) -> str:
+    return f"'sha256-{base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()}'"
+
+
+STYLE, SCRIPT = _static("page.css"), _static("page.js")
+POLICY = "; ".join(
+    (
+        "default-src 'none'",
+        f"style-src {_hash(STYLE)}",
+        f"script-src {_hash(SCRIPT)}",
+        "base-uri 'none'",
+        "form-action 'none'",
+    )
+)
+VERDICTS = {
+    "valid": "No check found a violation.",
+    "invalid": "No correct system could have behaved like this.",
+    "unknown": "The result is inconclusive, and is not a pass.",
+    "running": "The run is still going or was interrupted, so it has a history but no verdict.",
+}
+CHANGED = (
+    "The history was modified after it was checked. The results below are for the original; "
+    "{} checks the current one."
+)
+#: The title of each check that is not a checker of the catalogue.
+CHECKS = {
+    "linearizable": "Linearizability",
+    "linearizable-with-log": "Linearizability, given the system's committed log",
+    "online": "Online check",
+    "test": "Test",
+    "nodes": "Unhandled exceptions in nodes",
+    "property": "Properties",
+    "invariants": "Protocol invariants",
+    "replicas": "Replica consistency",
+    "stats": "Successful operations of each kind",
+    "harness": "Run completion",
+    "faults": "Effect of the faults",
+    "availability": "Availability",
+    "exercised": "Failover after faults on the leader",
+    "liveness": "Liveness after healing",
+}
+HINT = (
+    "Drag to pan. Zoom with the buttons, by pinching, or with Ctrl and the wheel. Keys: + and "
+    "\N{MINUS SIGN} zoom, the arrows pan, and N and P select the next and the previous operation."
+)
+CLIENTS_HINT = " After an indeterminate operation, a client continues in its lane as a new process."
+UNTIMED_HINT = " The history has no usable times, so the axis counts events."
+MESSAGES_SHOWN = 60
+LINKS_SHOWN = 6
+LEADERS_SHOWN = 12
+
+
+def document(run: Source) -> str:
+    """The whole page."""
+    return printable("".join(_parts(run, run.mentioned())))
+
+
+def _parts(run: Source, known: Mapping[int, words.Known]) -> Iterator[str]:
+    title = f"{run.verdict}: {run.title}"
+    yield (
+        '<!doctype html>\n<html lang="en"><head><meta charset="utf-8">'
+        f'<meta http-equiv="Content-Security-Policy" content="{POLICY}">'
+        '<meta name="viewport" content="width=device-width, initial-scale=1"><meta name="color-scheme" '
+        f'content="light dark"><title>{escape(title)}</title><style>{STYLE}</style></head>\n<body><main>'
+    )
+    yield from _head(run)
+    for name, check in run.checks(valid=False):
+        yield from _finding(name, check, run.figures.get(name), known, _leaders(run) * (name == "invariants"))
+    yield from _active_faults(run)
+    yield from _time(run)
+    yield from _messages(run)
+    yield from _story(run)
+    yield from _charts(run)
+    yield from _faults(run.faults)
+    yield from _good_checks(run, known)
+    yield from _commands(run)
+    yield f"</main><script>{SCRIPT}</script></body></html>\n"
+
+
+def _head(run: Source) -> Iterator[str]:
+    lead = VERDICTS[run.verdict]
+    if run.is_changed:
+        lead = CHANGED.format(f"<code>{escape(files.command('check', run.path))}</code>")
+    yield (
+        f'<header class="{run.verdict}"><h1>{escape(run.verdict)}</h1><p class="lead">{lead}</p>'
+        f"<p>{escape(run.title)}</p><dl>"
+    )
+    for name, value in run.figures_told():
+        yield f"<div><dt>{escape(name)}</dt><dd>{escape(value)}</dd></div>"
+    yield "</dl>"
+    for note in run.notes:
+        yield f'<p class="hint">Note: {escape(note)}</p>'
+    yield "</header>"
+
+
+def _leaders(run: Source) -> str:
+    """List the leaders up to the failure, since a broken invariant often goes back to an election."""
+    found = [one for one in run.reigns if run.wrong_us is None or one.start_us <= run.wrong_us]
+    rows = "".join(
+        f"<tr><td>{escape(one.node)}</td><td>{'' if one.term is None else f'term {one.term}'}</td>"
+        f"<td>{one.start_us / 1e6:.3f} s .. {one.stop_us / 1e6:.3f} s</td></tr>"
+        for one in found[-LEADERS_SHOWN:]
+    )
+    return f"<h3>Leaders before the failure</h3><table>{rows}</table>" * bool(rows)
+
+
+def _title_of(name: str) -> str:
+    return CHECKS.get(name) or (f"The {name} check" if name in CHECKERS else name)
+
+
+def _moment(run: Source, at_s: float) -> str:
+    return f"{at_s:.3f} s" if run.is_timed else f"event {at_s * 1e6 / EVENT_US:.0f}"
+
+
+def _active_faults(run: Source) -> Iterator[str]:
+    if run.wrong_us is None:
+        return
+    at_s = run.wrong_us / 1e6
+    active = [band for band in run.bands if band.start_s <= at_s <= band.stop_s]
+    if active:
+        yield f"<section><h2>Faults active at the failure ({_moment(run, at_s)})</h2><ul>"
+        for band in active:
+            yield f"<li>{escape(band.kind)}, since {_moment(run, band.start_s)}: {escape(band.text)}</li>"
+        yield "</ul></section>"
+
+
+def _finding(
+    name: str,
+    check: Mapping[str, Any],
+    figure: drawing.Figure | None,
+    known: Mapping[int, words.Known],
+    beside: str,
+) -> Iterator[str]:
+    verdict = "violated" if check["valid"] is False else "inconclusive"
+    yield f'<section class="finding {verdict}"><h2>{escape(_title_of(name))}: {verdict}</h2>'
+    if figure is not None and figure.summary:
+        yield f'<p class="lead">{escape(figure.summary)}</p>'
+    elif name in CHECKERS:
+        yield f'<p class="rule">What is checked: {escape(CHECKERS[name].summary)}.</p>'
+    yield f'<div class="pair"><div class="words">{words.told(check["lines"], known)}</div>'
+    if figure is not None:
+        yield f'<figure class="drawn">{drawing.svg(replace(figure, title="", endings=()))}</figure>'
+    yield f'<div class="beside">{beside}</div></div></section>' if beside else "</div></section>"
+
+
+def _time(run: Source) -> Iterator[str]:
+    if not run.operations.total:
+        return
+    data = base64.b64encode(zlib.compress(msgspec.json.encode(payload(run)), 3)).decode()
+    shown, total = len(run.operations.rows), run.operations.total
+    part = (
+        ""
+        if shown == total
+        else f"{shown:,} of {total:,} operations are drawn, around the failure if there is one. "
+    )
+    hint = part + HINT + CLIENTS_HINT * bool(run.clients) + UNTIMED_HINT * (not run.is_timed)
+    yield (
+        '<section id="time" hidden><h2>Operations over time</h2><div id="tools"></div><div id="stage"></div>'
+        f'<output id="chosen"></output><p class="hint">{hint}</p>'
+        f'<script type="application/json" id="data">"{data}"</script></section>'
+        "<noscript><p>The view of operations over time needs JavaScript; the rest of this page does not.</p></noscript>"
+    )
+
+
+def _messages(run: Source) -> Iterator[str]:
+    """The last ones before the failure, as a table; the time axis has them as a picture."""
+    if not run.messages:
+        return
+    last = run.messages[-MESSAGES_SHOWN:]
+    lost = Counter(f"{src} to {dst}" for _, _, src, dst, _, _, is_lost in run.messages if is_lost)
+    since = max(0, run.messages[0][0]) / 1e6
+    if run.has_clients_messages:
+        yield from _diagram(run)
+    told = ", ".join(f"{count} from {link}" for link, count in lost.most_common(LINKS_SHOWN)) or "none"
+    title = "Messages" if run.wrong_us is None else "Messages before the failure"
+    yield (
+        f"<section><h2>{title}</h2><p>Lost since {since:.3f} s: {told}.</p>"
+        f"<details><summary>The last {len(last)} messages</summary>"
+        '<div class="wide"><table><tr><th>sent</th><th>arrived</th><th>from</th><th>to</th><th>message</th></tr>'
+    )
+    for sent, arrived, src, dst, _, text, is_lost in last:
+        cells = (f"{sent / 1e6:.6f} s", "lost" if is_lost else f"{arrived / 1e6:.6f} s", src, dst, text)
+        row = "".join(f"<td>{escape(cell)}</td>" for cell in cells)
+        yield f"<tr{' class=lost' * is_lost}>{row}</tr>"
+    yield "</table></div></details></section>"
+
+
+def _diagram(run: Source) -> Iterator[str]:
+    """The messages around the failure as a picture, or the first ones."""
+    went_wrong = run.wrong_us is not None
+    shown = run.messages[-lamport.SHOWN_MAX :] if went_wrong else run.messages[: lamport.SHOWN_MAX]
+    part = "last messages before the failure" if went_wrong else "first messages"
+    yield (
+        f"<section><details open><summary><h2>Message sequence diagram</h2></summary><p>The {len(shown)} {part}, "
+        'from top to bottom; hover over one to read it.</p><div class="wide tall">'
+        f"{lamport.draw(shown, run.nodes)}</div></details></section>"
+    )
+
+
+def _story(run: Source) -> Iterator[str]:
+    if run.story:
+        yield f'<section><h2>Timeline</h2><div class="wide"><pre>{escape(run.story)}</pre></div></section>'
+
+
+def _charts(run: Source) -> Iterator[str]:
+    if run.operations.slots.ended and run.is_timed:
+        yield (
+            '<section><h2>Latency, throughput and availability</h2><figure class="drawn wide">'
+            f"{charts.draw(run.operations.slots, run.bands, run.end_us / 1e6)}</figure>"
+            '<p class="key"><i class="ok"></i> ok <i class="refused"></i> rejected: a condition was not met '
+            '<i class="unknown"></i> indeterminate: it may have taken effect '
+            '<i class="failed"></i> failed</p></section>'
+        )
+
+
+def _faults(faults: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    if not faults:
+        return
+    injected = sum(fault["start_s"] is not None for fault in faults)
+    # An armed fault has no start time. Each time that it is triggered is a separate entry.
+    missed = sum(fault["start_s"] is None and not fault.get("set_off") for fault in faults)
+    skipped = f", {missed} more planned but not injected" if missed else ""
+    yield (
+        f"<section><details><summary><h2>{counted(injected, 'fault')} injected{skipped}</h2></summary>"
+        '<div class="wide"><table><tr><th>from</th><th>to</th><th>kind</th><th>effect</th>'
+        "<th>overlapping operations</th><th>evidence</th></tr>"
+    )
+    for fault in faults:
+        start, stop = (
+            f"{fault[at]:.3f} s" if fault.get(at) is not None else "" for at in ("start_s", "stop_s")
+        )
+        what = "not injected" if fault["start_s"] is None else describe_injection(fault["description"])
+        if "set_off" in fault:
+            what = describe_trigger(fault["description"] or fault["kind"], fault["set_off"])
+        proof = describe_proof(str(fault.get("proof", "")), fault.get("evidence", ()))
+        cells = (start, stop, str(fault["kind"]), what, str(fault.get("overlapped_ops", "")), proof)
+        yield "<tr>" + "".join(f"<td>{escape(cell)}</td>" for cell in cells) + "</tr>"
+    yield "</table></div></details></section>"
+
+
+def _good_checks(run: Source, known: Mapping[int, words.Known]) -> Iterator[str]:
+    good = list(run.checks(valid=True))
+    if good:
+        before = " before the history was modified" * run.is_changed
+        yield f"<section><h2>Checks that passed{before}</h2><ul>"
+        for name, check in good:
+            said = f'<div class="words">{words.told(check["lines"], known)}</div>' if check["lines"] else ""
+            yield f"<li>{escape(_title_of(name))}{said}</li>"
+        yield "</ul></section>"
+
+
+def _commands(run: Source) -> Iterator[str]:
+    if not run.commands:
+        return
+    yield '<section><h2>Next steps</h2><dl class="commands">'
+    for what, command in run.commands:
+        yield f"<dt>{escape(what)}</dt><dd><code>{escape(shell_command(*command))}</code></dd>"
+    yield "</dl></section>"

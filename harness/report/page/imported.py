@@ -1,0 +1,138 @@
+"""The page's `Source` for a history that was checked by itself, whichever tool recorded it."""
+
+from __future__ import annotations
+
+import tempfile
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from splitbrain.checkers.etcd import schema as etcd
+from splitbrain.checkers.etcd.operations import Operation, Watch, operations_of
+from splitbrain.checkers.formats import encode_op
+from splitbrain.checkers.history import History, Op, order_numbers
+from splitbrain.checkers.text import printable
+from splitbrain.checkers.values import freeze, show
+from splitbrain.checkers.verdict import Verdict
+from splitbrain.harness.report.page import operations
+from splitbrain.harness.report.page.nemesis import bands_in
+from splitbrain.harness.report.page.source import EVENT_US, Source
+
+_NS_PER_US = 1000
+
+
+def source_of(path: Path, history: History, verdict: Verdict, notes: Sequence[str] = ()) -> Source:
+    """Gather what the page of a history shows; `notes` say how it was read and checked."""
+    times_ns = _real_times(history)
+    is_timed = times_ns is not None
+    if times_ns is None:
+        times_ns = [EVENT_US * _NS_PER_US * number for number in order_numbers(history)]
+    length_us = max(times_ns, default=0) // _NS_PER_US
+    wrong_us = _failure_us(history, verdict, times_ns)
+    client_lines = Counter(op.type for op in history.lines if type(op.process) is int)
+    total = client_lines["invoke"]
+    with tempfile.TemporaryFile() as file:
+        file.writelines(map(_encoded, _displayed(history, times_ns)))
+        file.seek(0)
+        found = operations.read_lines(file, total, middle_us=wrong_us, length_us=length_us)
+    parts = _named_parts(verdict)
+    bands = bands_in(zip(history.lines, times_ns, strict=True), length_us / 1e6)
+    results: dict[str, Any] = {
+        "valid": verdict.to_json()["valid"],
+        "checks": {
+            name: {"valid": part.to_json()["valid"], "lines": part.lines()} for name, part in parts.items()
+        },
+        "ops": total,
+        "ok": client_lines["ok"],
+        "fail": client_lines["fail"],
+        "info": total - client_lines["ok"] - client_lines["fail"],
+        "sim_seconds": round(length_us / 1e6, 3),
+    }
+    said = "\n".join(verdict.lines())
+    return Source(
+        path=path,
+        title=f"history {path}",
+        results=results | ({"faults": len(bands)} if bands else {}),
+        operations=found,
+        bands=bands,
+        commands=(),
+        figures={name: part.figure for name, part in parts.items() if part.figure is not None},
+        notes=[note for note in notes if note and note not in said],
+        wrong_us=wrong_us,
+        is_timed=is_timed,
+    )
+
+
+def _real_times(history: History) -> list[int] | None:
+    """Return the time of each line since the first; None if the times are absent, out of order or mere counters."""
+    times = [op.time_ns for op in history.lines]
+    of_clients = [op.time_ns for op in history.lines if type(op.process) is int]
+    if not of_clients or of_clients != sorted(of_clients):
+        return None
+    if of_clients[-1] - of_clients[0] < _NS_PER_US * len(of_clients):
+        return None
+    return [max(0, time - of_clients[0]) for time in times]
+
+
+def _leaves(verdict: Verdict) -> Iterator[Verdict]:
+    if not verdict.parts:
+        yield verdict
+    for part in verdict.parts:
+        yield from _leaves(part)
+
+
+def _named_parts(verdict: Verdict) -> dict[str, Verdict]:
+    """Return the verdict of each check by its name; a checker that ran twice gets a number."""
+    parts: dict[str, Verdict] = {}
+    for number, part in enumerate(_leaves(verdict), 1):
+        parts[f"{part.checker} ({number})" if part.checker in parts else part.checker] = part
+    return parts
+
+
+def _failure_us(history: History, verdict: Verdict, times_ns: Sequence[int]) -> int | None:
+    """Return when the drawn counterexample was complete, or else when the first violation showed."""
+    if (figure := verdict.figure) is not None and figure.boxes:
+        in_cycle = {index for one in figure.arrows if one.in_circle for index in (one.before, one.after)}
+        invocations = in_cycle or {box.index for box in figure.boxes}
+        processes, last_ns = set(), None
+        for op, time_ns in zip(history.lines, times_ns, strict=True):
+            if op.type == "invoke" and op.index in invocations:
+                processes.add(op.process)
+                last_ns = time_ns
+            elif op.process in processes:
+                processes.remove(op.process)
+                last_ns = time_ns if op.type == "ok" else last_ns
+        return None if last_ns is None else last_ns // _NS_PER_US
+    first = min((index for part in _leaves(verdict) for index in part.at), default=None)
+    times = [time for op, time in zip(history.lines, times_ns, strict=True) if op.index == first]
+    return times[-1] // _NS_PER_US if times else None
+
+
+def _displayed(history: History, times_ns: Sequence[int]) -> Iterator[Op]:
+    """Yield the lines of clients with the page's times, and with etcd's records replaced by their descriptions."""
+    texts: dict[int, dict[str, Any]] = {}
+    if any(call.name == etcd.CHECKER for call in history.checkers):
+        requests, watches = operations_of(history)
+        described: list[Operation | Watch] = [*requests, *watches]
+        for one in described:
+            f = one.request_text()[: operations.TEXT_CHARS]
+            texts[one.call.complete.index] = {"f": f, "value": one.response_text()}
+            texts[one.call.invoke.index] = {"f": f, "value": None}
+    for op, time_ns in zip(history.lines, times_ns, strict=True):
+        if type(op.process) is int:
+            yield msgspec.structs.replace(op, time_ns=time_ns, **texts.get(op.index, {}))
+
+
+def _encoded(op: Op) -> bytes:
+    """Encode a line; a key or value that JSON cannot hold becomes its description."""
+    try:
+        return encode_op(op)
+    except (TypeError, ValueError, OverflowError):
+        key, value = (
+            None if one is None else printable(show(freeze(one), operations.TEXT_CHARS))
+            for one in (op.key, op.value)
+        )
+        return encode_op(Op(op.index, op.time_ns, op.process, op.type, printable(op.f), key, value))

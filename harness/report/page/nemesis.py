@@ -1,0 +1,108 @@
+"""The faults of a history, from the lines of its nemesis: Jepsen's, Maelstrom's and our own."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from splitbrain.checkers.history import Op
+from splitbrain.checkers.values import freeze, show
+from splitbrain.harness.report.plot import Band
+from splitbrain.nemesis.plan.descriptions import describe_injection
+
+_TEXT_CHARS = 160
+#: Older versions of Jepsen print a partition into a string: ``Cut off {:n1 #{:n2 :n3}, :n2 #{:n1}}``.
+_GRUDGE_CHARS = 10_000
+_NODE = re.compile(r"[\w.-]+")
+_GRUDGE_ENTRY = re.compile(r'(?<![\w.-])([\w.-]++)"? #[{\[]([^}\]]*+)')
+#: The kind of a fault that Jepsen calls only ``start`` and ``stop``.
+_UNNAMED = "nemesis"
+#: Operations that end a fault, and the kinds that they end. ``start`` restarts nodes only if some were killed.
+_HEALS = {"stop": (_UNNAMED,), "start": ("kill",), "resume": ("pause",), "heal": ("partition", _UNNAMED)}
+_LASTING = frozenset({"kill", "pause", "partition"})
+
+
+def bands_in(lines: Iterable[tuple[Op, int]], end_s: float) -> list[Band]:
+    """Return the faults among lines, each given with its time in ns. An unhealed one lasts until `end_s`."""
+    bands: list[Band] = []
+    active: list[int] = []
+    actions = _actions(lines)
+    has_kills = any(op.f == "kill" for op, _ in actions)
+    for op, at_s in actions:
+        verb, _, kind = op.f.partition("-")
+        description = _description(op.value)
+        if (verb == "stop" and kind) or (op.f in _HEALS and (op.f != "start" or has_kills)):
+            kinds = (kind,) if kind else _HEALS[op.f]
+            text = describe_injection(description.removeprefix("healed ")) if description else None
+            ended = [n for n in active if bands[n].kind in kinds and text in {None, bands[n].text}]
+            for number in ended[:1] if description else ended:
+                bands[number] = bands[number]._replace(stop_s=at_s)
+                active.remove(number)
+            continue
+        is_lasting = verb == "start" or op.f in _LASTING
+        if is_lasting:
+            active.append(len(bands))
+        name = (kind or _UNNAMED) if verb == "start" else op.f
+        bands.append(Band(name, at_s, end_s if is_lasting else at_s, _effect(op)))
+    return bands
+
+
+def _actions(lines: Iterable[tuple[Op, int]]) -> list[tuple[Op, float]]:
+    """Return each action of a nemesis once. Jepsen writes two lines for one, and the second says what it did."""
+    actions: list[tuple[Op, float]] = []
+    is_open = False
+    for op, time_ns in lines:
+        if type(op.process) is int:
+            continue
+        if is_open and (op.process, op.f) == (actions[-1][0].process, actions[-1][0].f):
+            actions[-1], is_open = (op if op.value is not None else actions[-1][0], actions[-1][1]), False
+        else:
+            actions.append((op, time_ns / 1e9))
+            is_open = not _description(op.value)
+    return actions
+
+
+def _description(value: Any) -> str:
+    """Return the description that our own nemesis records; empty for any other value."""
+    return str(value.get("description", "")) if isinstance(value, Mapping) else ""
+
+
+def _effect(op: Op) -> str:
+    """Describe what a fault did.
+
+    >>> _effect(Op(0, 0, "nemesis", "info", "start", value=["isolated", {"a": ["b", "c"], "b": ["a"], "c": ["a"]}]))
+    'a is cut off from b, c'
+    >>> _effect(Op(0, 0, "nemesis", "info", "start", value="Cut off {:a #{:c}, :b #{:c}, :c #{:a :b}}"))
+    'c is cut off from a, b'
+    """
+    value = op.value
+    if description := _description(value):
+        return describe_injection(description)
+    match value:
+        case ["isolated" | ":isolated", Mapping() as grudge] if all(
+            isinstance(others, list | tuple | set | frozenset) for others in grudge.values()
+        ):
+            return _grudge(grudge)
+        case str() if value.startswith("Cut off ") and (
+            entries := _GRUDGE_ENTRY.findall(value[:_GRUDGE_CHARS])
+        ):
+            return _grudge({node: _NODE.findall(others) for node, others in entries})
+    if value is None:
+        return op.f
+    return value[:_TEXT_CHARS] if isinstance(value, str) else show(freeze(value), _TEXT_CHARS)
+
+
+def _grudge(grudge: Mapping[Any, Iterable[Any]]) -> str:
+    """Describe a partition that is given as the nodes from which each node receives nothing."""
+    groups: dict[tuple[str, ...], list[str]] = {}
+    for node, others in grudge.items():
+        groups.setdefault(tuple(sorted(map(str, others))), []).append(str(node))
+    pairs: list[tuple[tuple[str, ...], tuple[str, ...]]] = []
+    for others, members in sorted(groups.items(), key=lambda item: (len(item[1]), sorted(item[1]))):
+        if others and (others, tuple(sorted(members))) not in pairs:
+            pairs.append((tuple(sorted(members)), others))
+    return "; ".join(
+        f"{', '.join(members)} {'are' if len(members) > 1 else 'is'} cut off from {', '.join(others)}"
+        for members, others in pairs
+    )

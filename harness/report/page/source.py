@@ -1,0 +1,286 @@
+"""The data of a page, and how it is read from the directory of a run of any version."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from splitbrain.checkers.drawing import Figure
+from splitbrain.checkers.formats.unpack import open_lines, stored
+from splitbrain.harness.config.own_code import MAELSTROM, short
+from splitbrain.harness.config.paths import map_name
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
+from splitbrain.harness.record import files
+from splitbrain.harness.record.events import Message, Trace
+from splitbrain.harness.report.page import judged, nodes, operations
+from splitbrain.harness.report.page.nodes import Reign
+from splitbrain.harness.report.page.operations import ANSWER, ASKED, FROM, NODE, F, Operations, called
+from splitbrain.harness.report.page.words import CAUSE, Known, mentioned
+from splitbrain.harness.report.plot import Band, bands_of
+from splitbrain.nemesis.plan.descriptions import describe_injection
+
+LINE_BYTES = 100  # of a history, about
+MESSAGES_LOOKED_AT = 100
+#: The time between two events of a history that has no times.
+EVENT_US = 1000
+
+
+class _Config(msgspec.Struct):
+    """What a page needs of `harness.config.Config`."""
+
+    system: str = ""
+    workload: str = ""
+    cluster: str = "sim"
+    bug: str | None = None
+    concurrency: int = 0
+    time_limit_s: float = 0.0
+    scenario: dict[str, Any] | None = None
+
+
+class _Plan(msgspec.Struct):
+    """What a page needs of `harness.plan.Plan`."""
+
+    seed: int
+    config: _Config
+    nodes: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """A run, or a history that was checked by itself (`harness.report.page.imported`).
+
+    Attributes:
+        path: where it is.
+        title: what was run or checked.
+        results: as in `results.json`; empty where the run is not over.
+        operations: its history.
+        bands: the faults that were injected, each described in a sentence.
+        commands: what to do next: a purpose and a command line each.
+        nodes: the names of the nodes, if they are known.
+        clients: how many clients there were; 0 if that is not known.
+        reigns: the terms of the leaders.
+        figures: pictures of counterexamples, by check.
+        story: the timeline that `shrink` wrote.
+        notes: how the history was read, and how its checker was chosen.
+        wrong_us: the time of the failure, if that is known.
+        messages: the last ones before that: sent, arrived, from, to, kind, text, whether it was lost.
+        is_changed: whether the history was modified after it was checked; the results say nothing about it.
+        is_timed: whether times are real. If not, each event takes `EVENT_US`.
+    """
+
+    path: Path
+    title: str
+    results: Mapping[str, Any]
+    operations: Operations
+    bands: list[Band]
+    commands: Sequence[tuple[str, Sequence[str]]]
+    nodes: Sequence[str] = ()
+    clients: int = 0
+    reigns: Sequence[Reign] = ()
+    figures: Mapping[str, Figure] = field(default_factory=dict)
+    story: str = ""
+    notes: Sequence[str] = ()
+    wrong_us: int | None = None
+    messages: Sequence[Message] = ()
+    is_changed: bool = False
+    is_timed: bool = True
+
+    @property
+    def verdict(self) -> str:
+        """In a word."""
+        if not self.results:
+            return "running"
+        if self.is_changed:
+            return "unknown"
+        valid = self.results["valid"]
+        return (
+            {True: "valid", False: "invalid"}.get(valid, "unknown") if isinstance(valid, bool) else "unknown"
+        )
+
+    @property
+    def faults(self) -> list[Mapping[str, Any]]:
+        """What became of them."""
+        return list(self.results.get("fault_events", ()))
+
+    @property
+    def end_us(self) -> int:
+        """How long the run was."""
+        return max(self.operations.end_us, int(self.results.get("sim_seconds", 0) * 1e6))
+
+    def mentioned(self) -> dict[int, Known]:
+        """The operations that speak against the run, and those that its other checks name."""
+        lines = [
+            line
+            for valid in (False, True)
+            for _, check in self.checks(valid=valid)
+            for line in check["lines"]
+        ]
+        wanted = mentioned(lines) | self.marked()
+        words = list(self.operations.words)
+        found = {}
+        for row in self.operations.rows:
+            if row[FROM] in wanted:
+                f, asked, answer = (words[row[column]] for column in (F, ASKED, ANSWER))
+                found[row[FROM]] = Known(called(f, asked, answer), words[row[NODE]])
+        return found
+
+    def marked(self) -> set[int]:
+        """The operations that a failed check names."""
+        boxes = {box.index for figure in self.figures.values() for box in figure.boxes}
+        lines = [line for _, check in self.checks(valid=False) for line in check["lines"]]
+        return boxes | mentioned(line for line in lines if (CAUSE in line if boxes else "note:" not in line))
+
+    @property
+    def has_clients_messages(self) -> bool:
+        """Whether those of clients are among the messages."""
+        known = {*self.nodes}
+        return any(
+            src not in known and dst in known for _, _, src, dst, *_ in self.messages[:MESSAGES_LOOKED_AT]
+        )
+
+    def checks(self, *, valid: bool) -> Iterator[tuple[str, Mapping[str, Any]]]:
+        """Yield the checks that passed, or the others, the worst first.
+
+        A run stores no lines for a check that only confirms another, so its evidence takes their place.
+        """
+        found = [
+            (name, {**check, "lines": check["lines"] or check.get("evidence") or _cause(check)})
+            for name, check in self.results.get("checks", {}).items()
+            if (check["valid"] is True) == valid
+        ]
+        return iter(sorted(found, key=lambda one: one[1]["valid"] is not False))
+
+    def figures_told(self) -> Iterator[tuple[str, str]]:
+        """The main figures."""
+        found = self.results
+        if not found:
+            yield "operations so far", f"{self.operations.total:,}"
+            return
+        yield "operations", f"{found['ops']:,}"
+        yield "ok", f"{found['ok']:,}"
+        yield "failed", f"{found['fail']:,}"
+        yield "indeterminate", f"{found['info']:,}"
+        if "faults" in found:
+            yield "faults injected", f"{found['faults']:,}"
+        if self.is_timed:
+            yield "duration", f"{found['sim_seconds']:g} s"
+        if there := found.get("availability"):
+            yield "availability", f"{there['share_ok']:.1%}"
+            yield "longest outage", f"{there['longest_outage_s']:.2f} s"
+        exercised = found.get("checks", {}).get("exercised", {})
+        if "leader_changes" in exercised:
+            yield "leader changes", f"{exercised['leader_changes']:,}"
+        if pairs := exercised.get("concurrent_pairs"):
+            yield "restarts", f"{exercised.get('restarts', 0):,}"
+            yield "concurrent pairs on one key", f"{exercised.get('contending_pairs', 0) / pairs:.0%}"
+        if version := found.get("facts", {}).get("server_version"):
+            yield "server version", version
+
+
+def _cause(check: Mapping[str, Any]) -> list[str]:
+    return [check["cause"]] if check.get("cause") else []
+
+
+def _title(plan: _Plan) -> str:
+    config = plan.config
+    if config.scenario is not None and not config.scenario.get("on_cluster"):
+        return f"scenario {short(config.system)}, seed {plan.seed}"
+    bug = f" with the seeded bug {config.bug}" if config.bug else ""
+    system, workload = (
+        short(one) if one.startswith(MAELSTROM) else map_name(one, lambda path: Path(path.name))
+        for one in (config.system, config.workload)
+    )
+    return f"{system}{bug} on {config.cluster}, workload {workload}, seed {plan.seed}"
+
+
+def _commands(run_dir: Path, *, is_invalid: bool) -> Iterator[tuple[str, list[str]]]:
+    if is_invalid:
+        yield "Shrink the failure and print its timeline", ["splitbrain", "shrink", str(run_dir)]
+    yield "Replay the run", ["splitbrain", "replay", str(run_dir)]
+    yield "Check the history again", ["splitbrain", "check", str(run_dir)]
+
+
+def read(run_dir: Path) -> Source:
+    """Everything about a run.
+
+    Raises:
+        ConfigError: the directory holds no run.
+    """
+    plan = _decoded(run_dir / files.PLAN, _Plan)
+    results = results_of(run_dir)
+    trace = _decoded(run_dir / files.TRACE, Trace) if stored(run_dir / files.TRACE).exists() else Trace()
+    if trace.checks:
+        results["checks"] |= trace.checks
+    figures = _figures(results)
+    wrong_s = results.get("wrong_s", trace.wrong_s)
+    wrong_us = None if wrong_s is None else int(wrong_s * 1e6)
+    history = run_dir / files.HISTORY
+    length_us = int(results.get("sim_seconds", plan.config.time_limit_s) * 1e6)
+    try:
+        about = results.get("ops") or stored(history).stat().st_size // (2 * LINE_BYTES)
+        found = operations.read(history, about, middle_us=wrong_us, length_us=length_us)
+        is_changed = judged.is_another(run_dir, results)
+    except OSError as error:
+        raise ConfigError(f"history {history}: {error.strerror}; give the directory of a run") from None
+    end_us = max(length_us if results else 0, found.end_us)
+    faults = results.get("fault_events", ())
+    return Source(
+        path=run_dir,
+        title=_title(plan),
+        commands=list(_commands(run_dir, is_invalid=results.get("valid") is False and not is_changed)),
+        nodes=plan.nodes,
+        clients=plan.config.concurrency,
+        results=results,
+        operations=found,
+        reigns=nodes.reigns_of(run_dir / files.EVENTS, end_us, nodes.deaths_of(faults, plan.nodes)),
+        bands=bands_of(faults, end_us / 1e6, describe_injection),
+        figures=figures,
+        story=_text(run_dir / files.STORY),
+        wrong_us=wrong_us,
+        messages=trace.messages,
+        is_changed=is_changed,
+    )
+
+
+def results_of(run_dir: Path) -> dict[str, Any]:
+    """What `results.json` holds; nothing where the run is not over.
+
+    Raises:
+        ConfigError: it is damaged.
+    """
+    file = run_dir / files.RESULTS
+    return _decoded(file, dict[str, Any]) if stored(file).exists() else {}
+
+
+def _figures(results: Mapping[str, Any]) -> dict[str, Figure]:
+    found = {}
+    for name, check in results.get("checks", {}).items():
+        if check.get("figure"):
+            figure = msgspec.convert(check["figure"], Figure)
+            named = mentioned(check["lines"])
+            # Earlier releases could store the figure of another cycle than the one in the text.
+            if not named or any(box.index in named for box in figure.boxes):
+                found[name] = figure
+    return found
+
+
+def _decoded(file: Path, kind: Any) -> Any:
+    try:
+        return msgspec.json.decode(read_json(file, "file", PLAN_BYTES_MAX), type=kind, strict=False)
+    except OSError as error:
+        raise ConfigError(f"{file}: {error.strerror}; give the directory of a run") from None
+    except msgspec.MsgspecError as error:
+        raise ConfigError(f"{file}: {error}; the file does not belong to a run") from None
+
+
+def _text(file: Path) -> str:
+    try:
+        with open_lines(file) as lines:
+            return lines.read(1 << 20).decode(errors="replace")
+    except OSError:
+        return ""

@@ -1,0 +1,217 @@
+"""The timeline of a cluster's run up to its violation, with a summary before it and an explanation after it.
+
+The history gives operations and faults, and `harness.report.timeline.observer` gives what clients cannot see. Two things would
+swamp the rest, and are reduced here: a request is shown only if the history does not already imply it, and the liveness
+phase, which repeats itself, only up to its first elections and its first unanswered operations.
+"""
+
+from __future__ import annotations
+
+import re
+import textwrap
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from splitbrain.checkers import Op
+from splitbrain.checkers.words import counted
+from splitbrain.harness import systems
+from splitbrain.harness.config import Config
+from splitbrain.harness.config.own_code import short
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.liveness import LivenessRecord
+from splitbrain.harness.plan.search import CLIENT_SETTINGS, nondefault_settings
+from splitbrain.harness.record.events import Event, Kind, merge
+from splitbrain.harness.record.fault_events import fault_events
+from splitbrain.harness.report.timeline.explanation import explain
+from splitbrain.harness.report.timeline.operations import describe_call, operation_events
+from splitbrain.harness.report.timeline.text import render
+from splitbrain.harness.verdict.invariants import describe_violation
+from splitbrain.harness.verdict.judge import check_liveness
+from splitbrain.harness.verdict.violations import LIVENESS, Violation
+from splitbrain.nemesis.plan.descriptions import describe_injection
+
+ELECTIONS_SHOWN = 3
+CRASHES_SHOWN = 3
+WIDTH = 110
+_HOST_TIME = re.compile(r" at [\d.]+ s(?= in )")  # in a crash message; that clock started before the run's
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterTimeline:
+    """The recorded data of one run.
+
+    Attributes:
+        violations: the timeline ends at the first.
+        observed: the events of nodes and network.
+        evidence: the report of the checks of the history.
+        invariants, crashes: a message for each broken invariant and each crashed node.
+    """
+
+    plan: Plan
+    ops: Sequence[Op]
+    violations: Sequence[Violation]
+    observed: Sequence[Event]
+    evidence: Sequence[str]
+    invariants: Sequence[str] = ()
+    crashes: Sequence[str] = ()
+    liveness: LivenessRecord | None = None
+
+    def text(self) -> str:
+        """Return the content of story.txt."""
+        evidence = [
+            *self.evidence,
+            *map(describe_violation, self._broken_invariants()),
+            *(check_liveness(self.liveness).lines if self.liveness is not None else ()),
+            *self._crashes(),
+        ]
+        lines = [*self._summary(), "", *render(self.events()), "", "Failed checks:"]
+        lines += [f"  {line}" for line in evidence]
+        if self.violations:
+            reason = explain(self.ops, self.violations[0], self._broken_invariants(), self.liveness, evidence)
+            lines += ["", "Explanation:", *_wrap(reason, "  ")]
+        return "\n".join(lines) + "\n"
+
+    def events(self) -> list[Event]:
+        """Return the events up to the violation, in order."""
+        first = self.violations[0] if self.violations else None
+        end_ns = first.time_ns if first is not None else self.ops[-1].time_ns if self.ops else 0
+        broken_ns = next((violation.time_ns for violation in self.violations if violation.inside), None)
+        ops = [op for op in self.ops if op.time_ns <= end_ns]
+        observed = [  # nodes also exit because the run ends
+            event
+            for event in _with_unexpected_requests(self.observed, self.ops)
+            if (event.time_ns < end_ns or (event.time_ns == broken_ns and event.kind is not Kind.EXIT))
+            and not (event.time_ns < 0 and event.text.startswith("restarts"))
+        ]
+        closing: list[Event] = []
+        if first is not None and first.what == LIVENESS:
+            healed_ns = round(self.plan.config.time_limit_s * 1e9)
+            late = [op for op in ops if op.time_ns >= healed_ns and isinstance(op.process, int)]
+            ops = [op for op in ops if op.time_ns < healed_ns or not isinstance(op.process, int)]
+            observed = _first_elections(observed, healed_ns, end_ns)
+            closing = [*self._liveness_start(healed_ns), *_first_unanswered(late, end_ns)]
+        elif first is not None and not first.inside:
+            ops = ops[: first.index + 1]
+        if broken_ns is not None and broken_ns <= end_ns:
+            causes = [("INVARIANT", describe_violation(message)) for message in self._broken_invariants()]
+            causes += [("CRASH", message) for message in self._crashes()]
+            closing += [Event(broken_ns, source, text) for source, text in causes[:1]]
+        marked = {violation.index for violation in self.violations if not violation.inside}
+        operations = operation_events((op for op in ops if isinstance(op.process, int)), marked)
+        return merge(fault_events(ops), operations, observed, closing)
+
+    def _broken_invariants(self) -> list[str]:
+        return [message.partition(", seen ")[0] for message in self.invariants]  # the rest is in the timeline
+
+    def _crashes(self) -> list[str]:
+        return [_HOST_TIME.sub("", message) for message in self.crashes[:CRASHES_SHOWN]]
+
+    def _liveness_start(self, healed_ns: int) -> Iterator[Event]:
+        if self.liveness is not None:
+            plan, faults = self.liveness.plan, "; ".join(map(describe_injection, self.liveness.outside))
+            text = (
+                f"liveness check begins: {', '.join(plan.core)} are healthy from now on, and must respond within "
+                f"{plan.bound_ms / 1000:g} s"
+            )
+            yield Event(
+                healed_ns,
+                "TEST",
+                f"{text}; faults that stay active on the other nodes: {faults}" if faults else text,
+            )
+
+    def _summary(self) -> list[str]:
+        plan, config = self.plan, self.plan.config
+        system = systems.by_name(config.system)
+        operations = sum(op.type == "invoke" and isinstance(op.process, int) for op in self.ops)
+        bug = f" with the seeded bug {config.bug}" if config.bug else ""
+        nodes, faults = counted(len(plan.nodes), "node"), counted(len(plan.faults), "fault")
+        size = f"{counted(operations, 'operation')}, {faults}, time limit {config.time_limit_s:g} s"
+        lines = [f"{short(config.system)}{bug} on {nodes}, seed {plan.seed}: {size}"]
+        if config.bug and config.bug in system.bugs:
+            lines += _wrap(f"the seeded bug: {system.bugs[config.bug].summary}")
+        defaults = {name: values[0] for name, values in getattr(system, "tunables", {}).items()}
+        defaults |= {name: getattr(Config(), name) for name in CLIENT_SETTINGS}
+        settings = [
+            f"{name} {value} (default {defaults[name]})" if name in defaults else f"{name} {value}"
+            for name, value in nondefault_settings(config).items()
+        ]
+        return [*lines, *_wrap(f"non-default settings: {', '.join(settings)}")] if settings else lines
+
+
+def _wrap(text: str, indent: str = "") -> list[str]:
+    return textwrap.wrap(text, WIDTH, initial_indent=indent, subsequent_indent="  ")
+
+
+def _calls(ops: Sequence[Op]) -> list[tuple[Op, Op | None]]:
+    """Pair each client's invocation with its completion, if it has one."""
+    calls: list[tuple[Op, Op | None]] = []
+    pending: dict[int | str, int] = {}
+    for op in ops:
+        if op.type == "invoke" and isinstance(op.process, int):
+            pending[op.process] = len(calls)
+            calls.append((op, None))
+        elif (index := pending.pop(op.process, None)) is not None:
+            calls[index] = (calls[index][0], op)
+    return calls
+
+
+def _with_unexpected_requests(events: Sequence[Event], ops: Sequence[Op]) -> Iterator[Event]:
+    """Keep a request only if it is a duplicate, arrives late, or reaches a node that did not send the response."""
+    calls = defaultdict(list)
+    for invocation, completion in _calls(ops):
+        calls[f"c{invocation.process}"].append((invocation, completion))
+    deliveries: Counter[tuple[str, str]] = Counter()
+    for event in events:
+        if event.kind is not Kind.REQUEST:
+            yield event
+            continue
+        earlier = (
+            call for call in reversed(calls[event.text.split()[0]]) if call[0].time_ns <= event.time_ns
+        )
+        if (call := next(earlier, None)) is None:
+            continue
+        invocation, completion = call
+        deliveries[event.source, event.text] += 1
+        count = deliveries[event.source, event.text]
+        is_late = completion is not None and event.time_ns > completion.time_ns
+        has_responded = (
+            completion is not None and completion.type != "info" and completion.node == event.source
+        )
+        if count == 2 or (count == 1 and (is_late or not has_responded)):
+            text = (
+                f"receives {'a second copy of the request of' if count == 2 else 'the request of'} client "
+                f"{invocation.process}: "
+            )
+            text += describe_call(invocation, invocation.value) + ", after the client gave up" * is_late
+            yield event._replace(text=text)
+
+
+def _first_elections(events: Sequence[Event], healed_ns: int, end_ns: int) -> list[Event]:
+    kept: list[Event] = []
+    elections = 0
+    for event in events:
+        is_late = event.time_ns >= healed_ns
+        elections += is_late and event.kind is Kind.ELECTION
+        if elections <= ELECTIONS_SHOWN and not (is_late and event.kind is Kind.REQUEST):
+            kept.append(event)
+    if elections > ELECTIONS_SHOWN:
+        kept.append(Event(end_ns, "nodes", f"elected {counted(elections - ELECTIONS_SHOWN, 'more leader')}"))
+    return kept
+
+
+def _first_unanswered(ops: Sequence[Op], end_ns: int) -> Iterator[Event]:
+    """For each kind of operation, yield the first one without a definite response, and the totals."""
+    calls = defaultdict(list)
+    for invocation, completion in _calls(ops):
+        if completion is not None:
+            calls[invocation.f].append((invocation, completion))
+    for kind, pairs in calls.items():
+        unanswered = [pair for pair in pairs if pair[1].type != "ok" and pair[1].error != "mismatch"]
+        yield from operation_events(unanswered[0] if unanswered else ())
+        answered = len(pairs) - len(unanswered)
+        yield Event(
+            end_ns,
+            "clients",
+            f"{answered} of {counted(len(pairs), f'{kind} request')} answered during the liveness check",
+        )

@@ -1,0 +1,235 @@
+"""The events of a cluster's nodes: observed in the simulator, or read from the files of a real run."""
+
+from __future__ import annotations
+
+import functools
+from collections import deque
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from splitbrain.checkers.words import counted
+from splitbrain.harness.clusters.base import Cluster, Overheard
+from splitbrain.harness.clusters.maelstrom.journal import between_nodes
+from splitbrain.harness.clusters.sim import SimCluster
+from splitbrain.harness.record import files
+from splitbrain.harness.record.events import EVENTS_MAX, Event, Kind, Message
+
+MESSAGES_MAX = 2_000
+MESSAGE_CHARS, ROW_CHARS = 240, 80
+STATUS_FILE = "nodes/status.jsonl"
+REDIRECT = (
+    "NotLeader"  # a request with this response is omitted: clients try nodes until they find the leader
+)
+
+#: A node event that has no phrase here is shown with its name and fields.
+PHRASES: Mapping[str, str] = {
+    "started": "restarts",
+    "leader": "becomes leader of term {term}",
+    "truncated": "removes entry {index} and all later ones from its log",
+    "snapshot": "has a snapshot of all entries up to {index}",
+    "restored": "installs a snapshot of all entries up to {index}",
+    "stopped": "stops: {reason}",
+}
+LOG_PHRASES: Mapping[str, str] = {
+    "started": "restarts in term {term}; its log on disk ends at index {last_index}",
+    "leader": "becomes leader of term {term}; its log ends at index {last_index}",
+    "committed": "commits entries up to {last}",
+}
+HIDDEN = ("follower", "following", "receiving", "crashed")
+
+_fields = functools.cache(msgspec.structs.fields)
+
+
+@dataclass(slots=True)
+class _Transmission:
+    src: str
+    dst: str
+    message: object
+    sent_us: int
+    ended_us: int | None = None
+    is_lost: bool = False
+
+
+class ClusterObserver:
+    """Records a cluster's run without changing it. Times before the load starts are negative.
+
+    Args:
+        nodes: record the events of nodes as well as messages.
+        logs: show how far logs reach and are committed, which explains a broken invariant.
+    """
+
+    def __init__(self, *, nodes: bool = True, logs: bool = False) -> None:
+        self._observes_nodes = nodes
+        self._phrases = {**PHRASES, **(LOG_PHRASES if logs else {})}
+        self._hidden = HIDDEN if logs else (*HIDDEN, "committed")
+        self._cluster: SimCluster | None = None
+        self._events: list[Event] = []
+        self._transmissions: deque[_Transmission] = deque(maxlen=MESSAGES_MAX)
+        self._in_flight: dict[tuple[str, str, int], _Transmission] = {}  # by the identity of the message
+        self._members: dict[str, str] = {}
+        self._committed = 1  # the first entry is the first leader's own
+
+    def attach(self, cluster: Cluster) -> None:
+        """Start to observe; call it before the run."""
+        if isinstance(cluster, SimCluster):
+            self._cluster = cluster
+            cluster.network.wire, cluster.network.observer = self, self._lost
+            for name, host in cluster.hosts.items() if self._observes_nodes else ():
+                host.observer = host.request_observer = functools.partial(self._on_event, name)
+        elif isinstance(cluster, Overheard):
+            cluster.overhear(self.on_message)
+
+    def events(self) -> list[Event]:
+        """Return the first `EVENTS_MAX` events. The text of a `Kind.REQUEST` is its client and sequence number."""
+        start_ns = self._start_us() * 1000
+        return [event._replace(time_ns=event.time_ns - start_ns) for event in self._events]
+
+    def messages(self) -> list[Message]:
+        """Return the last `MESSAGES_MAX` messages; those in flight end now."""
+        start_us = self._start_us()
+        return [
+            Message(
+                one.sent_us - start_us,
+                (self._now_us() if one.ended_us is None else one.ended_us) - start_us,
+                one.src,
+                one.dst,
+                type(one.message).__name__,
+                truncate(str(_summary(one.message))),
+                one.is_lost,
+            )
+            for one in self._transmissions
+        ]
+
+    def sent(self, src: str, dst: str, message: object) -> None:
+        """Record that the simulated network accepted a message."""
+        transmission = self._in_flight[src, dst, id(message)] = _Transmission(
+            src, dst, message, self._now_us()
+        )
+        self._transmissions.append(transmission)
+
+    def arrived(self, src: str, dst: str, message: object, *, is_lost: bool = False) -> None:
+        """Record that the simulated network delivered or lost a message."""
+        if transmission := self._in_flight.pop((src, dst, id(message)), None):
+            transmission.ended_us, transmission.is_lost = self._now_us(), is_lost
+
+    def on_message(self, sent_ns: int, ended_ns: int, src: str, dst: str, body: str, is_lost: bool) -> None:  # noqa: FBT001
+        """Record a message between external programs."""
+        if len(self._events) < EVENTS_MAX:
+            end = "is lost" if is_lost else f"arrives at {ended_ns / 1e9:.6f}"
+            text = f"to {dst}: {truncate(body, ROW_CHARS)}, which {end}"
+            self._events.append(Event(sent_ns, src, text))
+
+    def _lost(self, src: str, dst: str, message: object) -> None:
+        self.arrived(src, dst, message, is_lost=True)
+        self._add(src, f"{type(message).__name__} {src}->{dst}", Kind.LOST_MESSAGE)
+
+    def _on_event(self, node: str, event: str, **fields: Any) -> None:
+        match event:
+            case "request" if getattr(request := fields["request"], "client", None) is not None:
+                self._add(node, f"{request.client} {getattr(request, 'seq', 0)}", Kind.REQUEST)
+            case "request":
+                self._add(node, f"receives {_summary(fields['request'])}", Kind.MESSAGE)
+            case "reply":  # the history has the response
+                last = self._events[-1] if self._events else None
+                is_request = (
+                    last is not None and last.source == node and last.kind in (Kind.REQUEST, Kind.MESSAGE)
+                )
+                if is_request and type(fields["response"]).__name__ == REDIRECT:
+                    self._events.pop()
+            case "candidate" | "pre-candidate":
+                self._add(node, node, Kind.CANDIDACY)
+            case "configured":
+                self._on_members(node, **fields)
+            case "killed":
+                lost = fields["unsynced_lost"]
+                self._add(
+                    node,
+                    f"is down and loses {counted(lost, 'unsynced record')}" if lost else "is down",
+                    Kind.EXIT,
+                )
+            case "committed" if fields["last"] <= self._committed:
+                pass  # a follower learns what the leader has committed
+            case _ if event not in self._hidden:
+                self._committed = max(self._committed, fields.get("last", 0))
+                values = {name: _summary(value) for name, value in fields.items()}
+                generic = f"{event}: {', '.join(f'{name} {value}' for name, value in values.items())}"
+                text = self._phrases[event].format(**values) if event in self._phrases else generic
+                self._add(node, text, Kind.ELECTION if event == "leader" else Kind.NOTABLE)
+
+    def _on_members(
+        self,
+        node: str,
+        voters: Collection[str],
+        outgoing: Collection[str] = (),
+        learners: Collection[str] = (),
+    ) -> None:
+        text = f"now has the members {' '.join(sorted(voters))}"
+        if outgoing:
+            text = (
+                f"enters the joint configuration {' '.join(sorted(outgoing))} -> {' '.join(sorted(voters))}"
+            )
+        if learners:
+            text += f"; learners: {' '.join(sorted(learners))}"
+        # The initial configuration is shown once, not for each node.
+        if self._members.get(node) != text and (node in self._members or text not in self._members.values()):
+            self._add(node, text)
+        self._members[node] = text
+
+    def _add(self, source: str, text: str, kind: Kind = Kind.NOTABLE) -> None:
+        if len(self._events) < EVENTS_MAX:
+            self._events.append(Event(self._now_us() * 1000, source, text, kind))
+
+    def _now_us(self) -> int:
+        assert self._cluster is not None, "only a simulated cluster calls back without a time"
+        return self._cluster.loop.now_us
+
+    def _start_us(self) -> int:
+        return 0 if self._cluster is None else self._now_us() - self._cluster.now_ns() // 1000
+
+
+def recorded_events(run_dir: Path) -> list[Event]:
+    """Return what a run of real nodes recorded: changes of leader, and messages between Maelstrom nodes."""
+    observer = ClusterObserver()
+    for message in between_nodes(run_dir / files.MESSAGES):
+        observer.on_message(*message)
+    return [*_leadership(run_dir / STATUS_FILE), *observer.events()]
+
+
+def _leadership(status_file: Path) -> Iterator[Event]:
+    """Yield when each node began and ceased to report that it leads; nothing for a system in which all nodes lead."""
+    try:
+        samples = [msgspec.json.decode(line) for line in status_file.read_bytes().splitlines()]
+    except (OSError, msgspec.DecodeError):
+        return
+    leads: dict[str, bool] = {}
+    events = []
+    for sample in samples:
+        node, status = sample["node"], sample["status"] or {}
+        is_leader = status.get("term") is not None
+        if "error" not in status and is_leader != leads.get(node, False):
+            leads[node] = is_leader
+            text = "reports that it is leader" if is_leader else "no longer reports that it is leader"
+            events.append(Event(int(sample["at_s"] * 1e9), node, text))
+    if len(leads) <= 1 or not all(leads.values()):
+        yield from events
+
+
+def truncate(text: str, chars: int = MESSAGE_CHARS) -> str:
+    """Shorten a message's text."""
+    return text if len(text) <= chars else text[: chars - 1] + "\N{HORIZONTAL ELLIPSIS}"
+
+
+def _summary(value: object) -> object:
+    """Format a struct without its empty and default fields."""
+    if not isinstance(value, msgspec.Struct):
+        return value
+    shown = [
+        f"{field.name}={_summary(content) if isinstance(content, msgspec.Struct) else repr(content)}"
+        for field in _fields(type(value))
+        if (content := getattr(value, field.name)) != field.default and content not in ("", None)
+    ]
+    return f"{type(value).__name__}({', '.join(shown)})"

@@ -1,0 +1,87 @@
+"""The operations of a history as events."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from typing import Any
+
+from splitbrain.checkers.history import Op
+from splitbrain.harness.record.events import Event, Kind
+
+READS = ("read", "dequeue", "look")  # for these, an empty result is shown
+VIOLATION_MARK = "   <== violation"
+
+
+def operation_events(ops: Iterable[Op], violations: Collection[int] = ()) -> Iterator[Event]:
+    """Yield an event for each invocation and completion, and mark those whose index is in `violations`."""
+    arguments: dict[int | str, Any] = {}
+    for op in ops:
+        if op.type == "invoke":
+            arguments[op.process] = op.value
+            text = f"invoke: {describe_call(op, op.value)}"
+        else:
+            text = describe_completion(op, arguments.pop(op.process, None))
+        if op.index in violations:
+            yield Event(op.time_ns, f"client {op.process}", text + VIOLATION_MARK)
+        else:
+            yield Event(op.time_ns, f"client {op.process}", text, Kind.OPERATION)
+
+
+def describe_call(op: Op, value: Any) -> str:
+    """Describe an operation with its argument.
+
+    >>> describe_call(Op(0, 0, 0, "invoke", "txn"), [["r", "k1", None], ["append", "k2", 5]])
+    'txn: read k1, append 5 to k2'
+    """
+    key = f" {op.key}" if op.key is not None else ""
+    if op.f == "cas" and isinstance(value, list | tuple):
+        return f"cas{key} from {value[0]} to {value[1]}"
+    steps = _steps(value) if op.f == "txn" else None
+    if steps is not None:
+        return f"txn: {', '.join(steps)}"
+    if op.f in ("add", "append", "enqueue") and key and value is not None:
+        return f"{op.f} {value} to{key}"
+    return f"{op.f}{key}" + (f"{' =' * bool(key)} {value}" if value is not None else "")
+
+
+def _steps(value: Any, *, with_results: bool = False) -> list[str] | None:
+    """Describe the micro-operations of a transaction; None if the value has another shape."""
+    steps = []
+    for part in value if isinstance(value, list | tuple) else (None,):
+        match part:
+            case ["r", key, seen]:
+                steps.append(f"read {key}" + (f" -> {_seen(seen)}" if with_results else ""))
+            case ["w", key, new]:
+                steps.append(f"write {key} = {new}")
+            case ["append", key, new]:
+                steps.append(f"append {new} to {key}")
+            case _:
+                return None
+    return steps
+
+
+def _seen(value: Any) -> str:
+    return "null" if value is None else str(value)
+
+
+def describe_completion(op: Op, argument: Any) -> str:
+    """Describe the outcome of an operation.
+
+    >>> describe_completion(Op(1, 0, 0, "ok", "read", key="k1", node="n2"), None)
+    'ok:   read k1 -> null (answered by n2)'
+    >>> describe_completion(Op(1, 0, 0, "ok", "acquire", key="k1"), None)
+    'ok:   acquire k1'
+    """
+    steps = _steps(op.value, with_results=True) if op.f == "txn" and op.type == "ok" else None
+    what = describe_call(op, argument) if steps is None else f"txn: {', '.join(steps)}"
+    node = f" ({'answered by' if op.type == 'ok' else 'sent to'} {op.node})" if op.node else ""
+    if op.type == "ok":
+        result = (
+            ""
+            if argument is not None or (op.value is None and op.f not in READS)
+            else f" -> {_seen(op.value)}"
+        )
+        return f"ok:   {what}{result}{node}"
+    unknown = "; outcome unknown" if op.type == "info" else "; no effect"
+    error = "" if op.error in (None, "unknown") else f": {op.error}"
+    return f"{op.type}: {what}{error}{unknown}{node}"

@@ -1,0 +1,136 @@
+"""The last messages before a failure, saved as trace.json so that making a page runs nothing.
+
+A simulated run is deterministic, so it records no messages. A failing plan is run again with an observer, up to the
+failure. The result is used only if that run is quick and repeats the stored history.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from splitbrain.checkers import Op, encode_op, read_history
+from splitbrain.checkers.code_gate import CodeNotAllowedError
+from splitbrain.checkers.formats.unpack import open_lines, stored
+from splitbrain.harness.clusters import make_cluster
+from splitbrain.harness.clusters.sim import SimCluster
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.components import resolve
+from splitbrain.harness.record import files, store
+from splitbrain.harness.record.events import Message, Trace
+from splitbrain.harness.record.legacy import same_line
+from splitbrain.harness.record.recorder import MemoryRecorder
+from splitbrain.harness.report.timeline.observer import MESSAGES_MAX, ClusterObserver, truncate
+from splitbrain.harness.run import runner
+from splitbrain.harness.run.progress import QuietProgress
+from splitbrain.harness.verdict import judge, report
+from splitbrain.harness.verdict.effect import spans_of
+
+SECONDS_MAX = 20.0  # for the second run
+AFTER_NS = 2_000_000  # the run continues so long after the failure
+
+
+class _UpTo(MemoryRecorder):
+    """Ends the run at the first event after `until_ns`, or after so many real seconds."""
+
+    def __init__(
+        self, now_ns: Callable[[], int], until_ns: int, seconds: float, end: Callable[[], None]
+    ) -> None:
+        super().__init__(now_ns)
+        self.until_ns, self._end = until_ns, end
+        self._deadline_s = time.monotonic() + seconds
+        self.too_slow = False
+
+    def _save(self, _op: Op) -> None:
+        self.too_slow = self.too_slow or time.monotonic() > self._deadline_s
+        if self.too_slow or self._now_ns() > self.until_ns:
+            self._end()
+
+    def is_prefix_of(self, history: Path) -> bool:
+        """Whether the operations up to that time are the recorded ones."""
+        ops = [op for op in self.ops if op.time_ns <= self.until_ns]
+        with open_lines(history) as lines:
+            next(iter(lines), None)  # the header
+            return all(same_line(line, encode_op(op)) for op, line in zip(ops, lines, strict=False))
+
+
+def trace(plan: Plan, history: Path, wrong_s: float | None, seconds: float = SECONDS_MAX) -> Trace:
+    """Return the messages up to the failure; none unless the run is simulated and deterministic.
+
+    `wrong_s` is the time of the failure. If no client saw it, it is None, and a broken invariant ends the run.
+    """
+    if not plan.config.repeats_itself:
+        return Trace()
+    try:
+        components = resolve(plan.config)
+        cluster = make_cluster(plan, components.system)
+        if not isinstance(cluster, SimCluster):
+            return Trace()
+        if wrong_s is None:
+            cluster.end_when_violated()
+        until_ns = int(wrong_s * 1e9) + AFTER_NS if wrong_s is not None else 1 << 62
+        observer = ClusterObserver(nodes=False)
+        observer.attach(cluster)
+        recorder = _UpTo(cluster.now_ns, until_ns, seconds, cluster.interrupt)
+        runner.run(plan, cluster, components, recorder, QuietProgress())
+        recorder.until_ns = min(until_ns, cluster.violated_ns() or until_ns)
+        if recorder.too_slow or not recorder.is_prefix_of(history):
+            return Trace()
+    except CodeNotAllowedError:
+        raise
+    except Exception:  # noqa: BLE001 - the page then has no messages
+        return Trace()
+    violated_ns = cluster.violated_ns() if wrong_s is None else None
+    messages = [message for message in observer.messages() if message.sent_us * 1000 <= recorder.until_ns]
+    return Trace(messages, None if violated_ns is None else violated_ns / 1e9)
+
+
+def recorded(run_dir: Path, wrong_s: float | None) -> list[Message]:
+    """Read the last messages before the failure from a run that recorded all; the first ones if it did not fail."""
+    until_us = None if wrong_s is None else int(wrong_s * 1e6) + AFTER_NS // 1000
+    kept: deque[Message] = deque(maxlen=MESSAGES_MAX)
+    with open_lines(run_dir / files.MESSAGES) as lines:
+        for line in lines:
+            sent_us, arrived_us, src, dst, kind, text, lost = msgspec.json.decode(line)
+            if until_us is None and len(kept) == MESSAGES_MAX:
+                break
+            if until_us is not None and arrived_us > until_us:
+                break
+            kept.append(Message(sent_us, arrived_us, src, dst, kind, truncate(text), lost))
+    return sorted(kept)
+
+
+def save(run_dir: Path, plan: Plan, result: Mapping[str, Any]) -> None:
+    """Write trace.json for a failing run, or for one that recorded its messages."""
+    if stored(run_dir / files.MESSAGES).exists():
+        _write(run_dir, Trace(recorded(run_dir, result.get("wrong_s"))))
+    elif result.get("wrong_s") is not None:
+        _write(run_dir, trace(plan, run_dir / files.HISTORY, result["wrong_s"]))
+
+
+def save_again(run_dir: Path, plan: Plan, result: Mapping[str, Any]) -> None:
+    """Write trace.json for a stored run of any version; an old one is checked again to get its figures."""
+    if result["valid"] is not False:
+        return
+    if "wrong_s" in result:
+        save(run_dir, plan, result)
+        return
+    ops = read_history(stored(run_dir / files.HISTORY)).lines
+    checks = [check for check in judge.check_workload(ops, resolve(plan.config)) if check.valid == "invalid"]
+    wrong_s = report.wrong_s(ops, spans_of(ops), checks, None)
+    found = trace(plan, run_dir / files.HISTORY, wrong_s)
+    found.wrong_s = found.wrong_s if wrong_s is None else wrong_s
+    found.checks = {
+        check.name: {"valid": False, "lines": list(check.lines), **check.details} for check in checks
+    }
+    _write(run_dir, found)
+
+
+def _write(run_dir: Path, found: Trace) -> None:
+    if found != Trace():
+        store.save(run_dir, files.TRACE, msgspec.json.encode(found) + b"\n")
