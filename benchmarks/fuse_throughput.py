@@ -32,11 +32,13 @@ def measure(backend: str, seconds: int, folder: Path) -> dict[int, float]:
 
     async def main() -> dict[int, float]:
         await cluster.open()
-        url = f"http://{cluster._node_addresses()[await cluster.leader()]}:2379/v3/kv/put"
+        url = f"http://{cluster.machines.addresses()[await cluster.leader()]}:2379/v3/kv/put"
         rates = {}
         for count in CONNECTIONS:
             wrk = ["wrk", "-t1", f"-c{count}", f"-d{seconds}s", "-s", str(folder / "put.lua"), url]
-            output = await asyncio.to_thread(subprocess.check_output, cluster._client_command(wrk), text=True)
+            output = await asyncio.to_thread(
+                subprocess.check_output, cluster.machines.client_command(wrk), text=True
+            )
             assert "Non-2xx" not in output, output
             rates[count] = float(re.search(r"Requests/sec: +(\S+)", output)[1])
         return rates

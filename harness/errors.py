@@ -57,6 +57,10 @@ class CutShort(SplitbrainError):
 class NodeCrash(CutShort):
     """A node ended by itself, and the run cannot go on without it."""
 
+    def __init__(self, message: str, node: str = "", incarnation: int = 1) -> None:
+        super().__init__(message)
+        self.node, self.incarnation = node, incarnation
+
 
 class InternalError(SplitbrainError):
     """We must act: something that cannot happen has happened."""

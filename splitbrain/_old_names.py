@@ -125,6 +125,7 @@ MOVED: dict[str, str] = {
     "harness.clusters.ssh_pool": "harness.clusters.ssh.connections",
     "harness.clusters.ssh_shell": "harness.clusters.ssh.shell",
     "harness.clusters.ssh_site": "harness.clusters.ssh.site",
+    "harness.clusters.suitable": "harness.clusters.real.preflight",
     "harness.clusters.whole": "harness.clusters.sim.whole",
     "harness.command_line": "harness.config.command_line",
     "harness.components": "harness.plan.components",

@@ -7,8 +7,10 @@ Rules of this module
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import NamedTuple
 
 from splitbrain.nemesis import abilities
+from splitbrain.nemesis.linux.backend import Abilities
 
 SIGNALS = ("kill", "pause", "slow")
 BY_CLOCK_LIBRARY = ("clock", "clock-drift", "clock-strobe")
@@ -38,13 +40,23 @@ LOCAL: Mapping[str, str] = DOCKER
 # The user's containers, left as they are.
 COMPOSE: Mapping[str, str] = dict.fromkeys(SIGNALS, "signals") | {"custom": "requests"}
 
-OF_CLUSTER: Mapping[str, Mapping[str, str]] = {
-    "sim": SIM, "local": LOCAL, "docker": DOCKER, "ssh": SSH, "compose": COMPOSE,
-}  # fmt: skip
-
 
 def library_of(ability: str) -> str | None:
     """The library in front of a node's C library that does it, if one does."""
     if ability in BY_CLOCK_LIBRARY:
         return "clock"
     return "disk" if ability in (*BY_DISK_LIBRARY, *BY_LIBRARY_AND_FILES) else None
+
+
+class Examination(NamedTuple):
+    """What a kind of cluster can do on the actual machines.
+
+    Attributes:
+        network: the results of the probes for network faults; None for a simulated network.
+        backends: how each other ability is implemented.
+        missing_shims: the `LD_PRELOAD` libraries that are needed but missing, each with the reason.
+    """
+
+    network: Abilities | None
+    backends: Mapping[str, str]
+    missing_shims: Mapping[str, str]

@@ -11,9 +11,11 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Protocol, TypeVar, runtime_checkable
 
 from splitbrain.harness.record.facts import LogMatch
+from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.systems.base import CommittedRequests
 from splitbrain.harness.systems.transport import Transport
+from splitbrain.nemesis.node_exits import NodeExit
 from splitbrain.nemesis.target import Target
 
 T = TypeVar("T")
@@ -48,8 +50,8 @@ class Cluster(Target, Protocol):
     def interrupt(self) -> None:
         """Make `run` end with `Interrupted` soon; safe in a signal handler."""
 
-    def deaths(self) -> list[str]:
-        """Nodes that died although nobody killed them, each with its last words."""
+    def exits(self) -> list[NodeExit]:
+        """Return the nodes that ended although the nemesis did not kill them."""
 
     def violations(self) -> Sequence[str] | None:
         """Invariants of the system that its nodes were seen to break; None where nobody can look at them."""
@@ -126,3 +128,11 @@ class Leaving(Protocol):
 
     def left(self) -> Sequence[str]:
         """Sentences on what went wrong when it was closed, and on what is still there."""
+
+
+@runtime_checkable
+class EventRecorder(Protocol):
+    """A cluster that knows more of its nodes' events after the run than it could report during it."""
+
+    def node_events(self) -> list[NodeEvent]:
+        """Return all events, on the clock of the run."""

@@ -14,7 +14,8 @@ from __future__ import annotations
 
 import time
 
-from splitbrain.harness.clusters import compose, log_masking
+from splitbrain.harness.clusters import log_masking
+from splitbrain.harness.clusters.compose import provider as compose
 from splitbrain.harness.clusters.docker import containers
 from splitbrain.harness.clusters.real import cgroups, scratch
 from splitbrain.nemesis.linux import netns

@@ -19,8 +19,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from contextlib import asynccontextmanager
 from typing import Any, Literal, NamedTuple
 
-from splitbrain.harness.clusters.real import RealCluster
 from splitbrain.harness.clusters.real.clients import Clients
+from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.systems.contract import System
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 

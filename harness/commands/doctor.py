@@ -14,18 +14,17 @@ import argparse
 import itertools
 import json
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from random import Random
 
 import msgspec
 
 from splitbrain.harness import clusters
-from splitbrain.harness.clusters import CLUSTERS, abilities, compose, docker, leftovers, local, machine, ssh
-from splitbrain.harness.clusters.real import fuse_disks, scratch, shims
+from splitbrain.harness.clusters import CLUSTERS, abilities, leftovers, machine
+from splitbrain.harness.config import Config
+from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
 from splitbrain.harness.errors import EXIT_INTERNAL, EXIT_VALID, ConfigError, SetupError, unknown_name
 from splitbrain.nemesis.linux import backend as backends
-from splitbrain.nemesis.linux import shim
 from splitbrain.nemesis.linux.backend import NETWORK_FIELDS, Abilities
 from splitbrain.nemesis.linux.remedies import remedy
 from splitbrain.nemesis.plan.kinds import FAULTS
@@ -114,15 +113,14 @@ def main(args: argparse.Namespace) -> int:
         sys.stdout.writelines(f"{line}\n" for line in lines)
     if any(line.startswith(leftovers.COULD_NOT) for line in healed or ()):
         return EXIT_INTERNAL
-    needed = reports if args.clusters or args.faults else ["ssh"] if args.hosts else []
+    needed = [name for name in reports if args.clusters or args.faults or CLUSTER_KINDS[name].needs_hosts]
     return EXIT_VALID if all(_answers(reports[name], wanted) for name in needed) else EXIT_INTERNAL
 
 
 def _wanted(args: argparse.Namespace) -> list[str]:
     for name in args.clusters or ():
-        clusters.require(name)
-        if name == "ssh" and not args.hosts:
-            raise ConfigError("cluster 'ssh' needs hosts; give each with --node user@host")
+        if cluster_kind(name).needs_hosts and not args.hosts:
+            raise ConfigError(f"cluster {name!r} needs hosts; give each with --node user@host")
     for name in args.faults or ():
         if name not in FAULTS:
             raise ConfigError(unknown_name("fault", name, FAULTS))
@@ -159,87 +157,30 @@ def heal() -> list[str]:
 
 
 def examine(args: argparse.Namespace) -> dict[str, ClusterReport]:
-    """Every kind of cluster; hosts only where some are named."""
-    asked = [*(args.clusters or CLUSTERS), *(["ssh"] if args.hosts else [])]
-    looks: dict[str, Callable[[], ClusterReport]] = {
-        "sim": lambda: ClusterReport(True, "", {name: FaultReport(True, "simulation") for name in FAULTS}),
-        "local": examine_local,
-        "docker": examine_docker,
-        "compose": examine_compose,
+    """Examine the chosen kinds of cluster, or all; one that needs hosts, if some are given."""
+    config = Config(hosts=tuple(args.hosts or ()), ssh_key=args.ssh_key, ssh_known_hosts=args.ssh_known_hosts)
+    return {
+        name: _report(name, config)
+        for name, kind in CLUSTER_KINDS.items()
+        if (args.hosts if kind.needs_hosts else name in (args.clusters or CLUSTERS))
     }
-    if args.hosts:
-        looks["ssh"] = lambda: examine_hosts(tuple(args.hosts), args.ssh_key, args.ssh_known_hosts)
-    return {name: look() for name, look in looks.items() if name in asked}
 
 
-def examine_local() -> ClusterReport:
-    """Namespaces, the means in them, and the compiler."""
+def _report(cluster: str, config: Config) -> ClusterReport:
     try:
-        found = local.probe()
+        network, others, missing_shims = clusters.provider_of(cluster).examine(config)
     except SetupError as error:
         return ClusterReport(False, str(error), {})
-    return ClusterReport(True, "", _with_disk_backend("local", found, _shim_refusals()))
-
-
-def examine_docker() -> ClusterReport:
-    """The engine, the image, and the means in a container."""
-    try:
-        found = docker.probe()
-    except SetupError as error:
-        return ClusterReport(False, str(error), {})
-    there = docker.libraries()
-    missing = {kind: docker.NO_SHIM for kind in shims.KINDS if kind not in there}
-    return ClusterReport(True, "", _with_disk_backend("docker", found, missing))
-
-
-def _with_disk_backend(cluster: str, found: Abilities, missing: Mapping[str, str]) -> dict[str, FaultReport]:
-    """Report every kind of fault, given why some shims are missing; a FUSE disk replaces the one for disks."""
-    means = dict(abilities.OF_CLUSTER[cluster])
-    if not fuse_disks.why_unavailable(cluster):
-        means |= {name: "FUSE" for name in means if abilities.library_of(name) == "disk"}
-        missing = {kind: why for kind, why in missing.items() if kind != "disk"}
-    return {name: fault_report(name, found, means, by_ability(missing)) for name in FAULTS}
-
-
-def examine_compose() -> ClusterReport:
-    """The engine, and the means of this machine, by which containers are broken from outside."""
-    try:
-        compose.require()
-        found = local.probe()
-    except SetupError as error:
-        return ClusterReport(False, str(error), {})
-    return ClusterReport(
-        True, "", {name: fault_report(name, found, abilities.COMPOSE, {}) for name in FAULTS}
-    )
-
-
-def examine_hosts(hosts: tuple[str, ...], key: str | None, known_hosts: str | None) -> ClusterReport:
-    """Whether all hosts can be reached and used, and the means that all of them have."""
-    try:
-        found = ssh.probe(hosts, key, known_hosts)
-    except SetupError as error:
-        return ClusterReport(False, str(error), {})
-    refusals = by_ability(_shim_refusals())
-    reports = {name: fault_report(name, found, abilities.SSH, refusals) for name in FAULTS}
-    return ClusterReport(True, "", reports)
+    if network is None:
+        return ClusterReport(True, "", {name: FaultReport(True, "simulation") for name in FAULTS})
+    refusals = by_ability(missing_shims)
+    return ClusterReport(True, "", {name: fault_report(name, network, others, refusals) for name in FAULTS})
 
 
 def by_ability(refusals: Mapping[str, str]) -> dict[str, str]:
     """Why what needs a library cannot be done, from why the libraries are not there."""
     kinds = {name: abilities.library_of(name) for name in abilities.LOCAL}
     return {name: refusals[kind] for name, kind in kinds.items() if kind is not None and kind in refusals}
-
-
-def _shim_refusals() -> dict[str, str]:
-    """Why the libraries for clock and disk cannot be built, if they cannot."""
-    refusals: dict[str, str] = {}
-    with scratch.passing("shims") as directory:
-        for name in shims.KINDS:
-            try:
-                shim.build(name, Path(directory))
-            except shim.ShimError as error:
-                refusals[name] = str(error)
-    return refusals
 
 
 def fault_report(

@@ -40,7 +40,6 @@ from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.cluster import summarize
 from splitbrain.harness.subjects.fitting import fitted
 from splitbrain.harness.systems.contract import OPERATIONS
-from splitbrain.harness.systems.external import ExternalDriver
 
 Say = Callable[[str], object]
 
@@ -104,7 +103,7 @@ def measure(
     Raises:
         Interrupted: somebody wants it to end.
     """
-    of_system = base.system != systems.RAFT if by_system is None else by_system
+    of_system = not systems.by_name(base.system).bugs if by_system is None else by_system
     if of_system:
         config = msgspec.structs.replace(base, workload=workload, system=bug)
         if not is_served(config):
@@ -128,7 +127,7 @@ def measure(
 def is_served(config: Config) -> bool:
     """Whether the system does what the workload asks, which may be one of a user's own."""
     system, contract = systems.by_name(config.system), workloads.contract_of(config.workload)
-    if contract in OPERATIONS or not isinstance(system, ExternalDriver):
+    if contract in OPERATIONS or system.adapter is None:
         return contract in system.contracts
     plan = plans.draw(config, 0)
     return not system.why_not(contract, {op.f: None for op in (*plan.ops, *plan.final)})
@@ -170,7 +169,7 @@ def table(
     With `by_system`, `bugs` are the systems that are to be measured; without it, they are where `base` has another
     system than the reference.
     """
-    by_system = base.system != systems.RAFT if by_system is None else by_system
+    by_system = not systems.by_name(base.system).bugs if by_system is None else by_system
     columns = tuple(bugs) if by_system else (NONE, *bugs)
     pairs = [(name, bug) for name in names for bug in columns]
     cells: dict[tuple[str, str], Cell] = {}

@@ -377,7 +377,7 @@ def _headline(plan: Plan) -> str:
         failover = f"a failover of {config.failover_s:g} s" if config.failover_s else "no failover"
         fit = f"; faults are timed for {failover} and a restart of {config.restart_s or 0:g} s"
     depth = " (with sockets, HTTP and files)" if config.depth == "whole" else ""
-    place = "in the simulator" if config.cluster == "sim" else f"on cluster {config.cluster}"
+    place = "in the simulator" if config.cluster_kind.is_simulated else f"on cluster {config.cluster}"
     return (
         f"[bold]seed {plan.seed}[/]: {escape(short(config.system))} {place}{depth}, "
         f"{counted(config.nodes, 'node')}, workload "
@@ -404,7 +404,7 @@ def print_summary(execution: Execution, console: Console, again: str = "") -> No
     verdict = report.exit_verdict(result)
     times = (
         "{:.1f} s simulated in {:.1f} s"
-        if result["cluster"] == "sim"
+        if execution.plan.config.cluster_kind.is_simulated
         else "ran for {:.1f} s, {:.1f} s in total"
     )
     console.print()

@@ -112,7 +112,7 @@ class _Display:
         """Show each attempt on real nodes, and otherwise only those that change the size."""
         plan = step.candidate
         size = f"{counted(len(plan.ops) + len(plan.final), 'operation')} and {counted(len(plan.faults), 'fault')}"
-        if plan.config.cluster != "sim" or (step.fails and size != self._last_size):
+        if not plan.config.cluster_kind.is_simulated or (step.fails and size != self._last_size):
             self._last_size = size
             outcome = "still fails" if step.fails else "does not fail"
             self.print(

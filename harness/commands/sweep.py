@@ -101,7 +101,7 @@ def main(args: argparse.Namespace) -> int:
         if until_s is None:
             until_s = _kept_until_s(file.header, console)
         # Clusters of real nodes want the machine for themselves, or time-outs tell more of it than of the system.
-        jobs = pool.job_count(args.jobs, None if file.header.config.cluster == "sim" else 1)
+        jobs = pool.job_count(args.jobs, None if file.header.config.cluster_kind.is_parallel else 1)
         workers: Workers = pool.local_workers(jobs)
         if args.dask:
             from splitbrain.harness.campaign import dask  # noqa: PLC0415 - slow to load
@@ -163,7 +163,7 @@ def _open(args: argparse.Namespace, until_s: float | None) -> ResultsFile:
     by_default = SEEDS_DEFAULT if config.scenario is None else f"0:{load_test(config.scenario.test).seeds}"
     first, last = seed_range(args.seeds or (by_default if args.until is None else SEEDS_UNTIL))
     stated = _stated(args)
-    is_drawn = config.cluster == "sim" and config.system == systems.RAFT and stated is not None
+    is_drawn = config.cluster_kind.is_simulated and config.system == systems.RAFT and stated is not None
     # What cannot be run is told once, and not for each seed. Faults that seeds draw fit the other settings.
     draws_faults = is_drawn and "faults" not in (stated or ())
     config = config if draws_faults else fitted(config, run.stated_by(args))

@@ -2,7 +2,8 @@
 
 Rules of this module
     1. While a command runs, `sys.stdout` and `sys.stderr` escape everything that is written to them.
-    2. Colors and progress displays need escape sequences. They go through `harness.commands.console.Console`, which escapes the
+    2. Colors and progress displays need escape sequences. They go through `harness.commands.console.Console`, which
+        escapes the
        text that it renders and writes to the real stream.
     3. A stream cannot tell a user's newline from ours. `Verdict.lines` escapes them (`checkers.text.one_line`); error
        messages and reports, which may quote a log, mark the lines that follow (`checkers.text.one_message`).

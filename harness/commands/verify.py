@@ -16,14 +16,14 @@ from rich.markup import escape
 from splitbrain.harness import clusters
 from splitbrain.harness import config as configs
 from splitbrain.harness import plan as plans
-from splitbrain.harness.clusters import compose
-from splitbrain.harness.clusters.real import RealCluster, scratch
+from splitbrain.harness.clusters.real import scratch
+from splitbrain.harness.clusters.real.access import AdapterAccess
+from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.commands.adapter_checks import Finding, Verifier
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.subjects.fitting import adapted
-from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.systems.tuning import system_of
 
 NODES = 3
@@ -70,9 +70,9 @@ def main(args: argparse.Namespace) -> int:
         "compose_file": args.compose_file, "binaries": args.binaries, "image": args.image,
         "time_limit_s": 1.0, "rate_hz": 1.0,
     }  # fmt: skip
-    config = compose.with_nodes(configs.load(None, options))
+    config = clusters.with_nodes(configs.load(None, options))
     system = system_of(config)
-    if not isinstance(system, ExternalDriver):
+    if (adapter := system.adapter) is None:
         raise ConfigError(
             f"system {args.system} is built in, and has no adapter to verify; give FILE.py:CLASS"
         )
@@ -94,9 +94,9 @@ def main(args: argparse.Namespace) -> int:
         async def verify() -> None:
             try:
                 await cluster.open()
-                clients = cluster.clients
-                assert clients is not None, "a system of this kind has them"
-                async for finding in Verifier(cluster, clients, system.system, served).all():
+                assert isinstance(cluster.access, AdapterAccess), "the system has an adapter"
+                clients = cluster.access.clients
+                async for finding in Verifier(cluster, clients, adapter, served).all():
                     findings.append(finding)
                     _say(finding, console)
             finally:

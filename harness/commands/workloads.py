@@ -13,7 +13,6 @@ from rich.text import Text
 
 from splitbrain.harness import clusters, systems, workloads
 from splitbrain.harness import plan as plans
-from splitbrain.harness.clusters import compose
 from splitbrain.harness.commands import durations
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.measure import BUGS, is_served, table
@@ -160,7 +159,7 @@ def _measure_systems(args: argparse.Namespace, names: list[str]) -> int:
     if args.seeds < 1 or args.jobs < 1:
         raise ConfigError("--seeds and --jobs must be 1 or more")
     config = load(None, {name: getattr(args, name) for name in _SETTINGS} | {"system": args.systems[0]})
-    config = compose.with_nodes(config)
+    config = clusters.with_nodes(config)
     columns = [located(msgspec.structs.replace(config, system=name)).system for name in args.systems]
     served = {
         column: [

@@ -19,6 +19,7 @@ from typing import Any, Literal, TypeAlias, get_args
 
 import msgspec
 
+from splitbrain.harness.config.cluster_kinds import ClusterKind, cluster_kind
 from splitbrain.harness.config.credentials.masking import mask_value
 from splitbrain.harness.config.own_code import MAELSTROM, absolute, file_beside, short
 from splitbrain.harness.config.seeds import MAX_SEED
@@ -206,9 +207,14 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, forbid_unknown_
         return self.scenario is not None and not self.scenario.on_cluster
 
     @property
+    def cluster_kind(self) -> ClusterKind:
+        """The capabilities of the chosen cluster."""
+        return cluster_kind(self.cluster)
+
+    @property
     def repeats_itself(self) -> bool:
         """Whether the run is deterministic: true in the simulator, unless the nodes are external Maelstrom programs."""
-        return self.cluster == "sim" and not self.system.startswith(MAELSTROM)
+        return self.cluster_kind.is_deterministic and not self.system.startswith(MAELSTROM)
 
 
 # name of the field, what the user calls it, lowest, highest, what it is
@@ -396,7 +402,7 @@ def _is_without_load(config: Config, field: str) -> bool:
 
 def _directory(path: str | None, config: Config, beside: Path | None) -> str | None:
     """Return the absolute path of a directory with programs; for the cluster `ssh` it is one on the hosts."""
-    if path is None or config.cluster == "ssh":
+    if path is None or config.cluster_kind.programs == "remote":
         return path
     return os.path.normpath(((beside or Path()) / Path(path).expanduser()).absolute())
 
@@ -416,26 +422,30 @@ def validate(config: Config) -> Config:
             raise ConfigError(f"{name} is {value}; give {rule}", setting=field)
     if config.via not in VIA:
         raise ConfigError(f"via is {config.via!r}; give one of {', '.join(VIA)}", setting="via")
-    if config.hosts and config.cluster not in ("ssh", "compose") and not config.system.startswith(MAELSTROM):
+    if (
+        config.hosts
+        and "hosts" not in config.cluster_kind.settings
+        and not config.system.startswith(MAELSTROM)
+    ):
         raise ConfigError(
             f"--node {config.hosts[0]!r} names a remote host, but the cluster is {config.cluster!r}; add "
             "--cluster ssh"
         )
-    if config.compose_file and config.cluster != "compose":
+    if config.compose_file and "compose_file" not in config.cluster_kind.settings:
         raise ConfigError(
             f"{config.compose_file} is a compose file, but cluster is {config.cluster!r}; add --cluster compose"
         )
     _validate_source(config)
     _validate_faults(config)
     limits = [name for name in ("node_cpus", "node_memory_mb") if getattr(config, name) is not None]
-    if limits and config.cluster not in ("local", "docker"):
+    if limits and limits[0] not in config.cluster_kind.settings:
         raise ConfigError(
             f"{limits[0]} is set, but cluster {config.cluster!r} cannot limit the resources of nodes; "
             "remove the setting"
         )
     if config.seed is not None and not 0 <= config.seed <= MAX_SEED:
         raise ConfigError(f"seed is {config.seed}; give a whole number from 0 to {MAX_SEED}", setting="seed")
-    if config.depth != "fast" and config.cluster != "sim":
+    if config.depth != "fast" and "depth" not in config.cluster_kind.settings:
         raise ConfigError(
             f"depth is {config.depth!r}, but cluster {config.cluster!r} always runs the whole system; remove it"
         )
@@ -450,13 +460,15 @@ def validate(config: Config) -> Config:
 
 def _validate_source(config: Config) -> None:
     """The cluster must be able to take programs from where the user says."""
-    if config.image is not None and (config.cluster != "docker" or not _IMAGE.fullmatch(config.image)):
+    if config.image is not None and (
+        "image" not in config.cluster_kind.settings or not _IMAGE.fullmatch(config.image)
+    ):
         raise ConfigError(
             f"image is {config.image!r}; give an image name such as postgres:15, with --cluster docker",
             setting="image",
         )
     for name in ("binaries", "upgrade_to"):
-        if getattr(config, name) is not None and config.cluster in ("sim", "compose"):
+        if getattr(config, name) is not None and name not in config.cluster_kind.settings:
             raise ConfigError(
                 f"--{name.replace('_', '-')} names a directory of server programs, which --cluster "
                 f"{config.cluster} cannot run; remove the option, or use --cluster local",
@@ -470,7 +482,7 @@ def _validate_faults(config: Config) -> None:
             f"disk backend is {config.disk_backend!r}; give one of {', '.join(DISK_BACKENDS)}",
             setting="disk_backend",
         )
-    if config.disk_backend != "auto" and config.cluster in ("sim", "compose"):
+    if config.disk_backend != "auto" and "disk_backend" not in config.cluster_kind.settings:
         raise ConfigError(
             (
                 f"disk backend is set, but cluster {config.cluster!r} offers no choice of disk backend; "
@@ -489,7 +501,7 @@ def _validate_checks(config: Config) -> None:
             )
     if config.online and not config.unique_values:
         raise ConfigError("--online needs each value to be written only once; add --unique-values")
-    if config.stop_when_broken and config.cluster != "sim":
+    if config.stop_when_broken and "stop_when_broken" not in config.cluster_kind.settings:
         raise ConfigError(
             f"--stop-when-broken needs the simulator's invariant monitor, which cluster {config.cluster!r} "
             "lacks; remove it"

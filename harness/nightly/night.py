@@ -119,7 +119,7 @@ class _NightRunner:
         """Fit the faults of each suite on real nodes to its system, which may have to be measured first."""
         for campaign in self._night.campaigns:
             suite = campaign.suite
-            if suite.config.cluster == "sim" or suite.config.scenario is not None:
+            if suite.config.cluster_kind.is_simulated or suite.config.scenario is not None:
                 continue
             try:
                 config = fitted(suite.config, suite.stated, partial(self._log_of, suite))
@@ -220,7 +220,7 @@ class _NightRunner:
         if is_new_plan or not (recheck.saved.story or task.config.repeats_itself):
             with self._writing():
                 finding.saved = corpus.update(recheck.saved, *_reproduction(task, result))
-        if task.config.cluster == "sim" and (is_new_plan or not recheck.saved.story):
+        if task.config.cluster_kind.is_simulated and (is_new_plan or not recheck.saved.story):
             self._unshrunk.append(recheck)
         self._keep_run(finding, result)
         self._checkpoint(at_once=True)
@@ -293,7 +293,7 @@ class _NightRunner:
             finding.saved = corpus.save(self._settings.failures, failure, *_reproduction(task, result))
             finding.name = finding.saved.name
             recheck = self._track(finding)
-            self._unshrunk += [recheck] * (task.config.cluster == "sim")
+            self._unshrunk += [recheck] * (task.config.cluster_kind.is_simulated)
         night.findings.append(finding)
         self._log(f"new failure: {describe(finding.signature)}; saved as {finding.name}")
         self._checkpoint(at_once=True)
@@ -423,7 +423,9 @@ def _reproduction(task: Task, result: Result) -> tuple[Plan, str]:
     plan = subject_of(task.config).draw(task)
     if result.run_dir is not None:
         plan = performed(plan, Path(result.run_dir) / files.RESULTS)
-    return plan, "" if plan.config.cluster == "sim" else "".join(f"{line}\n" for line in result.evidence)
+    return plan, "" if plan.config.cluster_kind.is_simulated else "".join(
+        f"{line}\n" for line in result.evidence
+    )
 
 
 def _size(plan: Plan) -> str:

@@ -146,7 +146,7 @@ def _read_plan(source: Path) -> tuple[Plan, Saved | None]:
     plan = saved.plan if source.is_dir() else plans.read(source, allow_code=True)
     if not source.is_dir() and plan.config.repeats_itself:  # that very plan was asked for
         return plan, None
-    return replace(plan, is_replay=plan.config.cluster != "sim"), saved
+    return replace(plan, is_replay=not plan.config.cluster_kind.is_simulated), saved
 
 
 def _read_run(run_dir: Path) -> tuple[Plan, Saved | None]:

@@ -52,7 +52,7 @@ def task_of(suite: Suite, *, is_long: bool) -> Task:
     if config.scenario is None and suite.is_simulated:
         stated = tuple(name for name in suite.stated if name != "time_limit_s") + ("time_limit_s",) * is_long
     elif config.scenario is None:
-        stated = suite.stated if config.cluster != "sim" else None
+        stated = suite.stated if not config.cluster_kind.is_simulated else None
         if not is_long and timing_of(config) is None:
             config = replace(config, time_limit_s=min(config.time_limit_s, SHORT_S))
     return Task(config, 0, suite=suite.name, stated=stated)

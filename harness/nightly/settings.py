@@ -291,7 +291,9 @@ def _suite(file: Path, name: str, table: str, given: Mapping[str, Any], artifact
     try:
         config = subject_settings.load(None, options, beside=file.resolve().parent)
         stated = stated_in(options)
-        if config.cluster != "sim" and "time_limit_s" not in given:  # a slow system gets longer runs
+        if (
+            not config.cluster_kind.is_simulated and "time_limit_s" not in given
+        ):  # a slow system gets longer runs
             stated = tuple(setting for setting in stated if setting != "time_limit_s")
         # What the machine lacks is told by this suite's runs, and others go on.
         with contextlib.suppress(SetupError):

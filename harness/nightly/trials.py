@@ -50,7 +50,9 @@ def trial_task(saved: Saved, number: int, fresh: Task | None = None) -> Task:
 def task_of(plan: Plan) -> Task:
     """Return the task that runs a saved plan."""
     config = waived(plan.config)
-    return Task(config, plan.seed, plan=replace(plan, config=config, is_replay=config.cluster != "sim"))
+    return Task(
+        config, plan.seed, plan=replace(plan, config=config, is_replay=not config.cluster_kind.is_simulated)
+    )
 
 
 def nearby(plan: Plan, seed: int, rng: Random) -> Plan:

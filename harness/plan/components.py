@@ -10,7 +10,7 @@ from splitbrain.checkers.models import Model, model_by_name
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, unknown_name
-from splitbrain.harness.systems.base import Driver, RevisionDriver
+from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.workloads.base import Workload
 
@@ -53,7 +53,7 @@ def resolve(config: Config) -> Components:
         raise ConfigError(unknown_name("bug", config.bug, system.bugs))
     checkers = requested
     contract = workloads.contract_of(config.workload)
-    if isinstance(system, RevisionDriver) and (reads := system.numbers(contract)) is not None:
+    if (reads := system.numbers(contract)) is not None:
         revisions = CheckerCall(REVISIONS.name, {"reads": reads})
         checkers = tuple(revisions if call == REVISIONS else call for call in requested)
         if all(call.name != REVISIONS.name for call in requested):

@@ -30,11 +30,10 @@ from splitbrain.harness.plan import documents, liveness, maelstrom
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
 from splitbrain.harness.sim.kernel.network import NetworkParams
 from splitbrain.harness.sim.messages.disk import DiskParams
-from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.workloads.base import OpTuple
 from splitbrain.nemesis.plan.composition import parse
 from splitbrain.nemesis.plan.faults import FaultError
-from splitbrain.nemesis.plan.kinds import KINDS, FaultKind
+from splitbrain.nemesis.plan.kinds import KINDS, FaultKind, without
 from splitbrain.nemesis.plan.schedule import FaultEvent, check_plan, hint
 from splitbrain.nemesis.plan.schedule import draw as draw_faults
 from splitbrain.nemesis.plan.timing import Timing
@@ -87,7 +86,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
     config = msgspec.convert(msgspec.to_builtins(located(msgspec.structs.replace(config, seed=root))), Config)
     streams = Streams(root)
     by_number = tuple(f"n{i + 1}" for i in range(config.nodes))
-    nodes = config.hosts if config.cluster == "compose" else by_number
+    nodes = config.hosts if config.cluster_kind.names_nodes else by_number
     network = NetworkParams(slow_start_ms=SLOW_START_MS if config.depth == "whole" else 0.0)
     is_maelstrom = config.system.startswith(MAELSTROM)
     if is_maelstrom:
@@ -116,17 +115,19 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         ops=tuple(PlannedOp(*op) for op in ops),
         final=tuple(PlannedOp(*op) for op in final),
         liveness=liveness.draw(config, nodes, streams, longer) if config.liveness else None,
-        shares_operations=config.cluster != "sim" and workloads.has_interchangeable_clients(config),
-        reads_every_node=config.cluster != "sim",
+        shares_operations=not config.cluster_kind.is_simulated
+        and workloads.has_interchangeable_clients(config),
+        reads_every_node=not config.cluster_kind.is_simulated,
     )
 
 
 def catalogue_of(config: Config) -> Mapping[str, FaultKind]:
-    """Return the kinds of fault that a configuration can name: the built-in ones, and those of its system."""
-    is_ours = config.is_scenario or config.system == systems.RAFT or config.system.startswith(MAELSTROM)
-    if is_ours or not isinstance(system := systems.by_name(config.system), ExternalDriver):
+    """Return the kinds of fault that a configuration can name, with only the variants that its system supports."""
+    if config.is_scenario:
         return KINDS
-    return {**KINDS, **{name: method.kind(name) for name, method in system.service.faults.items()}}
+    system = systems.by_name(config.system)
+    defined = system.service.faults if system.service is not None else {}
+    return {**without(system.unsupported), **{name: method.kind(name) for name, method in defined.items()}}
 
 
 def timing_of(config: Config) -> Timing | None:

@@ -17,7 +17,7 @@ from splitbrain.harness.plan import Plan
 
 def performed(plan: Plan, results_file: Path) -> Plan:
     """Return the plan for a replay of the run with these results; the simulator performs a plan as it is."""
-    if plan.config.cluster == "sim":
+    if plan.config.cluster_kind.is_simulated:
         return plan
     try:
         records = {record["id"]: record for record in json.loads(results_file.read_bytes())["fault_events"]}

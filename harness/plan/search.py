@@ -43,7 +43,7 @@ from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan.focus import BROAD, PERIOD, PERIODIC, ROUND, Focus
 from splitbrain.harness.process.platforms import require_unix
 from splitbrain.harness.sim.kernel.cpython import check_interpreter
-from splitbrain.harness.systems.tuning import TunableDriver, tuned
+from splitbrain.harness.systems.tuning import tuned
 from splitbrain.nemesis.plan.kinds import FAULTS, FaultKind
 
 T = TypeVar("T")
@@ -96,7 +96,9 @@ def varied(config: Config, seed: int, stated: Collection[str]) -> Config:
         seed: from which the rest is drawn.
         stated: names of the settings that the user has set.
     """
-    if config.cluster != "sim" or config.system.startswith(MAELSTROM):  # whose author says what it must stand
+    if not config.cluster_kind.is_simulated or config.system.startswith(
+        MAELSTROM
+    ):  # whose author says what it must stand
         return config
     if config.require_effect:
         stated = {*stated, "faults", "fault_intensity", "time_limit_s"}
@@ -159,7 +161,7 @@ def _draw_extensions(
     choice: _Choice, focus: Focus, streams: Streams, stated: Collection[str]
 ) -> dict[str, int]:
     """Draw the depth and the random commands of a focus, and return its limits; all need our store and its workload."""
-    if choice["system"] != systems.RAFT or {"workload", *OF_WORKLOAD} & set(stated):
+    if systems.by_name(choice["system"]).random_commands is None or {"workload", *OF_WORKLOAD} & set(stated):
         return {}
     if focus.depth == "whole" and not OF_DEPTH & set(stated) and _can_simulate_whole():
         choice.draw("depth", lambda _: focus.depth)
@@ -308,7 +310,7 @@ def _faults(mixes: Mapping[tuple[str, ...], int], mixed: Sequence[int], rng: Ran
 def _options(config: Config, focus: Focus, rng: Random, *, keeps_on: bool) -> dict[str, Any]:
     """Options of the system, some of them or none; what a run for liveness rests on stays switched on."""
     system = systems.by_name(config.system)
-    if not isinstance(system, TunableDriver) or config.with_log:  # which must not be compacted early
+    if config.with_log:  # which must not be compacted early
         return {}
     chance = pick(rng, focus.option_chances)
     drawn: dict[str, Any] = {}

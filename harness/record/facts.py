@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from splitbrain.harness.plan.liveness import LivenessRecord
-from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.record.replicas import Replicas
-from splitbrain.harness.systems.base import CommittedRequests
 from splitbrain.nemesis.live.proof import NOTHING, Evidence
+from splitbrain.nemesis.node_exits import NodeExit, unexcused
 from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of
-from splitbrain.nemesis.target import ClusterEvent
+
+if TYPE_CHECKING:  # a scenario loads none of these
+    from splitbrain.harness.plan.liveness import LivenessRecord
+    from splitbrain.harness.plan.operations import PlannedOp
+    from splitbrain.harness.record.node_events import NodeEvent
+    from splitbrain.harness.record.replicas import Replicas
+    from splitbrain.harness.systems.base import CommittedRequests
 
 
 @dataclass(slots=True)
@@ -59,6 +62,7 @@ class LogMatch(NamedTuple):
         message: the line from the start of the match.
         lines: the line and those after it.
         is_excused: the node's disk was failing or damaged, so it was right to stop.
+        offset: of the line in the file.
     """
 
     node: str
@@ -66,6 +70,7 @@ class LogMatch(NamedTuple):
     message: str
     lines: tuple[str, ...]
     is_excused: bool
+    offset: int = 0
 
 
 @dataclass(slots=True)
@@ -75,7 +80,7 @@ class RunRecord:
     Attributes:
         faults: one record for each planned fault, in order of their start, then one for each that was set off.
         problems: sentences about what the harness could not do.
-        crashes: those of the problems that report a node that ended by itself.
+        exits: the nodes that ended although the nemesis did not kill them.
         skipped: operations that were planned but not started before the time limit.
         performed: what a live generator has asked for, as operations of a plan.
         is_test_driven: the user's async test made the operations.
@@ -90,14 +95,14 @@ class RunRecord:
         log: the committed log where that was asked for, or a sentence why there is none.
         nodes: the names of the nodes.
         leader_changes: how often another node became the leader; None if no leader was ever seen.
-        events: what the nodes were heard to do, the first ones.
+        events: what the nodes did, from all sources.
         replicas: what the nodes told of their states, compared; None where the system does not tell.
         log_matches: panics in the nodes' output, or why it could not be searched; None if there are no patterns.
     """
 
     faults: list[FaultRecord] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
-    crashes: list[str] = field(default_factory=list)
+    exits: list[NodeExit] = field(default_factory=list)
     skipped: int = 0
     performed: list[PlannedOp] = field(default_factory=list)
     is_test_driven: bool = False
@@ -110,8 +115,13 @@ class RunRecord:
     liveness: LivenessRecord | None = None
     requests: list[tuple[int, str, int]] = field(default_factory=list)
     log: CommittedRequests | str = "the run was interrupted"
-    events: Sequence[ClusterEvent] = ()
+    events: Sequence[NodeEvent] = ()
     replicas: Replicas | None = None
     nodes: tuple[str, ...] = ()
     leader_changes: int | None = None
     log_matches: Sequence[LogMatch] | str | None = None
+
+    @property
+    def crashes(self) -> list[str]:
+        """The messages of the exits that no fault excuses."""
+        return unexcused(self.exits)

@@ -36,7 +36,7 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import version
+from splitbrain.harness.record import node_events, version
 from splitbrain.harness.record.files import (
     EVENTS,
     HISTORY,
@@ -165,17 +165,8 @@ def save_log(run_dir: Path, requests: Iterable[LoggedRequest]) -> None:
 
 
 def save_events(run_dir: Path, events: Sequence[ClusterEvent]) -> None:
-    """Save what the nodes did, in the form in which real clusters do (`harness.clusters.real.events`).
-
-    The run's clock begins when the cluster is ready; what nodes did before has the time 0.
-    """
-    ready = next((n for n in range(len(events) - 1, 0, -1) if events[n].at_ms < events[n - 1].at_ms), 0)
-    rows = [
-        {"at_s": round(event.at_ms / 1000, 6) if n >= ready else 0.0, "node": event.node, "event": event.kind}
-        | {name: value for name, value in event.details.items() if type(value) in (int, str, bool)}
-        for n, event in enumerate(events)
-    ]
-    save(run_dir, EVENTS, b"".join(msgspec.json.encode(row) + b"\n" for row in rows))
+    """Save the events that a simulated cluster reported to a listener."""
+    save(run_dir, EVENTS, node_events.encode(node_events.of_simulation(events)))
 
 
 def seal(run_dir: Path, results: dict[str, Any], report: str) -> None:

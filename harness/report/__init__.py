@@ -9,13 +9,14 @@ page        one HTML page that works offline
 
 from __future__ import annotations
 
-import importlib
 from typing import TYPE_CHECKING
 
 if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> object:
         """In version 0.1.0, `harness.report` was the module that is now `harness.verdict.report`."""
-        if name not in ("results", "text"):
+        if name not in ("exit_verdict", "results", "text"):
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return getattr(importlib.import_module("splitbrain.harness.verdict.report"), name)
+        from splitbrain.harness.verdict import report  # noqa: PLC0415 - slow to load
+
+        return getattr(report, name)

@@ -18,7 +18,7 @@ from splitbrain.checkers import Op, encode_op, read_history
 from splitbrain.checkers.code_gate import CodeNotAllowedError
 from splitbrain.checkers.formats.unpack import open_lines, stored
 from splitbrain.harness.clusters import make_cluster
-from splitbrain.harness.clusters.sim import SimCluster
+from splitbrain.harness.clusters.sim.messages import SimCluster
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.record import files, store

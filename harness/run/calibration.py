@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters.log_masking import masked_afterwards
-from splitbrain.harness.clusters.real import RealCluster
+from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.errors import CutShort, Interrupted, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import Components

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -16,14 +17,14 @@ from splitbrain.checkers.models import Model, Register
 from splitbrain.checkers.user_checker import is_own
 from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
-from splitbrain.harness.clusters import compose, make_cluster
+from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.log_masking import masked_afterwards
 from splitbrain.harness.config import Config
-from splitbrain.harness.errors import ConfigError, DisagreementError
+from splitbrain.harness.errors import ConfigError, DisagreementError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import Components, resolve
 from splitbrain.harness.process.interrupts import interruptible
-from splitbrain.harness.record import store
+from splitbrain.harness.record import files, node_events, store
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.run import runner
@@ -86,8 +87,8 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execut
     log = judge.log_of(record)
     if plan.config.with_log and not isinstance(log, str):
         store.save_log(run_dir, log)
-    if plan.config.cluster == "sim":  # real clusters have saved what their nodes logged
-        store.save_events(run_dir, record.events)
+    with contextlib.suppress(SetupError):  # a full disk must not cost the verdict
+        store.save(run_dir, files.EVENTS, node_events.encode(record.events))
     checks = judge.check_run(recorder.ops, components, recorder, record, confirm="all")
     if isinstance(live, Conductor):
         checks = (live.check(), *checks)
@@ -131,7 +132,7 @@ def checked(config: Config) -> Config:
         )
     clusters.require(config.cluster)
     _refuse_idle_faults(components)
-    return compose.with_nodes(config)
+    return clusters.with_nodes(config)
 
 
 def _refuse_idle_faults(components: Components) -> None:

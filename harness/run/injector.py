@@ -17,12 +17,12 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Literal, Protocol
 
 import msgspec
 
-from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.record.facts import FaultRecord
-from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.run.pace import Pace
 from splitbrain.harness.run.roles import Roles
 from splitbrain.nemesis.live.nemesis import Nemesis, NemesisError
@@ -32,7 +32,7 @@ from splitbrain.nemesis.plan.faults import name_of
 from splitbrain.nemesis.plan.impacts import Impact
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.timing import Timing
-from splitbrain.nemesis.target import ClusterEvent, EventTarget
+from splitbrain.nemesis.target import ClusterEvent, EventTarget, Target
 
 EVENTS_MAX = 20_000
 LATE_MS_MAX = 250  # behind its time by this much a fault is still injected, even if it is healed at once
@@ -44,24 +44,61 @@ NS_PER_MS = 1_000_000
 SleepUntil = Callable[[int], Awaitable[None]]
 
 
+class TimedTarget(Target, Protocol):
+    """A cluster, or the world of a scenario."""
+
+    def now_ns(self) -> int:
+        """Return the time of the run."""
+
+
+class Journal(Protocol):
+    """Receives each injection and heal; `unanswered_ns` is since when clients have had no response."""
+
+    unanswered_ns: int | None
+
+    def record(self, process: str, type_: Literal["info"], f: str, /, *, value: Any) -> object:
+        """Record an event of the nemesis."""
+
+
+class FaultProver(Protocol):
+    """Finds out whether a fault had an effect, like `nemesis.live.proof.Prover`."""
+
+    def begin(self, impact: Impact) -> Begun:
+        """Start to observe a fault that was just injected."""
+
+    async def before_heal(self, begun: Begun) -> None:
+        """Look at what the heal will remove."""
+
+    async def after_heal(self, begun: Begun) -> Evidence:
+        """Return all that was found."""
+
+
 class Injector:
-    """Everything that the nemesis does in one run.
+    """Everything that the nemesis does in one run of a cluster or a scenario.
+
+    `is_paced` is for real time, in which an injection takes a while. By default, faults are proved by probes.
 
     Attributes:
         nemesis: what does it.
         faults: one record for each planned fault, then one for each that was set off.
         problems: sentences.
         events: what the cluster did, the first `EVENTS_MAX`.
+        kills: an event for each node that a fault killed.
         leader_changes: how often another node became the leader; None while no leader was seen.
     """
 
     def __init__(
         self,
-        cluster: Cluster,
-        recorder: Recorder,
+        cluster: TimedTarget,
+        recorder: Journal,
         planned: Sequence[FaultEvent],
         timing: Timing | None = None,
+        *,
+        is_paced: bool = False,
+        prover: FaultProver | None = None,
     ) -> None:
+        self._is_paced = is_paced
+        self.kills: list[NodeEvent] = []
         self._timing = timing
         self.nemesis = Nemesis(cluster)
         self.faults = [FaultRecord(event) for event in planned]
@@ -73,7 +110,7 @@ class Injector:
         self._leader: str | None = None
         self._roles = Roles(cluster.nodes)
         self._begun: dict[str, Begun] = {}
-        self._prover = Prover(cluster, self.nemesis, self._now_ms)
+        self._prover = prover or Prover(cluster, self.nemesis, self._now_ms)
         self._reactor = Reactor(self._set_off, self._heal_set_off, cluster.leader, self._now_ms)
 
     def listen(self) -> None:
@@ -83,7 +120,7 @@ class Injector:
 
     async def perform(self, sleep_until: SleepUntil, until_ms: float = 0.0) -> None:
         """Inject and heal as planned; on real nodes, what is behind its time may come until then."""
-        if getattr(self._cluster, "kind", "sim") != "sim":
+        if self._is_paced:
             pace = Pace(self.start, self.stop, self._now_ms, self._silent_ms, self._look, self._timing)
             await pace.perform(tuple(self.faults), until_ms)
             return
@@ -162,6 +199,13 @@ class Injector:
                 found = await self._prover.after_heal(begun[record.event.id])
                 record.evidence = merge([record.evidence, found])
 
+    async def abandon(self) -> None:
+        """Collect the evidence of the active faults without healing them, because their target is about to end."""
+        for record in self.faults:
+            if (begun := self._begun.pop(record.event.id, None)) is not None:
+                await self._prover.before_heal(begun)
+                record.evidence = merge([record.evidence, await self._prover.after_heal(begun)])
+
     def close(self) -> None:
         """Nothing happens any more: count what each fault caused."""
         for record in self.faults:
@@ -189,6 +233,7 @@ class Injector:
             if injected.impact is not None:
                 self._begun[event.id] = self._prover.begin(injected.impact)
                 record.killed = (*injected.impact.killed, *injected.impact.dies_at_end)
+                self._note_kills(injected.impact.killed)
                 record.hit_leader = _is_cut_off(self._leader, injected.impact, self._cluster.nodes)
             record.evidence = _told(injected.details)
         value = {"event": event.id, "description": injected.description, **injected.details}
@@ -216,6 +261,9 @@ class Injector:
         record = next((record for record in self.faults if record.event.id == event.id), None)
         if record is not None:
             await self._heal(record)
+
+    def _note_kills(self, nodes: Sequence[str]) -> None:
+        self.kills += [NodeEvent(self._cluster.now_ns() / 1e9, node, "killed") for node in nodes]
 
     def _note(self, errors: Sequence[NemesisError]) -> None:
         for error in errors:

@@ -31,6 +31,7 @@ import msgspec
 from splitbrain.harness.clusters.base import (
     LOAD_BALANCER,
     Cluster,
+    EventRecorder,
     Insight,
     Leaving,
     LogExporter,
@@ -46,13 +47,17 @@ from splitbrain.harness.plan import Plan, timing_of
 from splitbrain.harness.plan.components import Components, resolve
 from splitbrain.harness.plan.liveness import RETRY_PAUSE_S, LivenessRecord, among_members
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp, keys_of
+from splitbrain.harness.record import node_events
 from splitbrain.harness.record.facts import FaultRecord, RunRecord
+from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.run import by_test
 from splitbrain.harness.run.by_generator import drive
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.run.progress import Progress
 from splitbrain.harness.systems.base import Client, ClientOptions, Driver, LoggedClient
+from splitbrain.harness.verdict import election_safety
+from splitbrain.nemesis.node_exits import NodeExit
 from splitbrain.nemesis.plan.schedule import quiet_at_end_ms
 
 FINAL_ATTEMPTS = 10  # in the simulator, at first without a pause: stored runs repeat themselves
@@ -96,14 +101,16 @@ def run(
         runner.result.stopped = plan.config.stop_when_broken and bool(cluster.violations())
         runner.result.interrupted = not runner.result.stopped
     except NodeCrash as crash:
-        runner.result.crashes.append(str(crash))
+        runner.result.exits.append(
+            NodeExit(crash.node, crash.incarnation, "status", str(crash), at_ns=cluster.now_ns())
+        )
     except CutShort as error:
         runner.result.problems.append(str(error))
     if isinstance(cluster, Leaving):
         runner.result.problems += cluster.left()
     runner.injector.close()
     runner.result.problems += runner.injector.problems
-    runner.result.crashes[:0] = cluster.deaths()
+    runner.result.exits[:0] = cluster.exits()
     runner.result.problems += runner.result.crashes
     runner.result.violations = cluster.violations()
     runner.result.violated_ns = cluster.violated_ns() if isinstance(cluster, Insight) else None
@@ -111,10 +118,25 @@ def run(
     runner.result.log_matches = cluster.log_matches() if isinstance(cluster, LogSearcher) else None
     runner.result.end_ns = cluster.now_ns()
     runner.result.facts = cluster.facts()
-    runner.result.events = runner.injector.events
+    runner.result.events = _node_events(cluster, runner)
+    service = components.system.service
+    if runner.result.violations is None and service is not None and service.has_unique_terms:
+        runner.result.violations = election_safety.violations(runner.result.events)
     runner.result.nodes = plan.nodes
     runner.result.leader_changes = runner.injector.leader_changes
     return runner.result
+
+
+def _node_events(cluster: Cluster, runner: _Runner) -> list[NodeEvent]:
+    """Merge the events of the nodes with their exits, and in the simulator with the kills."""
+    exits = (
+        NodeEvent(one.at_ns / 1e9, one.node, "exited", {"incarnation": one.incarnation, "excuse": one.excuse})
+        for one in runner.result.exits
+        if one.is_fatal
+    )
+    if isinstance(cluster, EventRecorder):
+        return node_events.merge(cluster.node_events(), exits)
+    return node_events.merge(node_events.of_simulation(runner.injector.events), runner.injector.kills, exits)
 
 
 class _Runner:
@@ -128,7 +150,13 @@ class _Runner:
         self.recorder = recorder
         self.progress = progress
         self.settings = components.settings
-        self.injector = Injector(cluster, recorder, plan.faults, timing_of(plan.config))
+        self.injector = Injector(
+            cluster,
+            recorder,
+            plan.faults,
+            timing_of(plan.config),
+            is_paced=not plan.config.cluster_kind.is_simulated,
+        )
         self.result = RunRecord(faults=self.injector.faults)
         self.limit_ns = int(plan.config.time_limit_s * 1e9)
         self.live: Any = None
@@ -418,7 +446,7 @@ class _Worker:
     async def _read_finally(self, op: PlannedOp) -> str:
         """How much was tried in vain; "" where it succeeded."""
         now_ns = self._runner.cluster.now_ns
-        if self._runner.plan.config.cluster == "sim":
+        if self._runner.plan.config.cluster_kind.is_simulated:
             for _ in range(FINAL_ATTEMPTS):
                 if await self._perform(op) == "ok":
                     return ""

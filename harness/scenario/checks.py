@@ -1,12 +1,10 @@
-"""The checks of a scenario's run.
+"""The checks that only a scenario has.
 
 test           the test returned: it neither raised an exception nor hung
 nodes          no node raised an exception that is unexpected (`harness.scenario.crashes`)
 property       every `splitbrain.always` held
-harness        the simulator supported all that the programs did, and injected all faults
-linearizable   the recorded operations fit `Sim.model`, if one is set
-stats          with a model, some operation was answered
-faults         some of the named faults were injected
+
+The checks `harness`, `faults` and, with `Sim.model`, `linearizable` and `stats` are those of `harness.verdict`.
 """
 
 from __future__ import annotations
@@ -16,11 +14,11 @@ from collections.abc import Mapping, Sequence
 
 from splitbrain.checkers.history import Op
 from splitbrain.harness.config.credentials.masking import mask
-from splitbrain.harness.config.requirements import TEST_WAS_OVER
 from splitbrain.harness.errors import InternalError
 from splitbrain.harness.sim.isolation.modules import is_user_file
 from splitbrain.harness.sim.kernel.loop import SimDeadlock
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.run_checks import check_operations
 from splitbrain.harness.verdict.signature import normalize
 
 
@@ -75,24 +73,15 @@ def check_properties(broken: Mapping[str, str]) -> Check:
     return Check("property", "invalid", tuple(map(mask, broken.values())), {"anomaly": next(iter(broken))})
 
 
-def check_answers(ops: Sequence[Op]) -> Check:
-    """Require that the model had something to check."""
-    if any(op.type == "ok" for op in ops):
-        return Check("stats", "valid")
-    if any(op.type == "fail" for op in ops):
-        why = f"none of the {len(ops) // 2} operations succeeded, so nothing was checked: find out why they fail"
-        return Check("stats", "unknown", (why,))
+def check_recorded(ops: Sequence[Op]) -> Check:
+    """Apply the check `stats`, with the remedy for a test that records nothing."""
+    check = check_operations(ops)
+    if any(op.type in ("ok", "fail") for op in ops):
+        return check
     why = (
         f"none of the {len(ops) // 2} operations was answered, so nothing was checked: call done() on the "
         "object that sim.operation() returns"
         if ops
         else "sim.model is set, but no operation was recorded, so nothing was checked: use sim.operation"
     )
-    return Check("stats", "unknown", (why,))
-
-
-def check_faults(missing: Sequence[str], *, is_required: bool) -> Check:
-    """Report the named kinds of fault that were not injected; if one was required, the run is unknown."""
-    lines = tuple(f"fault {kind} had no effect: {TEST_WAS_OVER}" for kind in missing)
-    details = {"without_effect": dict.fromkeys(missing, TEST_WAS_OVER)}
-    return Check("faults", "unknown" if is_required else "valid", lines, details)
+    return Check(check.name, check.valid, (why,))

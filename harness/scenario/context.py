@@ -158,7 +158,7 @@ class Sim:
         """
         links = self._links("partition", groups, one_way=one_way)
         self.world.network.control.cut.update(links)
-        self.world.has_had_fault = True
+        self.world.note_fault()
         self._emit("partition", groups)
 
     def heal(self) -> None:
@@ -169,7 +169,7 @@ class Sim:
     def hold(self, *groups: str | Collection[str], one_way: bool = False) -> None:
         """Delay all messages between hosts until `release` is called. The arguments are those of `partition`."""
         self.world.network.control.hold(self._links("hold", groups, one_way=one_way))
-        self.world.has_had_fault = True
+        self.world.note_fault()
         self._emit("hold", groups)
 
     def release(self, *groups: str | Collection[str]) -> None:

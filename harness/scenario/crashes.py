@@ -1,17 +1,18 @@
-"""Judge the exceptions that nodes did not handle.
+"""Finds the cause of each exception that a node did not handle; `nemesis.node_exits` decides whether it is excused.
 
-Each one fails the run, unless one of these holds:
+An exception is a network error if it, or one that it was raised from or during, is one of these:
 
-1. The test has declared it with `Sim.expect_crash`.
-2. It is a network error, and a fault was injected before it.
-3. It is a broken connection that ended only a task, a callback or a thread: peers hang up without any fault, too.
-4. The node's disk had a fault, and the exception is not one of those that only a mistake in the code raises.
+1. A timeout.
+2. A connection error of Python or of a library, after a connection of that incarnation has ended or failed.
+3. An `EOFError`, or such an error of the user's own class, raised at the very moment when a connection ended.
 
-An exception that was raised from or while handling a network error counts as one, except for those mistakes.
+So the name of a class is never enough.
 """
 
 from __future__ import annotations
 
+import asyncio
+import dis
 import errno
 import re
 import socket
@@ -19,15 +20,17 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from splitbrain.harness.scenario.checks import anomaly_of, summary_of
+from splitbrain.harness.sim.isolation.modules import is_user_file
 from splitbrain.harness.sim.kernel.failures import DiskError
 from splitbrain.harness.sim.world import Crash
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.nemesis.node_exits import Cause, NodeExit
 
 MISTAKES = (AssertionError, AttributeError, ImportError, NameError, SyntaxError, TypeError)
-NETWORK_ERRORS = (ConnectionError, TimeoutError, EOFError, socket.gaierror)
+CONNECTION_ERRORS = (ConnectionError, asyncio.IncompleteReadError, socket.gaierror)
 NETWORK_ERRNOS = (errno.EHOSTUNREACH, errno.ENETUNREACH, errno.ENETDOWN, errno.ENOTCONN)
 #: Libraries have classes of their own, such as `ServerDisconnectedError`, that derive from none of the above.
-NETWORK_NAMES = re.compile(r"Connection|Disconnect|Timeout|Terminated|NoServers|Unavailable")
+NETWORK_NAMES = re.compile(r"Connection|Disconnect|Terminated|NoServers|Unavailable")
 CAUSES_MAX = 20
 
 
@@ -38,29 +41,28 @@ class ExpectedCrash(NamedTuple):
     node: str | None
 
 
-def first_unexpected(crashes: Sequence[Crash], expected: Sequence[ExpectedCrash]) -> Crash | None:
-    """Return the first crash that fails the run, with the exception out of its group."""
+def exits_of(
+    crashes: Sequence[Crash], expected: Sequence[ExpectedCrash]
+) -> Iterator[tuple[NodeExit, BaseException]]:
+    """Yield an exit and its exception for each crash; of a group of exceptions, the first that is not excused."""
     for crash in crashes:
         declared = tuple(
             error for entry in expected if entry.node in (None, crash.host) for error in entry.errors
         )
-        if isinstance(crash.error, declared):
-            continue
-        for error in _leaves(crash.error):
-            if not isinstance(error, declared) and not _is_excused(error, crash):
-                return crash._replace(error=error)
-    return None
+        errors = [crash.error] if isinstance(crash.error, declared) else _leaves(crash.error)
+        exits = ((_exit_of(error, crash, is_declared=isinstance(error, declared)), error) for error in errors)
+        yield min(exits, key=lambda pair: pair[0].excuse is not None)
 
 
-def check_nodes(crash: Crash | None) -> Check:
-    """Judge the result of `first_unexpected`."""
-    if crash is None:
+def check_nodes(unexcused: tuple[NodeExit, BaseException] | None) -> Check:
+    """Judge the first exit that nothing excuses."""
+    if unexcused is None:
         return Check("nodes", "valid")
-    what = "crashed" if crash.is_fatal else "did not handle an exception"
-    lines = [f"node {crash.host} {what}: {summary_of(crash.error)}"]
-    if not isinstance(crash.error, MISTAKES):
-        lines.append(f"if that is expected, call sim.expect_crash({type(crash.error).__name__})")
-    return Check("nodes", "invalid", tuple(lines), {"anomaly": anomaly_of(crash.error)})
+    node_exit, error = unexcused
+    lines = [node_exit.message]
+    if node_exit.cause != "mistake":
+        lines.append(f"if that is expected, call sim.expect_crash({type(error).__name__})")
+    return Check("nodes", "invalid", tuple(lines), {"anomaly": anomaly_of(error)})
 
 
 def _leaves(error: BaseException) -> Iterator[BaseException]:
@@ -71,15 +73,37 @@ def _leaves(error: BaseException) -> Iterator[BaseException]:
         yield error
 
 
-def _is_excused(error: BaseException, crash: Crash) -> bool:
+def _exit_of(error: BaseException, crash: Crash, *, is_declared: bool) -> NodeExit:
+    faults = [*crash.faults]
+    if is_declared:
+        faults.append("declared")
+    if not crash.is_fatal and _is_connection_error(error, crash):
+        faults.append("hang-up")
+    what = "crashed" if crash.is_fatal else "did not handle an exception"
+    message = f"node {crash.host} {what}: {summary_of(error)}"
+    cause = _cause_of(error, crash)
+    if cause == "disk-error":  # only an injected fault raises it
+        faults.append("disk-error")
+    return NodeExit(
+        crash.host,
+        crash.incarnation.number,
+        cause,
+        message,
+        tuple(faults),
+        crash.time_us * 1000,
+        crash.is_fatal,
+    )
+
+
+def _cause_of(error: BaseException, crash: Crash) -> Cause:
     if isinstance(error, MISTAKES):
-        return False
+        return "mistake"
     causes = [*_causes(error)]
-    if crash.follows_disk_fault or any(isinstance(cause, DiskError) for cause in causes):
-        return True
-    if crash.follows_fault:
-        return any(map(_is_network_error, causes))
-    return not crash.is_fatal and _is_network_error(error) and not _is_timeout(error)
+    if any(isinstance(cause, DiskError) for cause in causes):
+        return "disk-error"
+    if any(_is_timeout(cause) or _is_connection_error(cause, crash) for cause in causes):
+        return "network-error"
+    return "exception"
 
 
 def _causes(error: BaseException | None) -> Iterator[BaseException]:
@@ -90,13 +114,31 @@ def _causes(error: BaseException | None) -> Iterator[BaseException]:
         error = error.__cause__ or error.__context__
 
 
-def _is_network_error(error: BaseException) -> bool:
-    return (
-        isinstance(error, NETWORK_ERRORS)
-        or (isinstance(error, OSError) and error.errno in NETWORK_ERRNOS)
-        or any(NETWORK_NAMES.search(cls.__name__) for cls in type(error).__mro__)
-    )
+def _is_connection_error(error: BaseException, crash: Crash) -> bool:
+    hung_up_us, broken_us = crash.incarnation.hung_up_us, crash.incarnation.broken_us
+    if (hung_up_us is None and broken_us is None) or _is_timeout(error):
+        return False
+    if isinstance(error, CONNECTION_ERRORS) or (isinstance(error, OSError) and error.errno in NETWORK_ERRNOS):
+        return True
+    if isinstance(error, EOFError):  # `pickle` and `gzip` raise it for a truncated file
+        return crash.time_us in (hung_up_us, broken_us) and _is_raised_by_user(error)
+    if not any(NETWORK_NAMES.search(cls.__name__) for cls in type(error).__mro__):
+        return False
+    return not _is_raised_by_user(error) or crash.time_us == broken_us
+
+
+def _is_raised_by_user(error: BaseException) -> bool:
+    """Whether an exception comes from a `raise` statement in the user's own code."""
+    entry = error.__traceback__
+    if entry is None:
+        return False
+    while entry.tb_next is not None:
+        entry = entry.tb_next
+    code = entry.tb_frame.f_code
+    return is_user_file(code.co_filename) and dis.opname[code.co_code[entry.tb_lasti]] == "RAISE_VARARGS"
 
 
 def _is_timeout(error: BaseException) -> bool:
-    return any("Timeout" in cls.__name__ for cls in type(error).__mro__)
+    if isinstance(error, TimeoutError):
+        return True
+    return any("Timeout" in cls.__name__ for cls in type(error).__mro__) and not _is_raised_by_user(error)

@@ -19,17 +19,18 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.checkers.history import Op
 from splitbrain.harness.errors import ConfigError, InternalError, Interrupted, SplitbrainError, Valid
 from splitbrain.harness.process.interrupts import interruptible
+from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.scenario import blind_assertions
 from splitbrain.harness.scenario.capture import Capture
-from splitbrain.harness.scenario.checks import check_answers, check_faults, check_properties, check_test
+from splitbrain.harness.scenario.checks import check_properties, check_recorded, check_test
 from splitbrain.harness.scenario.context import Scenario, Sim, Test
-from splitbrain.harness.scenario.crashes import check_nodes, first_unexpected
+from splitbrain.harness.scenario.crashes import check_nodes, exits_of
 from splitbrain.harness.scenario.differences import clock_hint, missing_attribute
 from splitbrain.harness.scenario.faults import (
     LIMIT_S,
-    FaultInjector,
     FaultPlan,
     Injection,
+    ScenarioFaults,
     check_kinds,
     draw_faults,
     fit_faults,
@@ -43,7 +44,11 @@ from splitbrain.harness.sim.kernel.delay_bounding import DelaySchedule
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.world import World
 from splitbrain.harness.verdict.checks import Check, merged
+from splitbrain.harness.verdict.effect import without_effect
+from splitbrain.harness.verdict.run_checks import check_faults, check_harness
+from splitbrain.nemesis.node_exits import NodeExit
 from splitbrain.nemesis.plan.composition import kinds_in, parse
+from splitbrain.nemesis.plan.kinds import kind
 from splitbrain.nemesis.plan.schedule import kind_of
 
 if TYPE_CHECKING:
@@ -78,6 +83,7 @@ class ScenarioResult:
         injections: the faults that were injected.
         late: the sequence numbers of the events that were delayed.
         orders: the number of schedules that a search ran, including this one.
+        record: the faults and the exits of nodes, as a run on a cluster has them.
     """
 
     seed: int
@@ -99,6 +105,7 @@ class ScenarioResult:
     late: tuple[int, ...] = ()
     orders: int = 1
     crashed_at_us: int | None = field(default=None, repr=False, compare=False)
+    record: RunRecord = field(default_factory=RunRecord, repr=False, compare=False)
 
     def with_checks(self, checks: Sequence[Check]) -> ScenarioResult:
         """Return a copy whose verdict and lines are derived from these checks."""
@@ -116,7 +123,7 @@ class ScenarioResult:
 def run(  # noqa: PLR0913 - a released signature
     scenario: Scenario, seed: int, *, kinds: Sequence[str] = (), limit_s: float | None = None,
     arg: str | None = None, events: FaultPlan | None = None, watcher: ScenarioObserver | None = None,
-    lateness: DelaySchedule | None = None, require_effect: bool = True,
+    lateness: DelaySchedule | None = None, require_effect: bool = True, require_each: bool = False,
 ) -> ScenarioResult:  # fmt: skip
     """Run and check one seed of a scenario.
 
@@ -129,8 +136,9 @@ def run(  # noqa: PLR0913 - a released signature
         events: faults to inject instead of random ones.
         watcher: an observer that records the run and captures its output.
         lateness: a schedule that chooses the events to delay.
-        require_effect: whether the verdict is unknown if `kinds` is given and no fault is injected. A single seed need
-            not inject every kind.
+        require_effect: whether the verdict is unknown if `kinds` is given and no fault had an effect.
+        require_each: whether it is unknown if any kind was injected without effect. A test may end before a kind is
+            due.
 
     Raises:
         NotSimulated: a program used a feature that the simulator does not support.
@@ -153,12 +161,16 @@ def run(  # noqa: PLR0913 - a released signature
         world = World(seed, inline_executor=False)
         if lateness is not None:
             world.loop.use_delays(lateness)
-        injector = FaultInjector(
+        faults = ScenarioFaults(
             world, functools.partial(choose, world), watcher.emit if watcher is not None else None
         )
-        result = _run_isolated(scenario, Sim(world, arg), injector, timeout_s, watcher)
+        result = _run_isolated(scenario, Sim(world, arg), faults, timeout_s, watcher)
         if result is not None:
-            return _with_faults(result, kinds, require_effect=require_effect) if kinds else result
+            return (
+                _with_faults(result, kinds, require_effect=require_effect, require_each=require_each)
+                if kinds
+                else result
+            )
         if watcher is None and TRIAL not in world.hosts:  # its output was shown
             sys.stderr.write(
                 "note: hosts shared global state of a module; rerunning the seed with that state isolated\n"
@@ -172,22 +184,31 @@ def run(  # noqa: PLR0913 - a released signature
     )
 
 
-def _with_faults(result: ScenarioResult, kinds: Sequence[str], *, require_effect: bool) -> ScenarioResult:
+def _with_faults(
+    result: ScenarioResult, kinds: Sequence[str], *, require_effect: bool, require_each: bool
+) -> ScenarioResult:
     """Add the check of the named kinds of fault."""
     injected = {kind_of(injection.event) for injection in result.injections}
-    missing = [kind for kind in kinds_in(map(parse, kinds)) if kind not in injected]
+    named = kinds_in(map(parse, kinds))
+    missing = without_effect(named, result.record.faults, None, is_test_driven=True)
+    if result.record.facts["messages_sent"] and not require_each:
+        # As on a cluster, a link can be broken although its nodes talk only to clients.
+        for name in [name for name in missing if name in injected and kind(name).category == "network"]:
+            del missing[name]
+            result = replace(result, notes=(*result.notes, f"fault {name} met no message"))
+    is_required = (require_effect and injected <= missing.keys()) or (
+        require_each and not injected.isdisjoint(missing)
+    )
     if not injected:
         result = replace(
             result,
             notes=(f"no fault was injected: the test was over after {result.sim_seconds:g} s", *result.notes),
         )
-    return result.with_checks(
-        (*result.checks, check_faults(missing, is_required=require_effect and not injected))
-    )
+    return result.with_checks((*result.checks, check_faults(missing, is_required=is_required)))
 
 
 def _run_isolated(
-    scenario: Scenario, sim: Sim, injector: FaultInjector, timeout_s: float, watcher: ScenarioObserver | None
+    scenario: Scenario, sim: Sim, faults: ScenarioFaults, timeout_s: float, watcher: ScenarioObserver | None
 ) -> ScenarioResult | None:
     """Run the scenario; return None if it must be repeated because more global state must be isolated."""
     world = sim.world
@@ -204,7 +225,7 @@ def _run_isolated(
                 return None
             setup = Setup(world, fixtures)
             with setup.done():
-                result = _run(scenario, sim, injector, timeout_s, setup)
+                result = _run(scenario, sim, faults, timeout_s, setup)
             if not setup.is_complete():
                 return None
             setup.check_patches(sim.programs)
@@ -230,7 +251,7 @@ def length(scenario: Scenario, arg: str | None = None) -> float:
 
 
 def _run(
-    scenario: Scenario, sim: Sim, injector: FaultInjector, timeout_s: float, setup: Setup
+    scenario: Scenario, sim: Sim, faults: ScenarioFaults, timeout_s: float, setup: Setup
 ) -> ScenarioResult:
     world, claims = sim.world, sim.claims
     # Patching takes half the time of a short run. A decorated test, which has `fixtures`, has no factory to run.
@@ -241,7 +262,7 @@ def _run(
 
     async def main() -> None:
         async with fixtures_of(scenario).around_test():
-            await injector.run_test(test)
+            await faults.run_test(test)
 
     failure: BaseException | None = None
     try:
@@ -252,8 +273,9 @@ def _run(
         raise
     except BaseException as error:  # noqa: BLE001 - whatever the test raises is its verdict, `sys.exit` too
         failure = _unwrap(error)
-    crash = first_unexpected(world.crashes, sim.expected_crashes)
-    cause = failure if crash is None else crash.error
+    exits = [*exits_of(world.crashes, sim.expected_crashes)]
+    crash = next((pair for pair in exits if pair[0].excuse is None), None)
+    cause = failure if crash is None else crash[1]
     if cause is not None and (message := missing_attribute(cause)) is not None:
         raise ConfigError(f"{raised(cause)}: {message}")
     checks = [check_nodes(crash), check_test(failure), check_properties(claims.broken)]
@@ -265,34 +287,53 @@ def _run(
         checks = [_as_unknown(check) for check in checks]
     assert world.memory is not None, "made with the modules"
     blind = blind_assertions.find(world.memory, setup.test, sim.conditions)
-    problems = (*unsupported, *injector.problems(), *(one.message for one in blind if one.is_in_test_module))
+    record = _record_of(world, faults, [node_exit for node_exit, _ in exits])
+    record.problems = [
+        *unsupported,
+        *record.problems,
+        *(one.message for one in blind if one.is_in_test_module),
+    ]
     hints = [*filter(None, [clock_hint(cause)]), *(one.message for one in blind if not one.is_in_test_module)]
-    checks.append(Check("harness", "unknown" if problems else "valid", problems))
+    checks.append(check_harness(record))
     if sim.model is not None:
         Tripwire.disarm()  # the checker reads the clock and sets a timer
         from splitbrain.harness.verdict.linearizable import check_model  # noqa: PLC0415 - most tests have no model
 
         model = _model_of(sim.model)
         checks += [check_model(sim.ops, model, of_user=True)] if sim.ops else []
-        checks.append(check_answers(sim.ops))
+        checks.append(check_recorded(sim.ops))
     return ScenarioResult(
         seed=world.streams.seed,
         valid="unknown",
         lines=(),
         ops=sim.ops,
-        faults=len(injector.injections),
+        faults=len(record.faults),
         sim_seconds=world.loop.now_us / 1e6,
         notes=(*_notes(world), *_model_warnings(sim), *hints),
         trace=world.loop.trace_sha256,
-        events=injector.events,
+        events=faults.events,
         error=cause,
-        crashed_at_us=None if crash is None else crash.time_us,
+        crashed_at_us=None if crash is None else crash[0].at_ns // 1000,
         model=sim.model,
         reached=claims.reached,
         broken_at=claims.location,
         nodes=tuple(world.nodes),
-        injections=tuple(injector.injections.values()),
+        injections=tuple(
+            Injection(one.event, one.description, one.started_ns or 0, one.stopped_ns)
+            for one in record.faults
+        ),
+        record=record,
     ).with_checks(checks)
+
+
+def _record_of(world: World, faults: ScenarioFaults, exits: list[NodeExit]) -> RunRecord:
+    record = RunRecord(exits=exits, is_test_driven=True, end_ns=world.now_ns(), nodes=tuple(world.nodes))
+    record.facts["messages_sent"] = world.network.sent
+    if faults.injector is not None:
+        injected = (fault for fault in faults.injector.faults if fault.started_ns is not None)
+        record.faults = sorted(injected, key=lambda fault: fault.event.start_ms)
+        record.problems = faults.injector.problems
+    return record
 
 
 def _as_unknown(check: Check) -> Check:

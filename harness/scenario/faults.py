@@ -7,15 +7,17 @@ import inspect
 from asyncio import sleep  # by name, since tests often patch `asyncio.sleep`
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 import msgspec
 
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.record.events import NEMESIS
 from splitbrain.harness.record.fault_events import fault_text
+from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.scenario.context import Test
+from splitbrain.harness.scenario.effects import CountingProver
 from splitbrain.harness.sim.world import World
-from splitbrain.nemesis.live.nemesis import Nemesis
 from splitbrain.nemesis.plan.composition import kinds_in, parse
 from splitbrain.nemesis.plan.faults import FaultError
 from splitbrain.nemesis.plan.kinds import FaultKind, kind
@@ -85,31 +87,32 @@ class Injection:
     stop_ns: int | None = None
 
 
-class FaultInjector:
+class ScenarioFaults:
     """Runs the test, and injects faults beside it.
 
     Attributes:
         events: the planned faults; set once the test has added its nodes and first waits.
-        injections: those that were injected, by their ids.
+        injector: performs them; this object is its journal.
     """
 
     def __init__(
         self, world: World, choose: Callable[[], FaultPlan], observer: Observer | None = None
     ) -> None:
         self.events: FaultPlan = ()
-        self.injections: dict[str, Injection] = {}
+        self.unanswered_ns: int | None = None
         self._world = world
         self._choose = choose
         self._observer = observer
-        self._nemesis: Nemesis | None = None
+        self.injector: Injector | None = None
 
-    def problems(self) -> list[str]:
-        """Return a message for each fault that could not be injected."""
-        found = (
-            f"the fault {error.fault} could not be injected: {error.message}"
-            for error in (self._nemesis.errors if self._nemesis is not None else ())
-        )
-        return list(dict.fromkeys(found))
+    def record(self, _process: str, _type: str, f: str, /, *, value: Any) -> None:
+        """Pass a completed injection or heal to the observer."""
+        if self._observer is not None and self.injector is not None and "description" in value:
+            description = value["description"].removeprefix("healed ")
+            self._observer(
+                NEMESIS,
+                fault_text(description, self.injector.in_force(), is_injection=f.startswith("start-")),
+            )
 
     async def run_test(self, test: Test) -> None:
         """Run the test to its end."""
@@ -123,25 +126,17 @@ class FaultInjector:
                 )
             await made
         finally:
+            if self.injector is not None:
+                await self.injector.abandon()
             if not faults.cancel():
                 faults.result()  # what was wrong with the faults matters more than what the test made of it
 
     async def _inject(self) -> None:
         self.events = self._choose()
-        nemesis = self._nemesis = Nemesis(self._world)
-        steps = [(event.start_ms, 1, event) for event in self.events]
-        steps += [(event.stop_ms, 0, event) for event in self.events]
-        for at_ms, starts, event in sorted(steps, key=lambda step: (step[0], step[1])):
-            await sleep(max(0.0, at_ms / 1000 - self._world.loop.time()))
-            done = await (nemesis.inject(event) if starts else nemesis.heal(event))
-            now_ns = self._world.loop.now_us * 1000
-            if starts and not done.errors:
-                self.injections[event.id] = Injection(event, done.description, now_ns)
-            elif not starts and event.id in self.injections:
-                self.injections[event.id].stop_ns = now_ns
-            if self._observer is not None:
-                description = done.description.removeprefix("healed ")
-                active = (one.description for one in self.injections.values() if one.stop_ns is None)
-                self._observer(NEMESIS, fault_text(description, active, is_injection=bool(starts)))
-        if steps:  # it starts whatever does not run, also what has ended by itself
-            await nemesis.heal_all()
+        if self.events:  # healing starts every node that does not run, also one that has ended by itself
+            self.injector = Injector(self._world, self, self.events, prover=CountingProver(self._world))
+            await self.injector.perform(self._sleep_until)
+            await self.injector.heal_all()
+
+    async def _sleep_until(self, at_us: int) -> None:
+        await sleep(max(0.0, at_us / 1e6 - self._world.loop.time()))

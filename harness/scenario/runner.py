@@ -64,6 +64,7 @@ class ScenarioRunner:
             watcher=watcher,
             lateness=delays,
             require_effect=bool(self.config.require_effect),
+            require_each=bool(self.config.require_effect),
         )
         return replace(ran, late=settings.late)
 

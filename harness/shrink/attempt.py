@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 
 from splitbrain.checkers import Op
 from splitbrain.harness.clusters.base import Cluster, Insight
-from splitbrain.harness.clusters.sim import SimCluster
+from splitbrain.harness.clusters.sim.messages import SimCluster
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import MemoryRecorder
@@ -23,6 +23,7 @@ from splitbrain.harness.verdict.violations import (
     find_violations,
     violations_of,
 )
+from splitbrain.nemesis.node_exits import unexcused
 
 __all__ = ["Attempt", "MemoryRecorder", "Violation", "attempt", "find_violations", "violations_of"]
 
@@ -76,7 +77,7 @@ def attempt(plan: Plan, *, wanted: str = "", prepare: Callable[[Cluster], None] 
     ops = run.recorder.ops
     visible = () if run.record.interrupted else violations_of(ops, plan.config)
     violations = (*visible, *_internal_violations(run, crash.at_ns))
-    return Attempt(ops, violations, run.record, deaths=tuple(run.cluster.deaths()))
+    return Attempt(ops, violations, run.record, deaths=tuple(unexcused(run.cluster.exits())))
 
 
 class _FirstCrash:
@@ -121,5 +122,5 @@ def _internal_violations(run: MemoryRun, crash_ns: int | None) -> Iterator[Viola
         )
     if ops and record.liveness is not None and record.liveness.stuck:
         yield Violation(None, ops[-1].index, end_ns, LIVENESS)
-    if deaths := run.cluster.deaths():
+    if deaths := unexcused(run.cluster.exits()):
         yield located(crash_ns, CRASH, crash_anomaly(deaths[0]))

@@ -77,7 +77,7 @@ class Result(msgspec.Struct, frozen=True):
         other_signatures: those of further checks that failed in the same run.
         command: for a seed that is not valid, the command line that repeats it.
         server_version: see `System.server_version`.
-        exercise: what the run exercised; None for a scenario.
+        exercise: what the run exercised; a scenario counts only its excused exits.
     """
 
     seed: int

@@ -28,7 +28,6 @@ from splitbrain.harness.report.artifacts import present
 from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.run.progress import Progress, QuietProgress
-from splitbrain.harness.subjects import shrinking
 from splitbrain.harness.subjects.base import Reduction, Result, StoredRun, Task, effects_of, result_of
 from splitbrain.harness.subjects.coverage import Observer
 from splitbrain.harness.verdict import exercise
@@ -70,10 +69,14 @@ class ClusterSubject:
 
     def timeline(self, plan: Plan) -> str:
         """Run a deterministic plan that fails, and describe what happens."""
+        from splitbrain.harness.subjects import shrinking  # noqa: PLC0415 - only for a failure
+
         return shrinking.timeline(plan)
 
     def shrink(self, plan: Plan, seconds: float | None, stored: StoredRun | None = None) -> Reduction | None:
         """Shrink a plan in the simulator, or a stored run of any cluster."""
+        from splitbrain.harness.subjects import shrinking  # noqa: PLC0415 - only for a failure
+
         return shrinking.shrink(plan, seconds, stored)
 
     def _record(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
@@ -95,7 +98,7 @@ class ClusterSubject:
 def config_of(task: Task) -> Config:
     """Return the configuration of a task's seed, with the settings that the seed draws."""
     config = for_campaign(task.config)
-    if task.stated is not None and config.cluster != "sim":
+    if task.stated is not None and not config.cluster_kind.is_simulated:
         return profiled(config, task.seed, task.stated)
     if task.stated is not None:
         return varied(config, task.seed, task.stated)

@@ -23,11 +23,13 @@ from __future__ import annotations
 import zlib
 from collections import Counter, deque
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from splitbrain.checkers import Op
 from splitbrain.harness.clusters.base import Cluster
-from splitbrain.harness.clusters.sim import SimCluster
+
+if TYPE_CHECKING:
+    from splitbrain.harness.clusters.sim.messages import SimCluster
 
 EVENTS_MAX = 20_000
 IN_A_ROW = 2
@@ -65,6 +67,8 @@ class Observer:
 
     def attach(self, cluster: Cluster) -> None:
         """Before the run: look at all nodes of the cluster."""
+        from splitbrain.harness.clusters.sim.messages import SimCluster  # noqa: PLC0415 - real runs do without it
+
         if isinstance(cluster, SimCluster):
             self._cluster = cluster
             for name, host in cluster.hosts.items():

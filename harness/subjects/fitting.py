@@ -20,15 +20,13 @@ from msgspec.structs import replace
 
 from splitbrain.harness import clusters, workloads
 from splitbrain.harness import plan as plans
-from splitbrain.harness.clusters import suitable
-from splitbrain.harness.clusters.real import remembered
 from splitbrain.harness.config import DEFAULT_FAULTS, OPERATIONS_MAX, Config
 from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.config.requirements import fault_kinds
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.components import resolve
-from splitbrain.harness.run import calibration
-from splitbrain.harness.systems.external import ExternalDriver
+from splitbrain.harness.systems.base import Driver
+from splitbrain.harness.systems.contract import System
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.kinds import UPGRADES, kind
 from splitbrain.nemesis.plan.timing import Timing, is_disruptive
@@ -63,8 +61,8 @@ def fitted(config: Config, stated: Collection[str], log: Log = _to_stderr) -> Co
         raise ConfigError(
             "upgrade_to is set, but no fault uses it; add --fault upgrade", setting="upgrade_to"
         )
-    if kinds and isinstance(system := system_of(config), ExternalDriver):
-        config = _with_times(config, system, log)
+    if kinds and (system := system_of(config)).adapter is not None:
+        config = _with_times(config, system, system.adapter, log)
     timing = plans.timing_of(config)
     if timing is None or not kinds:
         return config
@@ -95,13 +93,13 @@ def adapted(config: Config, stated: Collection[str], log: Log = _to_stderr) -> C
     """Apply the part of `fitted` that needs no times: the adapter's defaults, and the faults that can apply."""
     if config.is_scenario or config.system.startswith(MAELSTROM):
         return config
-    if isinstance(system := system_of(config), ExternalDriver):
-        defaults = system.system.workload_defaults.get(config.workload, {})
-        config = replace(config, workload_options={**defaults, **config.workload_options})
-        if system.service.node_count and "nodes" not in stated and not config.hosts:
-            config = replace(config, nodes=system.service.node_count)
-        if config.failover_s is None and system.system.failover_s == 0:
-            config = replace(config, failover_s=0.0)
+    system = system_of(config)
+    defaults = system.workload_defaults.get(config.workload, {})
+    config = replace(config, workload_options={**defaults, **config.workload_options})
+    if system.node_count and "nodes" not in stated and not config.hosts:
+        config = replace(config, nodes=system.node_count)
+    if config.failover_s is None and system.adapter is not None and system.adapter.failover_s == 0:
+        config = replace(config, failover_s=0.0)
     return _with_applicable_faults(config, stated, log)
 
 
@@ -113,7 +111,7 @@ def _with_applicable_faults(config: Config, stated: Collection[str], log: Log) -
     if config.faults != DEFAULT_FAULTS or "faults" in stated:
         return config
     system = system_of(config)
-    reasons = dict(system.system.unfelt) if isinstance(system, ExternalDriver) else {}
+    reasons = dict(system.unfelt)
     for name in config.faults:
         if config.nodes < kind(name).nodes_min:
             reasons[name] = f"it needs {kind(name).nodes_min} nodes"
@@ -123,8 +121,7 @@ def _with_applicable_faults(config: Config, stated: Collection[str], log: Log) -
     return replace(config, faults=(*(name for name in config.faults if name not in reasons), *upgrade))
 
 
-def _with_times(config: Config, system: ExternalDriver, log: Log) -> Config:
-    adapter = system.system
+def _with_times(config: Config, system: Driver, adapter: System, log: Log) -> Config:
     config = replace(
         config,
         failover_s=_first_of(config.failover_s, 0.0 if config.nodes == 1 else adapter.failover_s),
@@ -132,6 +129,9 @@ def _with_times(config: Config, system: ExternalDriver, log: Log) -> Config:
     )
     if config.failover_s is not None and config.restart_s is not None:
         return config
+    from splitbrain.harness.clusters.real import remembered  # noqa: PLC0415 - loaded only for real nodes
+    from splitbrain.harness.run import calibration  # noqa: PLC0415
+
     # Faults that the user named are validated now, rather than after a minute of measuring.
     clusters.check(plans.draw(replace(config, rate_hz=CALIBRATION_OPS / config.time_limit_s), 0))
     plan = plans.draw(replace(config, faults=(), liveness=False, time_limit_s=1, rate_hz=CALIBRATION_OPS), 0)
@@ -172,14 +172,15 @@ def _rounded_up_ms(time_ms: float) -> float:
     return next(step * power for step in STEPS if step * power >= time_ms)
 
 
-def _identity(plan: plans.Plan, system: ExternalDriver) -> str:
+def _identity(plan: plans.Plan, system: Driver) -> str:
     """Describe everything on which the times depend: the settings, the adapter's code and the programs."""
     config = plan.config
     files = [
-        getattr(sys.modules.get(base.__module__), "__file__", None) for base in type(system.system).__mro__
+        getattr(sys.modules.get(base.__module__), "__file__", None) for base in type(system.adapter).__mro__
     ]
-    files += [config.system.partition(".py:")[0] + ".py", config.compose_file, *system.programs]
-    files += suitable.programs_of(system, plan.nodes) if config.cluster == "local" else []
+    files += [config.system.partition(".py:")[0] + ".py", config.compose_file]
+    files += system.service.programs if system.service is not None else ()
+    files += system.installed_programs(plan.nodes) if config.cluster_kind.programs == "machine" else []
     stamps = []
     for file in filter(None, files):
         with contextlib.suppress(OSError):

@@ -37,6 +37,8 @@ from splitbrain.harness.subjects.base import (
 from splitbrain.harness.subjects.scenario_failure import Failure, explain
 from splitbrain.harness.subjects.settings import load_test
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.exercise import Exercise
+from splitbrain.nemesis.node_exits import count_excused
 
 if TYPE_CHECKING:
     from splitbrain.harness.plan import Plan
@@ -94,6 +96,9 @@ class ScenarioSubject:
             faults=ran.faults,
             sim_seconds=ran.sim_seconds,
             effects=effects_of(fault_kinds(config), ran.checks),
+            exercise=Exercise(excused_exits=excused)
+            if (excused := count_excused(ran.record.exits).total())
+            else None,
             properties=dict(ran.reached),
             command=command_of(config, ran.seed) if ran.valid != "valid" and task.plan is None else "",
         )

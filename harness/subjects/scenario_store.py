@@ -12,18 +12,15 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.config.requirements import for_campaign
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, store
-from splitbrain.harness.record.facts import FaultRecord, RunRecord
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.run.execute import Execution, seal
 from splitbrain.harness.scenario import ScenarioResult
 from splitbrain.harness.sim.kernel.network import NetworkParams
 from splitbrain.harness.sim.messages.disk import DiskParams
 from splitbrain.harness.subjects.scenario_failure import Failure
-from splitbrain.nemesis.live.proof import Evidence
 from splitbrain.nemesis.plan import schedule
 
 DIGEST_CHARS = 8
-_SIMULATED = Evidence("proved", ("injected by the simulator",))
 
 
 def plan_of(config: Config, seed: int, ran: ScenarioResult | None = None) -> Plan:
@@ -72,12 +69,7 @@ def write(config: Config, failure: Failure, run_dir: Path) -> Execution:
                 recorder.append(op)
         finally:
             recorder.close()
-        faults = [
-            FaultRecord(one.event, one.description, one.start_ns, one.stop_ns, _SIMULATED)
-            for one in ran.injections
-        ]
-        record = RunRecord(faults=faults, end_ns=int(ran.sim_seconds * 1e9))
-        execution = seal(plan, run_dir, recorder, record, ran.checks, wall_s=0.0)
+        execution = seal(plan, run_dir, recorder, ran.record, ran.checks, wall_s=0.0)
         from splitbrain.harness.report import page  # noqa: PLC0415 - a passing test needs no page
 
         page.save(run_dir)

@@ -41,14 +41,14 @@ REAL_TIME_SHARE = 0.5
 def shrink(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduction | None:
     """Shrink a plan; without a stored run, only in the simulator."""
     if stored is None:
-        return _in_simulator(plan, seconds, None) if plan.config.cluster == "sim" else None
+        return _in_simulator(plan, seconds, None) if plan.config.cluster_kind.is_simulated else None
     results = _results(stored.run_dir)
     has_real_timers = (
         plan.config.system.startswith(MAELSTROM)
         and isinstance(tracer_of(plan), str)
         and results.get("wall_seconds", 0) > REAL_TIME_SHARE * results.get("sim_seconds", 0)
     )
-    if plan.config.cluster == "sim" and not has_real_timers:
+    if plan.config.cluster_kind.is_simulated and not has_real_timers:
         return _in_simulator(plan, seconds, stored)
     original = FailingRun.find(plan, read_history(stored.run_dir / files.HISTORY).lines, results)
     return None if original is None else _on_real_nodes(plan, seconds, stored, original)

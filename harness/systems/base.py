@@ -13,17 +13,24 @@ The outcome rule (rule 1 of the design), in one place
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
 from splitbrain.harness.config.seeds import HasRandom
-from splitbrain.harness.sim.fs.disk import SimFiles
-from splitbrain.harness.sim.messages.host import Process, SimHost
+from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.transport import Transport
+from splitbrain.nemesis.abilities import OF_ADAPTERS
 from splitbrain.nemesis.target import CrashPoint, Members
+
+if TYPE_CHECKING:  # a run on real nodes does not load the simulator
+    from splitbrain.harness.sim.fs.disk import SimFiles
+    from splitbrain.harness.sim.messages.host import Process, SimHost
+    from splitbrain.harness.systems.contract import System
+    from splitbrain.harness.systems.custom_faults import FaultMethod
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -80,14 +87,6 @@ class ClientOptions(msgspec.Struct, frozen=True):
 
 
 @runtime_checkable
-class RevisionDriver(Protocol):
-    """A system that numbers all changes of its store, and whose clients are told the numbers."""
-
-    def numbers(self, contract: str) -> Literal["store", "key"] | None:
-        """Whether a read by this contract tells the last change of the store or of its key; None where neither."""
-
-
-@runtime_checkable
 class LoggedClient(Protocol):
     """A client that knows which of its requests need an entry of the system's log.
 
@@ -124,20 +123,6 @@ Digest = str | Mapping[str, str]
 Digests = Mapping[str, Digest]
 
 
-@runtime_checkable
-class DigestingService(Protocol):
-    """A system whose nodes tell over HTTP what they hold, so that replicas can be compared.
-
-    Attributes:
-        digest_path: what to GET.
-    """
-
-    digest_path: str
-
-    def digests(self, body: bytes) -> Digests:
-        """What was answered; a ValueError where that makes no sense."""
-
-
 class Call(NamedTuple):
     """A request as it goes over HTTP."""
 
@@ -157,42 +142,83 @@ class HttpCodec(Protocol):
         """Decode a response. This never raises: a malformed response is an unknown outcome."""
 
 
-class Service(Protocol):
-    """How a node of a system runs as a process of its own, and how one speaks to it.
+class Service(ABC):
+    """How a node of a system runs as a process of its own. The defaults are those of a system without the feature.
 
     Attributes:
+        access: how the harness reaches a node: by `http`, or through an `adapter` in the clients' process.
         client_port: where every node listens to clients.
-        status_path: what to GET for a node's view of itself, as JSON.
-        leader_path: what to GET to ask whether a node leads: 200 where it does, and only there.
-        refusal: the body of an answer that says: refused before anything was done.
+        status_path, digest_path: what to GET for a node's view of itself, and for digests of its data.
+        leader_path: what a load balancer GETs; only the leader responds with 200.
+        refusal: the body of a response that means: rejected before anything was done.
+        logs_events: whether `event` understands the nodes' logs. If not, the nodes are polled.
+        has_unique_terms: whether two leaders of one term are a violation.
+        tells_digests, reports_version: whether a node reports its data, and its version.
+        membership: the requests that change the membership.
+        faults: the faults that the system defines, by name.
+        log_patterns: regular expressions for panics and failed assertions.
+        ready_timeout_s, look_timeout_s: the time limits for a new cluster, and for a node to report its status.
+        roles: of the nodes, in their order.
+        keep: the files of a node's directory that are stored with the run; None leaves the directory as it is.
+        is_bundled: whether the server is part of splitbrain, so that nothing else must be installed or examined.
+        calls_kernel: whether its programs make system calls without the C library.
+        programs: the files of this machine that nodes run.
+        install: the shell command that installs the system into an image.
+        binaries, image: the directory or the image from which the user takes the programs, if any.
     """
 
+    name: str
+    access: Literal["http", "adapter"]
     client_port: int
-    status_path: str
-    leader_path: str
-    refusal: bytes
+    status_path = digest_path = leader_path = ""
+    refusal = b""
+    logs_events = tells_digests = reports_version = is_bundled = calls_kernel = False
+    has_unique_terms = True
+    membership: MemberService | None = None
+    faults: Mapping[str, FaultMethod] = {}
+    log_patterns: tuple[str, ...] = ()
+    ready_timeout_s, look_timeout_s = 30.0, 0.25
+    roles: tuple[str, ...] = ()
+    keep: tuple[str, ...] | None = None
+    programs: tuple[Path, ...] = ()
+    install = ""
+    binaries: str | None = None
+    image: str | None = None
 
+    @abstractmethod
     def argv(
-        self, python: str, node: str, addresses: Mapping[str, str], data: Path, bug: str | None
-    ) -> list[str]:
-        """The command line of a node, where `addresses` names all nodes and `data` is its directory."""
+        self, python: str, node: str, addresses: Mapping[str, str], data: Path, bug: str | None, *,
+        first_path: str | None = None, is_wiped: bool = False,
+    ) -> list[str]:  # fmt: skip
+        """Return the command line of a node, where `addresses` names all nodes and `data` is its directory.
+
+        Programs are looked for in `first_path` before anywhere else. A node that `is_wiped` has lost its files once.
+        """
+
+    @abstractmethod
+    def leader_term(self, status: Any) -> int | None:
+        """Return the term that the node with this status claims to lead; True if it has none, None for a follower."""
 
     def event(self, line: str) -> tuple[int, str, dict[str, Any]] | None:
-        """What a line of a node's log says: its monotonic clock in nanoseconds, the event, and its fields."""
+        """Parse a line of a node's log into its monotonic clock in nanoseconds, the event, and its fields."""
+        del line
+        return None
 
-    def leader_term(self, status: Any) -> int | None:
-        """The term in which the node with this status thinks it leads; None where it does not."""
+    def digests(self, body: bytes) -> Digests:
+        """Parse the response to `digest_path`, or raise `ValueError`."""
+        raise NotImplementedError
+
+    def serving_argv(self) -> list[str]:
+        """Return the command line of the clients' process, if the access is through an adapter."""
+        raise NotImplementedError
+
+    def program_digests(self) -> str:
+        """Return a stand-in for the version of a system that reports none."""
+        return ""
 
 
-@runtime_checkable
 class MemberService(Protocol):
-    """A system whose membership can be changed over HTTP.
-
-    Attributes:
-        join_options: what is added to the command line of a node that is to wait to be made a member.
-    """
-
-    join_options: list[str]
+    """A system whose membership can be changed over HTTP."""
 
     def members(self, status: Any) -> Members:
         """Who belongs to the cluster, as the node with this status sees it."""
@@ -262,31 +288,81 @@ class WholeProgram(Protocol):
         """The term in which this node thinks that it leads, or None."""
 
 
-class Driver(Protocol):
-    """The harness's interface to a system under test: its clients, and how its nodes run.
+class Driver(ABC):
+    """A system under test: its clients, how its nodes run, and its capabilities.
 
-    Optional parts: `service` for real processes, and `SimDriver` for the simulator.
+    The defaults are those of a system without the feature. No code outside this package tests a driver's class.
 
     Attributes:
+        service: how a node runs as a real process.
+        simulation: how a node runs inside the simulator.
+        command: the command line of a node that speaks Maelstrom's protocol.
+        adapter: the user's description of the system, which can be verified, and whose recovery times are measured.
+        random_commands: sends commands that are checked against a model.
         bugs: the seeded bugs, by name.
         contracts: the workloads that its clients can serve, by name.
+        tunables: its options, each with the values that a search draws.
+        features: the optional settings that it supports: `via` a load balancer, `with_log`, `bug`, `session_ttl_ms`.
+        unsupported: the names of `nemesis.abilities` that it lacks, each with the reason.
+        unfelt: the kinds of fault that cannot affect it, each with the reason.
+        workload_defaults: options for each workload.
+        node_count: the number of nodes that it must have; 0 for any.
     """
 
     name: str
-    bugs: Mapping[str, Any]
-    contracts: Mapping[str, Any]
+    service: Service | None = None
+    simulation: SimDriver | None = None
+    command: Sequence[str] = ()
+    adapter: System | None = None
+    random_commands: RandomCommandDriver | None = None
+    bugs: Mapping[str, Any] = {}
+    contracts: Mapping[str, Any] = {}
+    tunables: Mapping[str, Sequence[Any]] = {}
+    features: tuple[str, ...] = ()
+    unsupported: Mapping[str, str] = dict.fromkeys(
+        OF_ADAPTERS, "it needs a system with an adapter; remove the fault, or give --system"
+    )
+    unfelt: Mapping[str, str] = {}
+    workload_defaults: Mapping[str, Mapping[str, Any]] = {}
+    node_count = 0
 
-    @property
-    def service(self) -> Service | None:
-        """How a node runs as a real process; None if the system supports no real cluster."""
-
+    @abstractmethod
     def client(
         self, transport: Transport, nodes: tuple[str, ...], home: str, client_id: str, options: ClientOptions
     ) -> Client:
         """Create a client that prefers the node `home`."""
 
+    def with_options(self, options: Mapping[str, Any]) -> Driver:
+        """Return a driver with these values of its `tunables`, or raise `ValueError` for a bad one."""
+        raise NotImplementedError
 
-@runtime_checkable
+    def from_source(self, binaries: str | None, image: str | None) -> Driver:
+        """Return a driver that takes the system's programs from this directory or image."""
+        del image
+        name = "binaries" if binaries is not None else "image"
+        raise ConfigError(f"the system {self.name} is part of splitbrain; remove --{name}", setting=name)
+
+    def numbers(self, contract: str) -> Literal["store", "key"] | None:
+        """Return whether a read by this contract reports the revision of the store or of its key; None for neither."""
+        del contract
+        return None
+
+    def why_not(self, workload: str, operations: Iterable[str]) -> str:
+        """Return why the system cannot serve a workload with these operations; "" if no reason is known."""
+        del workload, operations
+        return ""
+
+    def commands(self, nodes: Sequence[str]) -> list[str]:
+        """Return the names of the programs that must be installed for its nodes."""
+        del nodes
+        return []
+
+    def installed_programs(self, nodes: Sequence[str]) -> list[Path]:
+        """Return the files of `commands` on this machine, or raise `SetupError` if one is missing."""
+        del nodes
+        return []
+
+
 class RandomCommandDriver(Protocol):
     """A driver that can send random commands and check the replies against a model (`Config.random_commands`)."""
 
@@ -299,12 +375,12 @@ class RandomCommandDriver(Protocol):
         """Act as one client for so long."""
 
 
-@runtime_checkable
 class SimDriver(Protocol):
     """The part of a driver that runs nodes in the simulator."""
 
     name: str
     service: Service
+    random_commands: RandomCommandDriver | None
 
     def watch(self, now_us: Callable[[], int]) -> Watch:
         """Create the invariant monitor for one simulated cluster."""

@@ -162,6 +162,8 @@ class System:
         restart_s: the time needed to serve clients again after all nodes restart. If None, it is measured.
         ready_timeout_s: the timeout for a new cluster to have all nodes ready and a leader.
         look_timeout_s: the timeout of `leads`.
+        has_unique_terms: whether a term that `leads` returns may have only one leader. Set it to False if each shard
+            counts its own terms, or if a new leader may report the previous term.
         keep: patterns of files in a node's directory to store with the run, in addition to the node's output.
         log_patterns: regular expressions. The run is invalid if a line of a node's output matches one.
         unfelt: faults that cannot affect the system, as a mapping from the `--fault` name to the reason.
@@ -190,6 +192,7 @@ class System:
     log_patterns: Sequence[str] = PANICS
     unfelt: Mapping[str, str] = {}
     calls_kernel: bool = False
+    has_unique_terms: bool = True
 
     def __init_subclass__(cls, **keywords: Any) -> None:
         super().__init_subclass__(**keywords)
@@ -230,7 +233,7 @@ class System:
     def leads(self, node: Node) -> int | bool:
         """Return the term or True if the node is the leader, and False otherwise. Raise until the node is ready.
 
-        In a leaderless system, return True for every node.
+        Two leaders of one term make the run invalid. In a leaderless system, return True for every node.
         """
         raise NotImplementedError
 

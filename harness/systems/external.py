@@ -22,37 +22,23 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.config.credentials.masking import known, mask
-from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.systems.base import ClientOptions, Outcome
+from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.systems.base import ClientOptions, Driver, Outcome, Service
 from splitbrain.harness.systems.contract import OPERATIONS, Node, System, operation_of, serves
 from splitbrain.harness.systems.custom_faults import faults_of
 from splitbrain.harness.systems.options import options_of, register_secrets_of, with_options
 from splitbrain.harness.systems.transport import Transport
+from splitbrain.nemesis.abilities import MEMBERSHIP
 from splitbrain.nemesis.linux.programs import Order
 
 PROGRAMS = "programs"  # beside the directory of a node on another machine
 GRACE_S = 0.05  # so that it is rather the driver that says that its time is up
 
 
-class ExternalService:
-    """The `harness.systems.base.Service` of a `System`.
+class ExternalService(Service):
+    """The nodes of a `System`; `place` is the import spec by which the clients' process finds it."""
 
-    Attributes:
-        place: the import spec by which the clients' process finds the system.
-        keep: the files of a node's directory that are stored with the run.
-        programs: the files of this machine that nodes run.
-        install: the shell command that installs the system into an image.
-        ready_timeout_s, look_timeout_s: the time limits for a new cluster, and for a node to say whether it leads.
-        tells_digests: whether the system reports the contents of a node.
-        reports_version: whether it has the method `server_version`.
-        roles, node_count: as the system has them; with roles, the count is their number.
-        binaries, image: the directory or the image from which the user takes the programs, if any.
-        faults: the faults that the system defines, by name.
-        log_patterns: the system's, validated.
-    """
-
-    status_path = leader_path = ""
-    refusal = b""
+    access = "adapter"
 
     def __init__(
         self, system: System, place: str, binaries: str | None = None, image: str | None = None
@@ -70,7 +56,8 @@ class ExternalService:
         self.look_timeout_s = system.look_timeout_s
         self.tells_digests = type(system).digests is not System.digests
         self.roles = tuple(system.roles)
-        self.node_count = len(self.roles) or system.node_count
+        self.calls_kernel = system.calls_kernel
+        self.has_unique_terms = system.has_unique_terms
         self.reports_version = type(system).server_version is not System.server_version
         self.faults = faults_of(system)
         self.log_patterns = _checked_patterns(system)
@@ -134,11 +121,6 @@ class ExternalService:
         """Return the command line of the clients' process."""
         return [sys.executable, "-m", "splitbrain.harness.systems.serving", self.place]
 
-    def event(self, line: str) -> tuple[int, str, dict[str, Any]] | None:
-        """Return None: its logs are not parsed."""
-        del line
-        return None
-
     def leader_term(self, status: Any) -> int | None:
         """Return the result of `System.leads`."""
         term: int | None = status["term"]
@@ -186,28 +168,28 @@ def _lines(commands: Any, needed: str = "") -> list[list[str]]:
     return [[str(word) for word in command] for command in given]
 
 
-class ExternalDriver:
-    """The `harness.systems.base.Driver` of a system that a `System` subclass describes.
+class ExternalDriver(Driver):
+    """The driver of a system that a `System` subclass describes. Its `tunables` are the adapter's options."""
 
-    Attributes:
-        tunables: the options of the adapter, each with its value.
-    """
+    service: ExternalService
+    unsupported = dict.fromkeys((*MEMBERSHIP, "crash-membership"), "its adapter cannot change the membership")
 
     def __init__(
         self, system: System, place: str, binaries: str | None = None, image: str | None = None
     ) -> None:
-        self.system = system
+        self.system = self.adapter = system
         register_secrets_of(system)
         self.tunables: Mapping[str, Sequence[Any]] = {
             name: (value,) for name, value in options_of(system).items()
         }
         self.name = system.name
-        self.bugs: Mapping[str, Any] = {}
         self.contracts: Mapping[str, Any] = {
             name: OPERATIONS[name] for name in OPERATIONS if serves(system, name)
         }
         self.service = ExternalService(system, place, binaries, image)
-        self.programs = self.service.programs
+        self.unfelt = system.unfelt
+        self.workload_defaults = system.workload_defaults
+        self.node_count = len(system.roles) or system.node_count
 
     def with_options(self, options: Mapping[str, Any]) -> ExternalDriver:
         """Return a driver whose adapter has these options, also in the clients' process."""
@@ -245,6 +227,21 @@ class ExternalDriver:
         """Return the file that a node on this machine runs for a command; None if there is none."""
         found = shutil.which(command, path=self._orders(nodes)[0].search_path())
         return None if found is None else Path(found)
+
+    def installed_programs(self, nodes: Sequence[str]) -> list[Path]:
+        """Return the files that the nodes run on this machine, or raise `SetupError` if one is missing."""
+        found = []
+        for name in self.commands(nodes):
+            path = self.which(name, nodes)
+            if path is None:
+                packages = " ".join(self.system.packages)
+                install = f"on Debian: apt-get install {packages}" if packages else "install it"
+                raise SetupError(
+                    f"the system {self.name} needs the program {name}, which is not installed; {install}, or "
+                    "give its directory with --binaries"
+                )
+            found.append(path)
+        return found
 
     def _orders(self, nodes: Sequence[str]) -> list[Order]:
         addresses = {node: f"10.0.0.{number}" for number, node in enumerate(nodes, start=1)}

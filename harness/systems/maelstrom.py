@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import shlex
 import shutil
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -15,18 +14,16 @@ from splitbrain.harness import workloads
 from splitbrain.harness.config.credentials.settings import concealed_system
 from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.errors import ConfigError, CutShort
-from splitbrain.harness.systems.base import ClientOptions, Outcome
+from splitbrain.harness.systems.base import ClientOptions, Driver, Outcome
 from splitbrain.harness.systems.transport import NotSent, Transport
 from splitbrain.harness.workloads.maelstrom.base import Workload
 from splitbrain.harness.workloads.maelstrom.messages import Body, MistakeError, RpcError, told
 
 
-class MaelstromDriver:
+class MaelstromDriver(Driver):
     """The `harness.systems.base.Driver` of a program that speaks Maelstrom's protocol, started by `command`."""
 
-    bugs: Mapping[str, Any] = {}
-    contracts: Mapping[str, Any] = {}
-    service = None
+    command: list[str]
 
     def __init__(self, name: str) -> None:
         try:

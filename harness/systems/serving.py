@@ -337,7 +337,9 @@ class Server:
             leads = await call(self._looks, self._system.leads, node)
         except Exception as error:  # noqa: BLE001 - it is not ready
             return {"error": self._errors.short(error)}
-        return {"term": None if leads is False or leads is None else int(leads)}
+        if leads is False or leads is None:
+            return {"term": None}
+        return {"term": leads is True or int(leads)}
 
     async def _digests(self, node: Node) -> dict[str, Any]:
         if self._wiretap.is_open:  # as for a look

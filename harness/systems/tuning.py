@@ -9,32 +9,21 @@ Theory of operation
 from __future__ import annotations
 
 import difflib
-from collections.abc import Mapping, Sequence
-from typing import Any, Protocol, runtime_checkable
+from collections.abc import Mapping
+from typing import Any
 
 from splitbrain.harness import systems
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.credentials.references import resolve
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.base import Driver
-from splitbrain.harness.systems.external import ExternalDriver
-
-
-@runtime_checkable
-class TunableDriver(Protocol):
-    """A driver whose nodes have options; `tunables` has the values that a search draws for each."""
-
-    tunables: Mapping[str, Sequence[Any]]
-
-    def with_options(self, options: Mapping[str, Any]) -> Driver:
-        """Return a driver with these options of its nodes, or raise `ValueError` for a bad one."""
 
 
 def tuned(system: Driver, options: Mapping[str, Any]) -> Driver:
     """Return the driver with these options; raise `ConfigError` for an unknown option or a bad value."""
     if not options:
         return system
-    if not isinstance(system, TunableDriver) or not system.tunables:
+    if not system.tunables:
         raise ConfigError(f"the system {system.name} has no options; remove --system-option")
     unknown = next((name for name in options if name not in system.tunables), None)
     if unknown is not None:
@@ -53,7 +42,4 @@ def system_of(config: Config) -> Driver:
     system = tuned(systems.by_name(config.system), config.system_options)
     if config.binaries is None and config.image is None:
         return system
-    if not isinstance(system, ExternalDriver):
-        name = "binaries" if config.binaries is not None else "image"
-        raise ConfigError(f"the system {system.name} is part of splitbrain; remove --{name}", setting=name)
     return system.from_source(config.binaries, config.image)

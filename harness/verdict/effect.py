@@ -98,12 +98,16 @@ class Overlaps:
 
 
 def without_effect(
-    kinds: Sequence[str], faults: Sequence[FaultRecord], overlaps: Overlaps, *, is_test_driven: bool = False
+    kinds: Sequence[str],
+    faults: Sequence[FaultRecord],
+    overlaps: Overlaps | None,
+    *,
+    is_test_driven: bool = False,
 ) -> dict[str, str]:
     """Return the kinds that had no effect, each with the reason.
 
     A user's test may wait while a fault is active, and look afterwards at what is left. So in a run that a test drives,
-    a fault counts as active until the end.
+    a fault counts as active until the end. A scenario need not record operations, and has no `overlaps`.
     """
     missing: dict[str, str] = {}
     for kind in kinds:
@@ -111,7 +115,7 @@ def without_effect(
         if is_test_driven:
             mine = [replace(fault, stopped_ns=None) for fault in mine]
         injected = [fault for fault in mine if fault.started_ns is not None]
-        overlapped = [fault for fault in injected if overlaps.count(fault)]
+        overlapped = [fault for fault in injected if overlaps is None or overlaps.count(fault)]
         if is_test_driven and not overlapped:
             missing[kind] = "the test made no request after it was injected" if injected else TEST_WAS_OVER
         elif not mine:

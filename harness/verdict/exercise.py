@@ -39,6 +39,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         contending_pairs: those of them that shared a key.
         load_s: the time under load.
         outage_s: the part of it in outages of two seconds or more.
+        excused_exits: how often a node exited by itself because of a fault.
     """
 
     failover_s: float | None = None
@@ -51,6 +52,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     load_s: float = 0.0
     outage_s: float = 0.0
     longest_outage_s: float = 0.0
+    excused_exits: int = 0
 
     def __add__(self, other: Exercise) -> Exercise:
         changes = [count for count in (self.leader_changes, other.leader_changes) if count is not None]
@@ -58,6 +60,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             failover_s=self.failover_s if other.failover_s is None else other.failover_s,
             leader_changes=sum(changes) if changes else None,
             leader_hits=self.leader_hits + other.leader_hits,
+            excused_exits=self.excused_exits + other.excused_exits,
             restarts=self.restarts + other.restarts,
             answers={
                 node: self.answers.get(node, 0) + other.answers.get(node, 0)
@@ -88,12 +91,15 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         )
 
     def summary(self) -> str:
-        """Return the figures as one line; "" if there was no load."""
+        """Return the figures as one line; without load, only the excused exits."""
+        excused = f"{counted(self.excused_exits, 'exit')} excused by a fault"
         if not self.load_s:
-            return ""
+            return f"run statistics: {excused}" if self.excused_exits else ""
         events = [counted(self.restarts, "restart")]
         if self.leader_changes is not None:
             events.insert(0, counted(self.leader_changes, "leader change"))
+        if self.excused_exits:
+            events.append(excused)
         parts = [", ".join(events)]
         if any(self.answers.values()):
             shown = [f"{node}={count}" for node, count in self.answers.items()]

@@ -11,6 +11,7 @@ from splitbrain.harness.plan.operations import keys_of
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.verdict.availability import Availability
 from splitbrain.harness.verdict.exercise import Exercise
+from splitbrain.nemesis.node_exits import count_excused
 
 
 def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availability: Availability) -> Exercise:
@@ -25,6 +26,7 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         failover_s=None if record.is_test_driven and config.failover_s else config.failover_s,
         leader_changes=None if record.facts.get("is_leaderless") else record.leader_changes,
         leader_hits=sum(fault.hit_leader for fault in record.faults),
+        excused_exits=count_excused(record.exits).total(),
         restarts=sum(len(fault.killed) for fault in record.faults),
         answers=dict.fromkeys(record.nodes, 0) | answers,
         concurrent_pairs=concurrent,

@@ -3,7 +3,7 @@
     linearizable   the history fits the workload's model, where it has one
     ...            the workload's checkers, each under its own name (`checkers.catalogue`), and `revisions` where the
                    system numbers all changes and tells clients
-    invariants     in the simulator: the nodes kept the invariants of their protocol, seen after each event
+    invariants     no term had two leaders; in the simulator, all invariants of the protocol held after each event
     replicas       nodes at one position of the system's history held the same, where the system tells what they hold
     logs           no line of a node's output matches the system's patterns for panics and failed assertions
     stats          every kind of operation succeeded at least once (else nothing was tested)
@@ -15,7 +15,7 @@
                    the history fits the model and the system's own log (`--with-log`, `checkers.linear.commit_log`)
     harness        the harness did all it was asked to: faults injected and healed, final reads made, no node died by
                    itself, not interrupted
-    faults         every kind of fault had an effect; unknown otherwise, if that is required (`harness.config.requirements`)
+    faults         every kind of fault had an effect; unknown otherwise, if `config.requirements` requires it
 
 Merged as invalid > unknown > valid. A checker that crashes is ``unknown``, and says with what.
 """
@@ -32,7 +32,6 @@ from splitbrain.checkers import (
     Budget,
     History,
     Op,
-    check_stats,
 )
 from splitbrain.checkers.catalogue import CheckerCall, run_checker
 from splitbrain.checkers.linear.commit_log import CHECKER, LoggedRequest, check_with_log
@@ -50,9 +49,13 @@ from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.exercise_figures import exercise_of
 from splitbrain.harness.verdict.linearizable import check_model, crashed, details
-from splitbrain.harness.verdict.signature import crash_anomaly, normalize
-
-PROBLEMS_SHOWN = 10
+from splitbrain.harness.verdict.run_checks import (
+    PROBLEMS_SHOWN,
+    check_faults,
+    check_harness,
+    check_operations,
+)
+from splitbrain.harness.verdict.signature import normalize
 
 
 def judge(ops: Sequence[Op], config: Config, recorder: Recorder, record: RunRecord) -> tuple[Check, ...]:
@@ -208,14 +211,6 @@ def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
     return (Check("logs", "invalid", lines, {"anomaly": normalize(first.message)}),)
 
 
-def check_operations(ops: Sequence[Op]) -> Check:
-    """Did every kind of operation succeed at least once?"""
-    verdict = check_stats(History.of(ops))
-    if verdict.cause is None:
-        return Check("stats", verdict.valid)
-    return Check("stats", verdict.valid, (verdict.cause,), signature_text=verdict.lines()[0])
-
-
 def check_availability(spans: Sequence[Span], config: Config, record: RunRecord) -> Check:
     """Did the system answer for enough of the run to have been tested?"""
     load_ns = min(record.end_ns, int(config.time_limit_s * 1e9))
@@ -244,17 +239,12 @@ def check_exercise(
 
 
 def check_effect(spans: Sequence[Span], config: Config, record: RunRecord) -> Check:
-    """Did every kind of fault do something? Only where that is required it matters for the verdict."""
+    """Did every kind of fault do something while operations were in flight?"""
     kinds = fault_kinds(config) or _kinds_by_hand(record)
     missing = effect.without_effect(
         kinds, record.faults, effect.Overlaps(spans), is_test_driven=record.is_test_driven
     )
-    lines = tuple(f"fault {kind} had no effect: {why}" for kind, why in missing.items())
-    valid: Valid = "unknown" if missing and config.require_effect else "valid"
-    shown = tuple(
-        f"fault {kind} had no effect: {effect.SHOWN_REASONS.get(why, why)}" for kind, why in missing.items()
-    )
-    return Check("faults", valid, shown, {"without_effect": missing}, signature_text="".join(lines[:1]))
+    return check_faults(missing, is_required=bool(config.require_effect))
 
 
 def _kinds_by_hand(record: RunRecord) -> list[str]:
@@ -273,16 +263,3 @@ def check_liveness(record: LivenessRecord) -> Check:
         f"{len(record.stuck)} of {len(record.answered)} did not"
     )
     return Check("liveness", "invalid", (headline, *particulars), liveness.details(record), signature_text)
-
-
-def check_harness(record: RunRecord) -> Check:
-    """Did the harness do all that it was asked to?"""
-    problems = record.problems[:PROBLEMS_SHOWN]
-    if len(record.problems) > PROBLEMS_SHOWN:
-        problems.append(f"and {len(record.problems) - PROBLEMS_SHOWN} more such problems")
-    if record.interrupted:
-        problems.insert(
-            0, f"interrupted at {record.end_ns / 1e9:.1f} s; what was recorded up to there was checked"
-        )
-    crash = {"anomaly": crash_anomaly(record.crashes[0])} if record.crashes else {}
-    return Check("harness", "unknown" if problems else "valid", tuple(problems), crash)

@@ -16,11 +16,13 @@ from __future__ import annotations
 
 import colorsys
 import difflib
-from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Container, Iterable, Mapping
+from dataclasses import dataclass, replace
+from functools import partial
 from random import Random
 from typing import Literal, NamedTuple
 
+from splitbrain.nemesis.abilities import CRASH_POINTS
 from splitbrain.nemesis.draws import chance, integer, log_uniform, pick, uniform
 from splitbrain.nemesis.old_order import init_accepts_old_order
 from splitbrain.nemesis.plan import succession
@@ -579,3 +581,11 @@ UPGRADES: Mapping[str, FaultKind] = _registry(
 KINDS: Mapping[str, FaultKind] = {**FAULTS, **UPGRADES}
 
 DEFAULT_MIX = ("partition", "latency", "kill", "pause")
+
+
+def without(abilities: Container[str]) -> Mapping[str, FaultKind]:
+    """Return the kinds for a system that lacks these abilities: `crash` draws none of the points that it lacks."""
+    points = tuple(point for point in CRASH_POINTS if f"crash-{point}" not in abilities)
+    if points == CRASH_POINTS:
+        return KINDS
+    return {**KINDS, "crash": replace(KINDS["crash"], draw=partial(draw_crashes, allowed=points))}

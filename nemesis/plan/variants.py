@@ -266,9 +266,11 @@ def draw_slow(nodes: Nodes, random: Random) -> Iterator[Fault]:
         yield Slow(aim=aim, nodes=_draw_aim(aim, nodes, random), factor=factor)
 
 
-def draw_crashes(nodes: Nodes, random: Random) -> Iterator[Fault]:
+def draw_crashes(
+    nodes: Nodes, random: Random, allowed: Sequence[CrashPoint] = CRASH_POINTS
+) -> Iterator[Fault]:
     """Processes that die at a chosen point."""
-    points = deck(random, CRASH_POINTS)
+    points = (point for point in deck(random, CRASH_POINTS) if point in allowed)
     aims: tuple[Aim, ...] = ("leader", "one", "minority")
     for aim in deck(random, aims):
         yield Crash(aim=aim, nodes=_draw_aim(aim, nodes, random), point=next(points))

@@ -338,7 +338,7 @@ def test_an_interrupted_command_speaks_of_a_run_only_where_there_is_one(
     "moment",
     [
         "splitbrain.harness.plan.draw",
-        "splitbrain.harness.plan.encode",
+        "splitbrain.harness.plan.model.encode",
         "splitbrain.harness.run.execute.make_cluster",
     ],
 )

@@ -9,11 +9,11 @@ import msgspec
 import pytest
 
 from splitbrain.harness import config, plan
-from splitbrain.harness.clusters import local
+from splitbrain.harness.clusters.local import provider as local
 from splitbrain.harness.clusters.real import cgroups, scopes
 from splitbrain.harness.clusters.real.cgroups import Groups, Limits
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.systems.raft.service import RaftService
+from splitbrain.harness.systems.raft import RaftDriver
 
 pytestmark = pytest.mark.system
 
@@ -63,7 +63,7 @@ def test_a_node_that_its_limit_kills_is_told_with_the_limit(groups, tmp_path):
     drawn = plan.draw(config.load(None, settings), 1)
     # With the least that a user can ask for it sometimes lives: pages that others have read already cost it nothing.
     too_little = msgspec.structs.replace(drawn.config, node_memory_mb=4)
-    cluster = local.LocalCluster(msgspec.structs.replace(drawn, config=too_little), RaftService(), tmp_path)
+    cluster = local.create(msgspec.structs.replace(drawn, config=too_little), RaftDriver(), tmp_path)
 
     async def open_and_close():
         await cluster.open()

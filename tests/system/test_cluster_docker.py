@@ -15,12 +15,13 @@ from pathlib import Path, PurePosixPath
 import pytest
 
 from splitbrain.harness import config, plan
-from splitbrain.harness.clusters import docker
 from splitbrain.harness.clusters.base import RefusedError
 from splitbrain.harness.clusters.docker import containers as docker_box
 from splitbrain.harness.clusters.docker import images
+from splitbrain.harness.clusters.docker import provider as docker
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.systems.raft.service import RaftService
+from splitbrain.harness.systems.raft import RaftDriver
+from splitbrain.nemesis.node_exits import unexcused
 from splitbrain.nemesis.target import (
     BYTES_LOST,
     HEALTHY,
@@ -31,6 +32,7 @@ from splitbrain.nemesis.target import (
     LinkRule,
     Ruleset,
 )
+from tests.system.schedules import double_vote_options
 from tests.system.verdicts import demand_valid, one_after_another, wait_for_answers
 from tests.tiers import found_within
 
@@ -132,24 +134,6 @@ def test_make_docker_finds_a_stale_read_within_three_seeds(engine, tmp_path):
         until=lambda done: done.returncode == 1,
     )
     assert "and confirmed the counterexample" in done.stdout
-
-
-def double_vote_options(directory):
-    """Options of a run in which a node that forgets its vote nearly always votes twice in one term.
-
-    All three nodes are killed four times, and each time another pair restarts. A leader needs the votes of both, so
-    neither writes the new term, and the next pair elects a leader of the same term. Only the node that was also in the
-    previous pair has the newest log: no vote is split, and each pair has another leader.
-    """
-    faults = []
-    for number, absent in enumerate(["n3", "n1", "n2", "n3"]):
-        start_ms = 1000 + 4500 * number
-        for nodes, stop_ms in ((["n1", "n2", "n3"], start_ms + 1500), ([absent], start_ms + 5000)):
-            kill = {"fault": "kill", "aim": "named", "nodes": nodes}
-            faults.append({"id": f"f{len(faults)}", "start_ms": start_ms, "stop_ms": stop_ms, "fault": kill})
-    (directory / "faults.json").write_text(json.dumps(faults))
-    options = ["--nodes", "3", "--time-limit", "20", "--rate", "20", "--seed", "1", "--json"]
-    return [*options, "--fault-plan", str(directory / "faults.json")]
 
 
 @pytest.mark.long
@@ -286,7 +270,7 @@ def test_members_disks_and_crash_points_too_and_what_reacts(engine, tmp_path, ru
 
 def test_a_node_forgets_its_disk_and_joins_again_and_another_dies_in_the_change(engine, tmp_path):
     asked = {"cluster": "docker", "nodes": 3, "faults": [], "time_limit_s": 5.0}
-    cluster = docker.DockerCluster(plan.draw(config.load(None, asked), 1), RaftService(), tmp_path)
+    cluster = docker.create(plan.draw(config.load(None, asked), 1), RaftDriver(), tmp_path)
 
     async def until(look):
         for _ in range(600):
@@ -332,7 +316,7 @@ def test_a_node_forgets_its_disk_and_joins_again_and_another_dies_in_the_change(
         await cluster.close()
 
     cluster.run(main)
-    assert cluster.deaths() == []
+    assert unexcused(cluster.exits()) == []
     assert left_by(engine, os.getpid()) == []
 
 
@@ -382,8 +366,8 @@ os.write(end, b"synced"), os.fsync(end), os.pwrite(end, b"ABCD", 4)
 def test_the_power_takes_what_was_not_synced(engine, tmp_path, way, torn):
     asked = {"cluster": "docker", "nodes": 1, "faults": ["power-loss"], "time_limit_s": 5.0}
     asked["disk_backend"] = "shim"
-    cluster = docker.DockerCluster(plan.draw(config.load(None, asked), 1), RaftService(), tmp_path)
-    box = cluster._box
+    cluster = docker.create(plan.draw(config.load(None, asked), 1), RaftDriver(), tmp_path)
+    box = cluster.machines._box
     if way == "docker exec":
         box._is_here = False
 
@@ -398,11 +382,11 @@ def test_the_power_takes_what_was_not_synced(engine, tmp_path, way, torn):
         assert (troubles[POWER_LOSSES], troubles[BYTES_LOST]) == (1, 2 if torn else 4)
         await cluster.set_disk("n1", HEALTHY_DISK)
         await cluster.start("n1")
-        await cluster._wait_until_ready()
+        await cluster.monitor.wait_until_ready()
         await cluster.close()
 
     cluster.run(main)
-    assert cluster.deaths() == []
+    assert unexcused(cluster.exits()) == []
 
 
 CONNECT = """
@@ -421,8 +405,8 @@ def test_latency_is_what_was_asked_and_a_container_that_ended_gets_its_rules_aga
     planned = plan.draw(
         config.load(None, {"cluster": "docker", "nodes": 3, "faults": [], "time_limit_s": 5.0}), 1
     )
-    cluster = docker.DockerCluster(planned, RaftService(), tmp_path)
-    box = cluster._box
+    cluster = docker.create(planned, RaftDriver(), tmp_path)
+    box = cluster.machines._box
     if way == "docker exec":
         box._is_here = False
     elif not box.is_here and box._is_here is False:
@@ -430,16 +414,16 @@ def test_latency_is_what_was_asked_and_a_container_that_ended_gets_its_rules_aga
 
     async def least_ms(src, dst, below_ms):
         """The least disturbed of some connections, of more on a machine so busy that none is below the bound."""
-        argv = [box.python, "-c", CONNECT, cluster._addresses[dst], str(below_ms)]
+        argv = [box.python, "-c", CONNECT, cluster.machines._addresses[dst], str(below_ms)]
         return float(await run_on(src, argv))
 
     async def run_on(node, argv):
         """By the way that the rules go: another shell would stay in the namespace of a container that ended."""
-        return await cluster._network._reach.run(node, argv)
+        return await cluster.machines.network._reach.run(node, argv)
 
     async def client_ms(node):
         began = time.perf_counter()
-        (await cluster._dial(node)).drop()
+        (await cluster.machines.dial(node)).drop()
         return 1000 * (time.perf_counter() - began)
 
     async def main():
@@ -465,7 +449,7 @@ def test_latency_is_what_was_asked_and_a_container_that_ended_gets_its_rules_aga
 
     cluster.run(main)
     assert cluster.facts()["network_reached_by"] == way
-    assert [words.partition(", last output")[0] for words in cluster.deaths()] == [
+    assert [words.partition(", last output")[0] for words in unexcused(cluster.exits())] == [
         "n1 ended with its container, exit code 137"
     ]
     assert left_by(engine, os.getpid()) == []

@@ -13,9 +13,12 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness import config, plan
-from splitbrain.harness.clusters import docker, local
+from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.docker import containers, images
+from splitbrain.harness.clusters.docker import provider as docker
+from splitbrain.harness.clusters.local import provider as local
 from splitbrain.harness.errors import SetupError, SplitbrainError
+from splitbrain.harness.systems.raft import RaftDriver
 from splitbrain.harness.systems.raft.service import RaftService
 from splitbrain.nemesis.linux import owners
 from splitbrain.nemesis.target import LinkRule, Ruleset
@@ -39,8 +42,8 @@ RUN = [
 class Misspelt(RaftService):
     """A service whose nodes end at once, with a word about why."""
 
-    def argv(self, python, node, addresses, data, bug):
-        return [*super().argv(python, node, addresses, data, bug), "--no-such-option"]
+    def argv(self, *arguments, **options):
+        return [*super().argv(*arguments, **options), "--no-such-option"]
 
 
 def labelled():
@@ -59,32 +62,34 @@ def kind(request):
     try:
         if request.param == "local":
             local.probe()
-            return local.LocalCluster
+            return "local"
         docker.probe()
     except SetupError as error:
         pytest.skip(str(error))
-    return docker.DockerCluster
+    return "docker"
 
 
 def test_a_node_that_ends_at_its_start_is_named_with_its_last_words(kind, tmp_path):
     planned = plan.draw(
-        config.load(None, {"cluster": kind.kind, "nodes": 3, "faults": [], "time_limit_s": 5.0}), 1
+        config.load(None, {"cluster": kind, "nodes": 3, "faults": [], "time_limit_s": 5.0}), 1
     )
-    cluster = kind(planned, Misspelt(), tmp_path)
+    driver = RaftDriver()
+    driver.service = Misspelt()
+    cluster = make_cluster(planned, driver, tmp_path)
     with pytest.raises(SetupError) as caught:
         cluster.run(cluster.open)
     said = str(caught.value)
-    assert re.match(rf"cluster '{kind.kind}': n\d ended with exit code 254, last output: raft: ", said)
+    assert re.match(rf"cluster '{kind}': n\d ended with exit code 254, last output: raft: ", said)
     assert "--no-such-option" in said
     assert len(said.splitlines()) == 1
     assert directories() == set()
-    if kind.kind == "docker":
+    if kind == "docker":
         assert labelled() == []
 
 
 def test_what_fails_in_the_middle_of_a_run_leaves_no_process_and_no_connection(kind, tmp_path):
-    asked = {"cluster": kind.kind, "nodes": 3, "faults": ["latency"], "time_limit_s": 5.0}
-    cluster = kind(plan.draw(config.load(None, asked), 1), RaftService(), tmp_path)
+    asked = {"cluster": kind, "nodes": 3, "faults": ["latency"], "time_limit_s": 5.0}
+    cluster = make_cluster(plan.draw(config.load(None, asked), 1), RaftDriver(), tmp_path)
 
     async def main():
         await cluster.open()

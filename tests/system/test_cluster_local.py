@@ -153,9 +153,9 @@ def test_two_hundred_clients_of_one_harness(tmp_path):
 
 ROOTLESS = """
 import functools, sys
-from splitbrain.harness.clusters import local
+from splitbrain.harness.clusters.local import machines, provider
 from splitbrain.nemesis.linux.netns import Netns
-local.Netns = functools.partial(Netns, rootless=True)
+machines.Netns = provider.Netns = functools.partial(Netns, rootless=True)
 from splitbrain.harness.cli import main
 sys.exit(main(sys.argv[1:]))
 """

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.clusters import ssh
 from splitbrain.harness.clusters.docker import containers, images
 from splitbrain.harness.clusters.docker.containers import Box
+from splitbrain.harness.clusters.ssh import provider as ssh
 from splitbrain.harness.clusters.ssh.connections import CommandError, Pool, parse_host, pool_for
 from splitbrain.harness.clusters.ssh.site import Site
 from splitbrain.harness.errors import SetupError

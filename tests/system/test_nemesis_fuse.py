@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness import clusters, config, plan, systems
-from splitbrain.harness.clusters import local
+from splitbrain.harness.clusters.local import machines as local
 from splitbrain.harness.clusters.real import fuse_disks
 from splitbrain.nemesis.linux.netns import Netns
 from splitbrain.nemesis.target import BYTES_LOST, HEALTHY_DISK, SYNC_MISSED, Damage, DiskRule
@@ -72,9 +72,9 @@ class Machine:
     async def start(self, script, rule=HEALTHY_DISK):
         await self.cluster.set_disk("n1", HEALTHY_DISK)
         await self.cluster.kill("n1")
-        async with self.cluster._fuse.changing_files("n1"):
+        async with self.cluster.machines.fuse.changing_files("n1"):
             (self.data / "script").write_text(f"{PRELUDE}{script}\nsay('done'); time.sleep(600)\n")
-        self.cluster.log_file("n1").write_text("")
+        self.cluster.machines.log_file("n1").write_text("")
         await self.cluster.set_disk("n1", rule)
         await self.cluster.start("n1")
 
@@ -93,7 +93,7 @@ class Machine:
 
     @property
     def output(self):
-        return self.cluster.log_file("n1").read_text()
+        return self.cluster.machines.log_file("n1").read_text()
 
     async def lose_power(self, rule=POWER_LOSS):
         await self.cluster.set_disk("n1", rule)
@@ -213,7 +213,7 @@ def test_a_node_that_waits_for_a_stalled_disk_can_be_paused_and_killed(tmp_path)
         await machine.until(is_paused)
         await cluster.resume("n1")
         await cluster.kill("n1")
-        assert cluster._processes["n1"].returncode == -signal.SIGKILL
+        assert cluster.machines._processes["n1"].returncode == -signal.SIGKILL
 
     machine.run(main)
 
@@ -283,7 +283,7 @@ def test_a_server_that_dies_is_reported(tmp_path):
 
     async def main():
         await cluster.open()
-        server = cluster._fuse._servers["n1"]._process
+        server = cluster.machines.fuse._servers["n1"]._process
         server.kill(), server.wait()
 
     cluster.run(main)

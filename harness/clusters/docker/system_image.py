@@ -18,7 +18,7 @@ from typing import Any
 from splitbrain.harness.clusters.docker import builder, containers, images
 from splitbrain.harness.clusters.real import scratch
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.systems.external import ExternalDriver, ExternalService
+from splitbrain.harness.systems.base import Driver, Service
 
 NAME = "splitbrain-system"
 _ON_USER_IMAGE = """FROM {node} AS node
@@ -56,9 +56,9 @@ def installation(binaries: str | None) -> tuple[Path, ...]:
     return (prefix,)
 
 
-def image_of(service: object) -> str:
+def image_of(service: Service | None) -> str:
     """The image of its nodes."""
-    if not isinstance(service, ExternalService):
+    if service is None or service.is_bundled:
         return images.node_image()
     made_of = hashlib.sha256(_recipe(service).encode())
     for program in service.programs:
@@ -66,7 +66,7 @@ def image_of(service: object) -> str:
     return f"{NAME}:{made_of.hexdigest()[: images.TAG_LENGTH]}"
 
 
-def _recipe(service: ExternalService) -> str:
+def _recipe(service: Service) -> str:
     copies = "".join(f"COPY {program.name} /usr/local/bin/\n" for program in service.programs)
     base = f"FROM {images.node_image()}\nUSER root\n"
     if service.image is not None:
@@ -78,7 +78,7 @@ def _recipe(service: ExternalService) -> str:
 
 
 @contextlib.contextmanager
-def _context(service: ExternalService) -> Iterator[Path]:
+def _context(service: Service) -> Iterator[Path]:
     """A directory with all that a build needs."""
     with scratch.passing("image") as name:
         context = Path(name)
@@ -88,13 +88,13 @@ def _context(service: ExternalService) -> Iterator[Path]:
         yield context
 
 
-def ensure(client: Any, service: object, say: images.Say) -> None:
+def ensure(client: Any, service: Service | None, say: images.Say) -> None:
     """Build it if it is not there.
 
     Raises:
         SetupError: it cannot be built; with the last words of the step that failed.
     """
-    if not isinstance(service, ExternalService):
+    if service is None or service.is_bundled:
         return
     # The tag of a user's image may point to another build by now; the engine's cache makes an unchanged one quick.
     if service.image is None and images.problem(client, image_of(service)) is None:
@@ -114,11 +114,11 @@ def ensure(client: Any, service: object, say: images.Say) -> None:
         raise SetupError(f"cluster 'docker': no image for {service.name}: {error}; {remedy}") from None
 
 
-def check_programs(client: Any, system: object, nodes: Sequence[str]) -> None:
+def check_programs(client: Any, system: Driver, nodes: Sequence[str]) -> None:
     """Reject an adapter that installs nothing, unless the image of a node already has its programs."""
-    if not isinstance(system, ExternalDriver):
-        return
     service = system.service
+    if service is None or service.is_bundled:
+        return
     if service.install or service.programs or service.image or service.binaries:
         return
     names = [name for name in system.commands(nodes) if "/" not in name]

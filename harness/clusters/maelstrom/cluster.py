@@ -42,7 +42,7 @@ from splitbrain.harness.workloads.maelstrom.messages import (
     shown,
     told,
 )
-from splitbrain.nemesis.target import ClockRule, ProcessState, Ruleset
+from splitbrain.nemesis.target import ClockRule, ClusterEvent, Listener, ProcessState, Ruleset
 
 T = TypeVar("T")
 
@@ -109,6 +109,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
         self._run_dir = run_dir
         self._scratch: tempfile.TemporaryDirectory[str] | None = None
         self._guard = Guard()
+        self._listeners: list[Listener] = []
         self.journal = Journal(loop, run_dir)
         network.wire, network.observer = self.journal, self.journal.lost
         tracer = tracer_of(plan)
@@ -199,6 +200,9 @@ class MaelstromCluster(SimulatedCluster[Any]):
         for machine in machines:
             life = machine.life = self.pace.start(machine, self._command, logs / f"{machine.name}.log")
             self._guard.add(life.pid)
+            machine.incarnation += 1
+            for listener in self._listeners:
+                listener(ClusterEvent("started", machine.name, self.now_ns() / 1e6))
             number = self._introduced[machine.name] = self._number("c0")
             body = {
                 "type": "init",
@@ -360,12 +364,12 @@ class MaelstromCluster(SimulatedCluster[Any]):
 
     # -- what the harness asks --------------------------------------------------------------------------------
 
+    def subscribe(self, listener: Listener) -> None:
+        """Report each start of a node; the protocol has no other events."""
+        self._listeners.append(listener)
+
     def violations(self) -> None:  # type: ignore[override]  # nobody can look into these nodes
         """Nobody knows their invariants."""
-
-    def deaths(self) -> list[str]:
-        """A node that ends by itself ends the run, and is told there."""
-        return []
 
     def facts(self) -> dict[str, Any]:
         """Counts of messages, and how well timers kept time."""

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.clusters.maelstrom.node import NodeProcess
-from splitbrain.harness.errors import CutShort, Interrupted
+from splitbrain.harness.errors import CutShort, Interrupted, NodeCrash
 from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.sim.kernel.loop import SimLoop
 
@@ -40,6 +40,11 @@ class Machine:
         self.life: NodeProcess | None = None
         self.inbox: deque[bytes] = deque()
         self.paused = False
+        self.incarnation = 0
+
+    def crash(self) -> NodeCrash:
+        """Return the error that ends the run, because the process has exited by itself."""
+        return NodeCrash(self.process.exit_message(), self.name, self.incarnation)
 
     @property
     def process(self) -> NodeProcess:

@@ -21,7 +21,7 @@ from typing import Any
 from splitbrain.harness.clusters.maelstrom.idle import State
 from splitbrain.harness.clusters.maelstrom.node import NodeProcess
 from splitbrain.harness.clusters.maelstrom.pace import INIT_S, Machine, Pace
-from splitbrain.harness.errors import Interrupted, NodeCrash
+from splitbrain.harness.errors import Interrupted
 from splitbrain.harness.sim.kernel.loop import SimLoop
 
 CREDIT_NS = 1_000_000_000
@@ -144,7 +144,7 @@ class RealTimePace(Pace):
         before = len(output)
         output += process.lines()
         if state is State.GONE:
-            raise NodeCrash(process.exit_message())
+            raise machine.crash()
         if not is_sent and not process.flush():
             if len(output) > before or state is not State.TIMED:
                 return False

@@ -215,7 +215,7 @@ class VirtualTimePace(Pace):
         except ConnectionError:
             reply = b""
         if not reply:
-            raise NodeCrash(machine.process.exit_message())
+            raise machine.crash()
         return _REPLY.unpack(reply)
 
     def _due_us(self, machine: Machine) -> int:

@@ -23,8 +23,7 @@ from typing import Any
 from splitbrain.harness.clusters.base import RefusedError
 from splitbrain.harness.config.credentials.masking import read_tail
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.systems.base import Digests
-from splitbrain.harness.systems.external import ExternalService
+from splitbrain.harness.systems.base import Digests, Service
 from splitbrain.nemesis.linux.children import start
 
 LINE_BYTES_MAX = 64 << 20
@@ -40,20 +39,20 @@ class Clients:
     Args:
         service: the system.
         command: puts in front of a command line what brings it into the network of the nodes.
-        addresses: of the nodes.
+        addresses: returns those of the nodes; a restart may change one.
         log: where it writes what is no answer.
     """
 
     def __init__(
         self,
-        service: ExternalService,
+        service: Service,
         command: Callable[[Sequence[str]], Sequence[str]],
-        addresses: Mapping[str, str],
+        addresses: Callable[[], Mapping[str, str]],
         log: Path,
     ) -> None:
         self._service = service
         self._command = command
-        self._addresses = dict(addresses)
+        self._addresses = addresses
         self._log = log
         self._process: asyncio.subprocess.Process | None = None
         self._reader: asyncio.Task[None] | None = None
@@ -106,7 +105,7 @@ class Clients:
         if not self._service.reports_version:
             return self._service.program_digests()[:VERSION_CHARS]
         answers = await asyncio.gather(
-            *(self._once("version", node, DIGESTS_TIMEOUT_S) for node in self._addresses)
+            *(self._once("version", node, DIGESTS_TIMEOUT_S) for node in self._addresses())
         )
         versions = dict.fromkeys(answer["version"] for answer in answers if "version" in answer)
         return (", ".join(versions) if versions else f"unknown ({answers[0].get('error')})")[:VERSION_CHARS]
@@ -143,11 +142,8 @@ class Clients:
 
     def node(self, name: str) -> list[Any]:
         """A `Node` on the wire; clients see no directories."""
-        return [name, self._addresses[name], "", self._addresses]
-
-    def moved(self, node: str, address: str) -> None:
-        """The node has another address; clients that are there already go to the other nodes."""
-        self._addresses[node] = address
+        addresses = self._addresses()
+        return [name, addresses[name], "", addresses]
 
     async def _start(self) -> None:
         with self._log.open("ab") as log:

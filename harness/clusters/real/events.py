@@ -1,74 +1,112 @@
-"""What the nodes said of themselves, on the clock of the run: `nodes/events.jsonl`, made of their logs.
+"""Collects the events of real nodes from their logs, from polls and from the supervisor.
 
-Rules of this module
-    1. Nodes stamp what they log with their monotonic clock, which no fault moves. On one machine all processes and
-       the harness share it; of another machine's we know how far it is from ours, to half a round trip.
-    2. A line that is no event (a traceback, a last word) stays in the log and is left out here.
-    3. Nobody looks inside of real nodes, but they say when they lead, and in which term: two leaders of one term are
-       against the first invariant of such protocols (Raft, figure 3: Election Safety), whatever clients saw of it.
-    4. At most `EVENTS_MAX` events are taken, the first ones of each node.
+Listeners get them during the run, for reactive faults. After the run, `EventStream.recorded` has all of them on the
+run's clock. A node stamps what it logs with its monotonic clock, which no fault moves; that of another machine is known
+to half a round trip.
 """
 
 from __future__ import annotations
 
+import asyncio
+import bisect
+import contextlib
 import itertools
-import json
-from collections.abc import Iterator, Mapping
+import time
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.systems.base import Service
+from splitbrain.harness.clusters.node_events import NodeEvents
+from splitbrain.harness.clusters.real.node import RealNode
+from splitbrain.harness.clusters.real.run_loop import RunLoop
+from splitbrain.harness.record.node_events import EVENTS_MAX, NodeEvent, merge
+from splitbrain.harness.systems.base import (
+    Service,
+)
+from splitbrain.nemesis.target import (
+    Listener,
+)
 
-EVENTS_MAX = 200_000
-
-
-def write(directory: Path, service: Service, opened_ns: int, ahead_ns: Mapping[str, int]) -> int:
-    """Make the file from the logs beside it; returns how many events there are.
-
-    Args:
-        directory: of the nodes' logs, and of the file.
-        service: which knows what a line of a log says.
-        opened_ns: our monotonic clock at time 0 of the run.
-        ahead_ns: for each node, how far its monotonic clock is ahead of ours.
-    """
-    rows: list[tuple[int, int, dict[str, Any]]] = []
-    for node, ahead in ahead_ns.items():
-        found = _events(directory / f"{node}.log", service)
-        for number, (at_ns, event, fields) in enumerate(itertools.islice(found, EVENTS_MAX)):
-            at_s = round((at_ns - ahead - opened_ns) / 1e9, 6)
-            rows.append((at_ns - ahead, number, {"at_s": at_s, "node": node, "event": event, **fields}))
-    rows.sort(key=lambda row: (row[0], row[2]["node"], row[1]))
-    with (directory / "events.jsonl").open("w", encoding="utf-8") as file:
-        file.writelines(json.dumps(row) + "\n" for _, _, row in rows)
-    return len(rows)
+INTERVAL_S = 0.01
+READ_BYTES_MAX = 1 << 20
 
 
-def _events(log: Path, service: Service) -> Iterator[tuple[int, str, dict[str, Any]]]:
+class EventStream:
+    """The events of one run."""
+
+    def __init__(self, service: Service, nodes: Mapping[str, RealNode], loop: RunLoop) -> None:
+        self.listeners: list[Listener] = []
+        self._service, self._nodes, self._loop = service, nodes, loop
+        self._translators = {name: NodeEvents(name, loop.now_ns) for name in nodes}
+        self._observed: list[NodeEvent] = []  # on our monotonic clock
+        self._growth: dict[str, list[tuple[int, int]]] = {
+            name: [] for name in nodes
+        }  # log size, time of the run
+
+    def record(self, node: str, event: str, **fields: Any) -> None:
+        """Store an event that the harness has observed."""
+        if len(self._observed) < EVENTS_MAX:
+            self._observed.append(NodeEvent(time.monotonic(), node, event, fields))
+
+    def publish(self, node: str, event: str, fields: Mapping[str, Any]) -> None:
+        """Pass an event to the listeners."""
+        for translated in self._translators[node].translate(event, fields):
+            for listener in self.listeners:
+                listener(translated)
+
+    def starting(self, node: str) -> None:
+        """Note that the rest of a node's log is from a new process."""
+        self._translators[node].ended()
+        if not self._service.logs_events:
+            self.record(node, "started")
+
+    async def follow_logs(self, on_configured: Callable[[str], Awaitable[None]]) -> None:
+        """Publish what the nodes log, until cancelled; `on_configured` is the first to see a membership change."""
+        offsets = dict.fromkeys(self._nodes, 0)
+        unfinished = dict.fromkeys(self._nodes, b"")
+        while True:
+            for name, node in self._nodes.items():
+                data = _read_from(node.log, offsets[name])
+                offsets[name] += len(data)
+                if data and len(self._growth[name]) < EVENTS_MAX:
+                    self._growth[name].append((offsets[name], self._loop.now_ns()))
+                if not self._service.logs_events:
+                    continue
+                *lines, unfinished[name] = (unfinished[name] + data).split(b"\n")
+                for _, event, fields in filter(
+                    None, (self._service.event(line.decode(errors="replace")) for line in lines)
+                ):
+                    if event == "configured":
+                        await on_configured(name)
+                    self.publish(name, event, fields)
+            await asyncio.sleep(INTERVAL_S)
+
+    def time_of(self, node: str, offset: int) -> float:
+        """Return the second of the run in which this part of a node's log appeared."""
+        growth = self._growth[node]
+        index = bisect.bisect_right(growth, offset, key=lambda step: step[0])
+        return (growth[index][1] if index < len(growth) else self._loop.now_ns()) / 1e9
+
+    def recorded(self) -> list[NodeEvent]:
+        """Return all events, once the logs are complete."""
+        logged = [
+            itertools.islice(self._logged(node), EVENTS_MAX)
+            for node in self._nodes.values()
+            if self._service.logs_events
+        ]
+        opened_s = self._loop.opened_ns / 1e9
+        return [event._replace(at_s=event.at_s - opened_s) for event in merge(*logged, self._observed)]
+
+    def _logged(self, node: RealNode) -> Iterator[NodeEvent]:
+        with contextlib.suppress(OSError), node.log.open(encoding="utf-8", errors="replace") as lines:
+            for at_ns, event, fields in filter(None, map(self._service.event, lines)):
+                yield NodeEvent((at_ns - node.ahead_ns) / 1e9, node.name, event, fields)
+
+
+def _read_from(file: Path, offset: int) -> bytes:
     try:
-        with log.open(encoding="utf-8", errors="replace") as lines:
-            for line in lines:
-                if (event := service.event(line)) is not None:
-                    yield event
+        with file.open("rb") as log:
+            log.seek(offset)
+            return log.read(READ_BYTES_MAX)
     except OSError:
-        return
-
-
-def two_leaders(directory: Path) -> list[str] | None:
-    """A sentence on the first term that had two leaders, if one had, from the file; None where nobody told of any."""
-    led: dict[int, dict[str, float]] = {}
-    try:
-        with (directory / "events.jsonl").open(encoding="utf-8") as lines:
-            for row in map(json.loads, lines):
-                if row["event"] == "leader" and isinstance(row.get("term"), int):
-                    led.setdefault(row["term"], {}).setdefault(row["node"], row["at_s"])
-    except OSError:
-        return None
-    for term, since_s in sorted(led.items()):
-        if len(since_s) > 1:
-            shown = ", ".join(f"{node} from {at_s:.3f} s" for node, at_s in since_s.items())
-            more = sum(1 for others in led.values() if len(others) > 1) - 1
-            return [
-                f"Election Safety: term {term} had {len(since_s)} leaders: {shown}"
-                + f"; so had {more} other terms" * (more > 0)
-            ]
-    return [] if led else None
+        return b""

@@ -6,9 +6,11 @@ system. They come up to `INTERVAL_S` later than from a log.
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
+
+from splitbrain.harness.clusters.real.events import EventStream
+from splitbrain.harness.clusters.real.node import RealNode
 
 INTERVAL_S = 0.1
 
@@ -47,16 +49,23 @@ class Claims:
         return max(terms, key=lambda node: (terms[node], self._order[node]), default=None)
 
 
-async def watch(
-    leader: Callable[[], Awaitable[str | None]], tell: Callable[[str, str, Mapping[str, Any]], None]
-) -> None:
-    """Tell of each change, as a log would, until cancelled."""
-    before: str | None = None
-    while True:
-        now = await leader()
-        if now is not None and now != before:
-            if before is not None:
-                tell(before, "follower", {})
-            tell(now, "leader", {})
-            before = now
-        await asyncio.sleep(INTERVAL_S)
+class ClaimRecorder:
+    """Turns the polls of one node into events, as its log would have them."""
+
+    def __init__(self, node: RealNode, events: EventStream) -> None:
+        self._node, self._events = node, events
+        self._claim: tuple[int, int] | None = None  # the incarnation and its term
+        self._polls = 0  # that gave this claim
+
+    def take(self, term: int | None) -> None:
+        """Record a response: the term that the node leads, True if it has no number, or None from a follower."""
+        name = self._node.name
+        claim = None if term is None else (len(self._node.incarnations), term)
+        self._polls = self._polls + 1 if claim == self._claim else 1
+        if claim is None and self._claim is not None:
+            self._events.record(name, "follower")
+        elif claim is not None and self._polls == 1:
+            self._events.record(name, "leader", term=None if term is True else term, is_polled=True)
+        elif claim is not None and self._polls == 2:
+            self._events.record(name, "still-leader")
+        self._claim = claim

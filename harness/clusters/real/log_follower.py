@@ -14,7 +14,7 @@ import asyncio
 import contextlib
 import itertools
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Protocol, runtime_checkable
+from typing import Protocol
 
 from splitbrain.harness.systems.base import Call, CommittedRequests, LoggedEntry, LogPart
 
@@ -22,7 +22,6 @@ POLL_S = 0.1
 PARTS_MAX = 100_000
 
 
-@runtime_checkable
 class LoggedService(Protocol):
     """A system whose nodes tell what they have committed."""
 

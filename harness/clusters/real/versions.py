@@ -18,12 +18,10 @@ class Versions:
         now_ns: the time of the run.
 
     Attributes:
-        upgraded: the nodes whose next start takes the programs of `Config.upgrade_to`.
         changes: `at_s`, `node` and `version` of the first report of each node, and of each that differs from its last.
     """
 
     def __init__(self, ask: Callable[[str], Awaitable[str | None]], now_ns: Callable[[], int]) -> None:
-        self.upgraded: set[str] = set()
         self.changes: list[dict[str, Any]] = []
         self._ask = ask
         self._now_ns = now_ns
@@ -32,9 +30,8 @@ class Versions:
         self._switched: set[str] = set()  # and not started since
         self._polls: dict[str, asyncio.Task[None]] = {}
 
-    def switch(self, node: str, *, is_upgraded: bool) -> None:
-        """Choose the programs for the node's next start."""
-        (self.upgraded.add if is_upgraded else self.upgraded.discard)(node)
+    def switch(self, node: str) -> None:
+        """Note that the node's next start takes other programs."""
         self._before[node] = self._reported.get(node)
         self._switched.add(node)
 

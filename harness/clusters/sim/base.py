@@ -13,6 +13,8 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Generic, Protocol, TypeVar, runtime_checkable
 
+from msgspec.structs import replace
+
 from splitbrain.harness.clusters.base import RefusedError
 from splitbrain.harness.clusters.node_events import NodeEvents
 from splitbrain.harness.config import Config
@@ -22,6 +24,7 @@ from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import SimNetwork
 from splitbrain.harness.sim.messages.host import Observer
 from splitbrain.harness.systems.base import CommittedRequests, Watch
+from splitbrain.nemesis.node_exits import NodeExit, count_excused
 from splitbrain.nemesis.target import Link, LinkProbe, Listener, Members, ProcessState
 
 READY_TIMEOUT_S = 5.0
@@ -64,6 +67,7 @@ class _Machine(Protocol):
     """A simulated machine: `harness.sim.messages.host.SimHost`, or `harness.clusters.sim.whole.WholeMachine`."""
 
     observer: Observer | None
+    exits: list[NodeExit]
 
     @property
     def disk(self) -> _Disk: ...
@@ -133,6 +137,21 @@ class SimulatedCluster(Generic[M]):
     def now_ns(self) -> int:
         """Virtual nanoseconds since the cluster was opened."""
         return (self.loop.now_us - self._opened_us) * 1000
+
+    def exits(self) -> list[NodeExit]:
+        """Return the nodes that ended although the nemesis did not kill them."""
+        return [
+            replace(one, at_ns=one.at_ns - self._opened_us * 1000)
+            for host in self.hosts.values()
+            for one in host.exits
+        ]
+
+    def _exit_counts(self) -> dict[str, int]:
+        excused = count_excused(self.exits())
+        return {
+            "nodes_stopped_by_their_disk": excused["disk-error"],
+            "crash_points_reached": excused["crash-point"],
+        }
 
     # -- what the system's own invariants say -------------------------------------------------------------------
 

@@ -28,6 +28,7 @@ from splitbrain.harness.sim.messages.host import Observer
 from splitbrain.harness.sim.world import TEST, World
 from splitbrain.harness.sim.world.host import Host
 from splitbrain.harness.systems.base import SimDriver, WholeProgram
+from splitbrain.nemesis.node_exits import Cause, Exposure, NodeExit
 from splitbrain.nemesis.target import ClockRule, CrashPoint, Damage, DiskRule, Listener, Ruleset
 
 T = TypeVar("T")
@@ -48,9 +49,7 @@ class WholeMachine:
         self.program: WholeProgram | None = None
         self.joins = False
         self._was_damaged = False
-        self.panics: list[str] = []
-        self.disk_deaths = 0
-        self.crashes = 0
+        self.exits: list[NodeExit] = []
         self.reached = host.reached
         host.on_end = self._ended
 
@@ -112,14 +111,18 @@ class WholeMachine:
         if how == "killed":
             self.observe("killed")
         elif how.startswith("crashed"):
-            self.crashes += 1
+            self._record_exit("crash-point", how, "crash-point")
             self.observe("crashed")
         elif how.startswith("raised DiskError"):
-            self.disk_deaths += 1
+            self._record_exit("disk-error", how, "disk-error")
             self.observe("killed")
         else:
-            self.panics.append(f"{self.name} {how}")
+            self._record_exit("exception", how)
             self.observe("killed")
+
+    def _record_exit(self, cause: Cause, how: str, *faults: Exposure) -> None:
+        number, at_ns = self.host.incarnation.number, self.host.world.loop.now_us * 1000
+        self.exits.append(NodeExit(self.name, number, cause, f"{self.name} {how}", faults, at_ns))
 
 
 class WholeCluster(SimulatedCluster[WholeMachine]):
@@ -174,11 +177,20 @@ class WholeCluster(SimulatedCluster[WholeMachine]):
     async def _dial(self, node: str) -> Connection:
         return Connection(*await asyncio.open_connection(node, self._system.service.client_port))
 
-    def deaths(self) -> list[str]:
-        """Nodes whose program ended although nobody ended it, and what its tasks died of."""
-        ended = [panic for machine in self.hosts.values() for panic in machine.panics]
-        uncaught = [f"{node}: {message}" for node, message in self.world.uncaught if node != TEST]
-        return ended + uncaught[:UNCAUGHT_SHOWN]
+    def exits(self) -> list[NodeExit]:
+        """Return the programs that ended although the nemesis did not kill them, and their failed tasks."""
+        tasks = [
+            NodeExit(
+                node,
+                self.world.hosts[node].incarnation.number,
+                "exception",
+                f"{node}: {message}",
+                is_fatal=False,
+            )
+            for node, message in self.world.uncaught
+            if node != TEST
+        ]
+        return super().exits() + tasks[:UNCAUGHT_SHOWN]
 
     def facts(self) -> dict[str, Any]:
         """Counts of segments, files and events."""
@@ -189,8 +201,7 @@ class WholeCluster(SimulatedCluster[WholeMachine]):
             "segments_sent_again": self.network.lost,
             "bytes_written": sum(machine.files.bytes_written for machine in machines),
             "syncs": sum(machine.files.syncs for machine in machines),
-            "nodes_stopped_by_their_disk": sum(machine.disk_deaths for machine in machines),
-            "crash_points_reached": sum(machine.crashes for machine in machines),
+            **self._exit_counts(),
             "sim_events": self.loop.events_run,
             "trace_sha256": self.loop.trace_sha256,
         }

@@ -1,8 +1,8 @@
 """The timeline of a cluster's run up to its violation, with a summary before it and an explanation after it.
 
-The history gives operations and faults, and `harness.report.timeline.observer` gives what clients cannot see. Two things would
-swamp the rest, and are reduced here: a request is shown only if the history does not already imply it, and the liveness
-phase, which repeats itself, only up to its first elections and its first unanswered operations.
+The history gives operations and faults, and `harness.report.timeline.observer` gives what clients cannot see. Two
+things would swamp the rest, and are reduced here: a request is shown only if the history does not already imply it, and
+the liveness phase, which repeats itself, only up to its first elections and its first unanswered operations.
 """
 
 from __future__ import annotations

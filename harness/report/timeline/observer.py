@@ -14,13 +14,12 @@ import msgspec
 from splitbrain.checkers.words import counted
 from splitbrain.harness.clusters.base import Cluster, Overheard
 from splitbrain.harness.clusters.maelstrom.journal import between_nodes
-from splitbrain.harness.clusters.sim import SimCluster
-from splitbrain.harness.record import files
+from splitbrain.harness.clusters.sim.messages import SimCluster
+from splitbrain.harness.record import files, node_events
 from splitbrain.harness.record.events import EVENTS_MAX, Event, Kind, Message
 
 MESSAGES_MAX = 2_000
 MESSAGE_CHARS, ROW_CHARS = 240, 80
-STATUS_FILE = "nodes/status.jsonl"
 REDIRECT = (
     "NotLeader"  # a request with this response is omitted: clients try nodes until they find the leader
 )
@@ -196,26 +195,18 @@ def recorded_events(run_dir: Path) -> list[Event]:
     observer = ClusterObserver()
     for message in between_nodes(run_dir / files.MESSAGES):
         observer.on_message(*message)
-    return [*_leadership(run_dir / STATUS_FILE), *observer.events()]
+    return [*sorted(_leadership(run_dir / files.EVENTS), key=lambda event: event[0]), *observer.events()]
 
 
-def _leadership(status_file: Path) -> Iterator[Event]:
-    """Yield when each node began and ceased to report that it leads; nothing for a system in which all nodes lead."""
-    try:
-        samples = [msgspec.json.decode(line) for line in status_file.read_bytes().splitlines()]
-    except (OSError, msgspec.DecodeError):
-        return
-    leads: dict[str, bool] = {}
-    events = []
-    for sample in samples:
-        node, status = sample["node"], sample["status"] or {}
-        is_leader = status.get("term") is not None
-        if "error" not in status and is_leader != leads.get(node, False):
-            leads[node] = is_leader
-            text = "reports that it is leader" if is_leader else "no longer reports that it is leader"
-            events.append(Event(int(sample["at_s"] * 1e9), node, text))
-    if len(leads) <= 1 or not all(leads.values()):
-        yield from events
+def _leadership(events_file: Path) -> Iterator[Event]:
+    """Yield when each node began and ceased to report that it leads."""
+    for period in node_events.leaderships(node_events.read(events_file)):
+        term = "" if period.term is None else f" of term {period.term}"
+        yield Event(int(max(0, period.start_s) * 1e9), period.node, f"reports that it is leader{term}")
+        if period.end is not None and period.end.event != "leader":
+            yield Event(
+                int(max(0, period.end.at_s) * 1e9), period.node, "no longer reports that it is leader"
+            )
 
 
 def truncate(text: str, chars: int = MESSAGE_CHARS) -> str:

@@ -22,6 +22,7 @@ from splitbrain.harness.sim.kernel.failures import Crashed, DiskError, eio
 from splitbrain.harness.sim.kernel.loop import US_PER_S, SimLoop
 from splitbrain.harness.sim.kernel.network import SimNetwork
 from splitbrain.harness.sim.messages.disk import SimDisk
+from splitbrain.nemesis.node_exits import Cause, Exposure, NodeExit, unexcused
 from splitbrain.nemesis.target import ClockRule, CrashPoint
 
 INBOX_MAX = 100_000  # queued events of a paused host; more are dropped, as by a full kernel buffer
@@ -131,11 +132,9 @@ class SimHost:
         self.held = False
         self.process: Process | None = None
         self._factory = factory
-        self.panics: list[str] = []
-        self.disk_deaths = 0
+        self.exits: list[NodeExit] = []
         self.clock = SimClock(loop)
         self.crash_point: CrashPoint | None = None
-        self.crashes = 0
         self._true_time = True  # a fast path: its monotonic clock has never drifted
         self._event_us = 0
         self.waited = 0
@@ -279,18 +278,28 @@ class SimHost:
     def died_of(self, error: BaseException) -> None:
         """Kill the process because of an uncaught exception."""
         if isinstance(error, Crashed):
-            self.crashes += 1
+            self._record_exit("crash-point", f"{self.name} reached its crash point", "crash-point")
             if self.observer is not None:
                 self.observer("crashed")
         elif isinstance(error, DiskError):
-            self.disk_deaths += 1  # expected: a program that cannot write should stop
+            self._record_exit("disk-error", f"{self.name} stopped: {error}", "disk-error")
         else:
             frame = traceback.extract_tb(error.__traceback__)[-1]
-            self.panics.append(
+            self._record_exit(
+                "exception",
                 f"{self.name} died of {error!r} at {self.loop.now_us / US_PER_S:.3f} s in {frame.name}, line "
-                f"{frame.lineno} of {frame.filename.rpartition('/')[2]}"
+                f"{frame.lineno} of {frame.filename.rpartition('/')[2]}",
             )
         self.kill()
+
+    def _record_exit(self, cause: Cause, message: str, *faults: Exposure) -> None:
+        number = (self.incarnation + 1) // 2  # it counts both starts and kills
+        self.exits.append(NodeExit(self.name, number, cause, message, faults, self.loop.now_us * 1000))
+
+    @property
+    def panics(self) -> list[str]:
+        """The messages of the exits that no fault excuses."""
+        return unexcused(self.exits)
 
     def _on_message(self, src: str, message: Any) -> None:
         process = self.process

@@ -250,6 +250,7 @@ class NetLoop(SimLoop):
                 break
         else:
             await self._send_handshake(target, here)
+            here.incarnation.broken_us = self.now_us
             raise ConnectionRefusedError(errno.ECONNREFUSED, self._why_refused(here, target, port))
         local, remote, theirs_local, theirs_remote = "", port, port, ""
         if not isinstance(port, str):
@@ -296,6 +297,7 @@ class NetLoop(SimLoop):
             await self._back_off(src, dst, started_us, transports.RETRY_US_MIN)
 
     async def _back_off(self, src: NetHost, dst: NetHost, started_us: int, wait_us: int) -> None:
+        self._world.current().host.incarnation.broken_us = self.now_us
         if self.now_us - started_us > CONNECT_TIMEOUT_US:
             raise TimeoutError(errno.ETIMEDOUT, f"connecting {src.name} and {dst.name} timed out")
         await sleep(wait_us / US_PER_S)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 
+from splitbrain.harness.sim.kernel.incarnation import Incarnation
 from splitbrain.harness.sim.kernel.protocols import BaseHost, BaseProcess, BaseWorld
 from splitbrain.harness.sim.net.ports import Ports
 
@@ -15,6 +16,7 @@ class NetHost(BaseHost, Protocol):
     ports: Ports
     datagram_ports: Ports
     paused: bool
+    incarnation: Incarnation
 
     def free_port(self) -> int:
         """Return an unused ephemeral port."""

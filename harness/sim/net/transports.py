@@ -289,6 +289,8 @@ class Endpoint(asyncio.Transport):
 
     def receive(self, item: bytes | None) -> None:
         """Handle bytes, or the end of the stream."""
+        if item is EOF and self._open:
+            self._world.hosts[self.host].incarnation.hung_up_us = self._world.loop.now_us
         if not self._open or not self._process.alive:
             if item is not EOF and not self._flushing:
                 self._send_reset()
@@ -318,6 +320,7 @@ class Endpoint(asyncio.Transport):
         """Break the connection at this end."""
         if self._open or self._flushing:
             self._world.emit(self.host, f"loses its connection with {self.peer.host}: {error}")
+            self._world.hosts[self.host].incarnation.broken_us = self._world.loop.now_us
             self._broken = error
             self.out.drop()
             self._lose(error)
@@ -662,6 +665,7 @@ class DatagramEndpoint(asyncio.DatagramTransport):
     def refused(self) -> None:
         """Report an ICMP "port unreachable", which only a connected socket sees."""
         if self._open and self.process.alive and self._remote is not None:
+            self.process.host.incarnation.broken_us = self._world.loop.now_us
             error = ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
             self._world.loop.call_soon(self._protocol.error_received, error, context=self._context)
 

@@ -30,6 +30,7 @@ from splitbrain.harness.sim.isolation.modules import Modules, Switch
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.sim.kernel.failures import Crashed, os_error
+from splitbrain.harness.sim.kernel.incarnation import Incarnation
 from splitbrain.harness.sim.kernel.loop import NEVER_US
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net.ports import ANY, ANY6, Ports, is_broadcast, is_group, is_loopback, plain
@@ -37,6 +38,7 @@ from splitbrain.harness.sim.net.protocols import NetHost
 from splitbrain.harness.sim.net.transports import Endpoint, blocked, transit_us
 from splitbrain.harness.sim.patches.base import PatchedProcess, PatchedWorld
 from splitbrain.harness.sim.process.subprocesses import Child
+from splitbrain.nemesis.node_exits import Exposure
 from splitbrain.nemesis.target import CrashPoint
 
 Program = Callable[[], Coroutine[Any, Any, Any]]
@@ -65,7 +67,6 @@ class HostWorld(PatchedWorld, Protocol):
     checks: tuple[Callable[[], None], ...]
     clocks_agree: bool
     inline_executor: bool
-    has_had_fault: bool
     prepare_process: Callable[[], None]
 
     def current(self) -> SimProcess:
@@ -76,6 +77,9 @@ class HostWorld(PatchedWorld, Protocol):
 
     def log(self, message: str, host: str | None = None) -> None:
         """Record an error that asyncio would log."""
+
+    def note_fault(self, spared: Host | None = None) -> None:
+        """Note a fault that every host but one may notice, in its connections or its timeouts."""
 
     def record_crash(self, host: Host, error: BaseException, *, is_fatal: bool) -> None:
         """Record an exception that has ended a program, or one of its tasks, callbacks or threads."""
@@ -209,7 +213,9 @@ class Host(NetHost):
         crash_point: the point at which the program will crash, once; None if no crash is armed.
         held: whether callbacks must pass `admit` before they run.
         on_end: a callback that receives a description of how each incarnation ended.
-        has_had_disk_fault: whether a fault has ever made the disk fail, or damaged it.
+        incarnation: the record of the latest process.
+        is_disturbed: whether a fault may have delayed or broken its connections.
+        is_damaged: whether a fault has changed its files.
         waited: the number of times that a callback had to wait because the program was slow.
     """
 
@@ -228,7 +234,9 @@ class Host(NetHost):
         self.held = False
         self.on_end: Callable[[str], None] = self.exits.append
         self.waited = 0
-        self.has_had_disk_fault = False
+        self.incarnation = Incarnation()
+        self.is_disturbed = self.is_damaged = False
+        self.crash_points_reached = 0
         self.ports = Ports()  # by number, or by the path of a Unix socket
         self.datagram_ports = Ports()
         self.process: SimProcess | None = None
@@ -266,9 +274,29 @@ class Host(NetHost):
     def skew_us(self, skew_us: int) -> None:
         self.clock.skew_us = skew_us
 
+    @property
+    def has_had_disk_fault(self) -> bool:
+        """Whether a fault has ever made the disk fail, or damaged it."""
+        return self._disk_errors > 0 or "damaged-data" in self.faults()
+
+    @property
+    def _disk_errors(self) -> int:
+        return self.files.troubles["sync_error"] + self.files.troubles["write_error"]
+
+    def faults(self) -> tuple[Exposure, ...]:
+        """Return the faults that have reached the latest incarnation."""
+        troubles = self.files.troubles
+        reached: dict[Exposure, bool] = {
+            "network": self.is_disturbed,
+            "disk-error": self._disk_errors > self.incarnation.disk_errors_before,
+            "damaged-data": self.is_damaged or troubles["lying_sync"] + troubles["misdirect"] > 0,
+        }
+        return tuple(fault for fault, has_reached in reached.items() if has_reached)
+
     def start(self) -> None:
         """Start the program, unless it is already running."""
         if self.process is None and self._program is not None:
+            self.incarnation = Incarnation(self.incarnation.number + 1, self._disk_errors)
             self.process = SimProcess(self)
             self.world.emit(self.name, "starts")
             self.world.loop.call_soon(self._main, context=self.process.context())
@@ -323,14 +351,17 @@ class Host(NetHost):
 
     def kill(self) -> None:
         """Kill the program and cut the power; only `storage` and the durable part of `files` remain."""
-        self.world.has_had_fault = True
+        if self.process is not None:
+            self.incarnation.killed_us = self.world.loop.now_us
+        self.world.note_fault(spared=self)
         self._end("killed")
 
     def signal(self, number: int, process: SimProcess | None = None) -> None:
         """Send a signal to the program or to one of its child processes. An unhandled SIGTERM ends the process."""
         process = process or self.process
         if process is not None:
-            self.world.has_had_fault = process.was_signalled = True
+            self.world.note_fault()
+            process.was_signalled = True
             process.send_signal(number)
 
     def deliver_signal(self, process: SimProcess, number: int) -> None:
@@ -353,7 +384,9 @@ class Host(NetHost):
     def reached(self, point: CrashPoint) -> None:
         """Kill the program and raise `Crashed` if this is the armed crash point."""
         if self.crash_point == point and self.process is not None:
-            self.crash_point, self.world.has_had_fault = None, True
+            self.crash_point = None
+            self.crash_points_reached += 1
+            self.world.note_fault(spared=self)
             self._end(f"crashed {point}", self.files.end_us)
             raise Crashed(point)
 
@@ -415,7 +448,8 @@ class Host(NetHost):
     def pause(self) -> None:
         """Suspend the program, like SIGSTOP."""
         if self.process is not None:
-            self.paused = self.held = self.world.has_had_fault = True
+            self.paused = self.held = True
+            self.world.note_fault()
 
     def resume(self) -> None:
         """Resume the program, like SIGCONT. Its queued callbacks run in order."""
@@ -426,7 +460,9 @@ class Host(NetHost):
     def set_slowness(self, factor: float) -> None:
         """Make each callback take `factor` times as long; 1 is normal speed."""
         self._event_us = round(EVENT_US * (factor - 1.0)) if factor > 1.0 else 0
-        self.held = self.world.has_had_fault = True
+        self.held = True
+        if factor > 1.0:
+            self.world.note_fault()
         self._drain_in(0)
 
     def admit(self, process: SimProcess, handle: asyncio.Handle) -> bool:

@@ -36,6 +36,7 @@ import logging
 import sys
 import warnings
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+from dataclasses import replace
 from typing import Any, NamedTuple, TypeVar
 
 from splitbrain.harness.config.seeds import Streams
@@ -45,6 +46,7 @@ from splitbrain.harness.sim.isolation.modules import Switch
 from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.sim.kernel.failures import os_error
 from splitbrain.harness.sim.kernel.gc_control import collect_young, collector_paused
+from splitbrain.harness.sim.kernel.incarnation import Incarnation
 from splitbrain.harness.sim.kernel.loop import US_PER_S
 from splitbrain.harness.sim.kernel.network import NetworkParams, SimNetwork
 from splitbrain.harness.sim.kernel.protocols import FIRST_FD, FIRST_PID, BaseProcess
@@ -56,7 +58,8 @@ from splitbrain.harness.sim.process.threads import Threads, simulated
 from splitbrain.harness.sim.world.host import Host, HostWorld, Program, SimProcess, current_process
 from splitbrain.harness.sim.world.loop import WorldLoop
 from splitbrain.harness.sim.world.program_loop import ProgramLoop
-from splitbrain.nemesis.target import ClockRule, CrashPoint, Damage, DiskRule, Ruleset
+from splitbrain.nemesis.node_exits import Exposure
+from splitbrain.nemesis.target import HEALTHY_DISK, ClockRule, CrashPoint, Damage, DiskRule, Ruleset
 
 T = TypeVar("T")
 
@@ -70,16 +73,15 @@ class Crash(NamedTuple):
 
     Attributes:
         is_fatal: whether it has ended the program, and not only one of its tasks, callbacks or threads.
-        follows_fault: whether any fault was injected before it.
-        follows_disk_fault: whether the node's disk had one.
+        faults, incarnation: what had happened to the process until then.
     """
 
     host: str
     error: BaseException
     time_us: int
     is_fatal: bool
-    follows_fault: bool
-    follows_disk_fault: bool
+    faults: tuple[Exposure, ...]
+    incarnation: Incarnation
 
 
 class World(HostWorld):
@@ -88,7 +90,6 @@ class World(HostWorld):
     Attributes:
         uncaught: the errors that asyncio would have logged, each as (host, message).
         crashes: the exceptions that nodes did not handle.
-        has_had_fault: whether the nemesis or the test has disturbed a host or the network.
         inline_executor: whether an executor's functions run at once in the loop, and not in simulated threads.
         switch, memory: give each process its own modules and its own state of packages; set by `isolated`.
         prepare_process: is called in each new process of a node, before its program.
@@ -118,7 +119,6 @@ class World(HostWorld):
         self.host_by_address: dict[str, Host] = {}
         self.uncaught: list[tuple[str, str]] = []
         self.crashes: list[Crash] = []
-        self.has_had_fault = False
         self.unsupported: dict[tuple[str, str], None] = {}
         self.clocks_agree = True
         self.observer: Callable[[str, str], None] | None = None
@@ -134,6 +134,7 @@ class World(HostWorld):
         if name in self.hosts:
             raise ValueError(f"there are two hosts named {name!r}; give each its own name")
         host = self._add(name, program)
+        host.is_disturbed = self._test.is_disturbed
         if self._is_running:
             host.start()
         return host
@@ -204,12 +205,21 @@ class World(HostWorld):
         """Names of all hosts but the test's."""
         return [name for name in self.hosts if name != TEST]
 
+    def now_ns(self) -> int:
+        """Return the virtual time."""
+        return self.loop.now_us * 1000
+
+    def note_fault(self, spared: Host | None = None) -> None:
+        for host in self.hosts.values():
+            host.is_disturbed = host.is_disturbed or host is not spared
+
     async def leader(self) -> str | None:
         """Return None: the leader of an arbitrary program is unknown."""
         return None
 
     async def set_network(self, rules: Ruleset) -> None:
-        self.has_had_fault = True
+        if rules.links:
+            self.note_fault()
         self.network.set_rules(rules)
 
     async def kill(self, node: str) -> None:
@@ -225,17 +235,20 @@ class World(HostWorld):
         self.hosts[node].resume()
 
     async def set_clock(self, node: str, rule: ClockRule) -> None:
-        self.has_had_fault = True
+        if rule != ClockRule():
+            self.note_fault()
         self.hosts[node].clock.set_rule(rule)
         self.clocks_agree = self.clocks_agree and self.hosts[node].clock.rate == 1.0
 
     async def set_disk(self, node: str, rule: DiskRule) -> None:
-        self.has_had_fault = self.hosts[node].has_had_disk_fault = True
+        if rule != HEALTHY_DISK:
+            self.note_fault()
         self.hosts[node].files.set_rule(rule)
 
     async def damage_disk(self, node: str, damage: Damage) -> str:
-        self.has_had_fault = self.hosts[node].has_had_disk_fault = True
-        return self.hosts[node].files.damage(damage)
+        change = self.hosts[node].files.damage(damage)
+        self.hosts[node].is_damaged = True
+        return change
 
     async def set_slowness(self, node: str, factor: float) -> None:
         self.hosts[node].set_slowness(factor)
@@ -245,13 +258,13 @@ class World(HostWorld):
 
     def reset_connections(self, a: str, b: str) -> None:
         """Break all connections between two hosts; both ends see it at once."""
-        self.has_had_fault = True
+        self.note_fault()
         for endpoint in self._between(a, b):
             endpoint.reset(os_error(errno.ECONNRESET))
 
     def half_open(self, a: str, b: str) -> None:
         """Break the ends at `b` of all connections with `a`, which notices when it next sends."""
-        self.has_had_fault = True
+        self.note_fault()
         for endpoint in self._between(a, b):
             if endpoint.host == b:
                 endpoint.reset(os_error(errno.ECONNRESET))
@@ -328,9 +341,10 @@ class World(HostWorld):
 
     def record_crash(self, host: Host, error: BaseException, *, is_fatal: bool) -> None:
         if self._is_running and host is not self._test and len(self.crashes) < UNCAUGHT_MAX:
-            faults = self.has_had_fault, host.has_had_disk_fault
-            self.crashes.append(Crash(host.name, error, self.loop.now_us, is_fatal, *faults))
-            self.has_had_fault = self.has_had_fault or is_fatal  # for the other nodes
+            evidence = host.faults(), replace(host.incarnation)
+            self.crashes.append(Crash(host.name, error, self.loop.now_us, is_fatal, *evidence))
+            if is_fatal:
+                self.note_fault(spared=host)
 
     def emit(self, source: str, message: str) -> None:
         if self.observer is not None:

@@ -36,6 +36,7 @@ class Etcd(Coordination, Guarded, System):
     packages = ("etcd-server",)
     refusals = (NotConnected,)
     calls_kernel = True
+    has_unique_terms = False  # raftTerm is that of the last applied entry
     log_patterns = (*PANICS, r"\bC \| .*(?:corrupt|mismatch|out of range)", r'"level":"panic"')
     serializable = False
 

@@ -23,7 +23,7 @@ import msgspec
 from splitbrain.harness.config.seeds import HasRandom
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.sim.messages.host import Process, SimHost
-from splitbrain.harness.systems.base import ClientOptions, Machine, Outcome, Service
+from splitbrain.harness.systems.base import ClientOptions, Driver, Machine, Outcome, Service
 from splitbrain.harness.systems.raft import simulated
 from splitbrain.harness.systems.raft.contracts import CONTRACTS, TELLING_KEYS, contract_of
 from splitbrain.harness.systems.raft.random_commands import RandomClient
@@ -41,26 +41,28 @@ UNLOGGED = frozenset({*api.READS, api.Watch})  # commands that need no entry of 
 OF_KEYS = (api.Get, api.Range, api.Put, api.Txn, api.If)
 
 
-class RaftDriver:
-    """See the module."""
+class RaftDriver(Driver):
+    """The driver of the reference store, which runs in the simulator and as real processes."""
 
     name = "raft"
     bugs: Mapping[str, Any] = BUGS
     contracts: Mapping[str, Any] = CONTRACTS
     service: Service
     tunables: Mapping[str, Sequence[Any]] = TUNABLES
+    features = ("via", "with_log", "bug", "session_ttl_ms")
 
     def __init__(self, options: Mapping[str, Any] | None = None) -> None:
         self._told = dict(options or {})
         self._options = options_with(simulated.SIM_OPTIONS, self._told)
         self.service = RaftService(self._told)
+        self.simulation = self.random_commands = self
 
     def with_options(self, options: Mapping[str, Any]) -> RaftDriver:
         """The same system, whose nodes have these options; they are those of `python -m splitbrain.raft`."""
         return RaftDriver(options)
 
     def numbers(self, contract: str) -> Literal["store", "key"] | None:
-        """See `harness.systems.base.RevisionDriver`."""
+        """Return whether a read by this contract reports the revision of the store or of its key."""
         if contract == "lease":  # which is no key
             return None
         return "key" if contract in TELLING_KEYS else "store"

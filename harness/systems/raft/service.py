@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any, ClassVar
+from typing import Any
 
 import msgspec
 
-from splitbrain.harness.systems.base import Call, Digests, LoggedEntry, LogPart
+from splitbrain.harness.systems.base import Call, Digests, LoggedEntry, LogPart, Service
 from splitbrain.harness.systems.raft.tunables import flags
 from splitbrain.nemesis.target import Members
 from splitbrain.raft import api
@@ -26,7 +26,7 @@ class _Told(msgspec.Struct):
     digests: dict[int, dict[str, str]]
 
 
-class RaftService:
+class RaftService(Service):
     """See the module and `harness.systems.base.Service`.
 
     >>> service = RaftService()
@@ -42,18 +42,30 @@ class RaftService:
 
     def __init__(self, options: Mapping[str, Any] = MappingProxyType({})) -> None:
         self._flags = flags(options)
+        self.membership = self
 
+    name = "raft"
+    access = "http"
+    logs_events = tells_digests = is_bundled = True
     client_port = CLIENT_PORT
     status_path = "/status"
     leader_path = "/leader"
     digest_path = "/v1/digest"
-    join_options: ClassVar[list[str]] = ["--join"]
     refusal = _encode(api.Refused("no node leads"))
 
     def argv(
-        self, python: str, node: str, addresses: Mapping[str, str], data: Path, bug: str | None
+        self,
+        python: str,
+        node: str,
+        addresses: Mapping[str, str],
+        data: Path,
+        bug: str | None,
+        *,
+        first_path: str | None = None,
+        is_wiped: bool = False,
     ) -> list[str]:
         """One server; all members are known to each from the start."""
+        del first_path
         members = [
             f"--member={name}={address}:{PEER_PORT},{address}:{CLIENT_PORT}"
             for name, address in addresses.items()
@@ -69,6 +81,7 @@ class RaftService:
             *members,
             *bugs,
             *self._flags,
+            *(["--join"] if is_wiped else []),
         ]
 
     def encode(self, request: api.Request) -> Call:

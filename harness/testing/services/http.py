@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
+import itertools
 import json
 import re
 from collections.abc import Callable, Coroutine, Mapping
@@ -17,6 +18,7 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.sim.world.host import Host
 
 PORT = 80
+ESCAPED_SLASH = "\ud800"  # a lone surrogate, which no decoded path contains
 BODY_MAX = 64 * 1024 * 1024
 HEADERS_MAX = 200
 BODILESS = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
@@ -95,21 +97,26 @@ async def _exchange(
             return False
         method, target, version = line
         headers = await _headers(reader)
+        if version != "HTTP/1.0" and headers.get("expect", "").lower() == "100-continue":
+            writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
         body = await _body(reader, headers)
     except ValueError:
         _write(writer, HTTPStatus.BAD_REQUEST, "malformed HTTP request", keep=False)
         return False
     url = urlsplit(target)
-    asked = f"{method} {unquote(url.path)}"
+    # An escaped slash is part of its segment.
+    path = "/".join(unquote(segment).replace("/", ESCAPED_SLASH) for segment in url.path.split("/"))
+    candidates = [f"{name} {path}" for name in ((method, "GET") if method == "HEAD" else (method,))]
     status: int = HTTPStatus.NOT_FOUND
-    answer: Answer = f"there is no route {asked}"
-    for pattern, found in known:
+    answer: Answer = f"there is no route {method} {unquote(url.path)}"
+    for asked, (pattern, found) in itertools.product(candidates, known):
         if match := pattern.fullmatch(asked):
             query = dict(parse_qsl(url.query, keep_blank_values=True))
-            request = Request(method, unquote(url.path), query, headers, body, match.groupdict())
+            parts = {name: part.replace(ESCAPED_SLASH, "/") for name, part in match.groupdict().items()}
+            request = Request(method, unquote(url.path), query, headers, body, parts)
             status, answer = await _answer(found, request)
             break
-    keep = version != "HTTP/1.0" and headers.get("connection", "").lower() != "close"
+    keep = version != "HTTP/1.0" and "close" not in headers.get("connection", "").lower()
     _write(writer, status, answer, keep=keep, has_body=method != "HEAD")
     await writer.drain()
     return keep
@@ -117,11 +124,13 @@ async def _exchange(
 
 async def _headers(reader: asyncio.StreamReader) -> dict[str, str]:
     found: dict[str, str] = {}
+    count = 0
     while line := (await reader.readline()).decode("latin-1").strip():
         name, colon, value = line.partition(":")
-        if not colon or len(found) >= HEADERS_MAX:
+        if not colon or (count := count + 1) > HEADERS_MAX:
             raise ValueError(line)
-        found[name.strip().lower()] = value.strip()
+        name = name.strip().lower()
+        found[name] = f"{found[name]}, {value.strip()}" if name in found else value.strip()
     return found
 
 

@@ -10,7 +10,8 @@ from typing import get_args
 import msgspec
 import pytest
 
-from splitbrain.harness.clusters.abilities import OF_CLUSTER
+from splitbrain.harness.clusters import CLUSTERS
+from splitbrain.harness.clusters import abilities as of_clusters
 from splitbrain.nemesis import abilities
 from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.plan.fault_base import Aim, Aimed
@@ -29,7 +30,7 @@ def lacking(kind):
     """Return the clusters that cannot inject this kind."""
     drawn = itertools.islice(kind.draw(NODES, Random(1)), 24)
     needed = {need for fault in drawn for need in needs(fault, NODES)} - set(abilities.NETWORK)
-    return {cluster for cluster, can in OF_CLUSTER.items() if needed - set(can)}
+    return {cluster for cluster in CLUSTERS if needed - set(getattr(of_clusters, cluster.upper()))}
 
 
 def cells(page, header):
@@ -66,7 +67,7 @@ def test_the_kinds_are_those_of_the_code():
     simulated = words(page.partition("Only the simulator supports")[2].partition(". ")[0])
     for name, kind in FAULTS.items():
         on_compose = kind.category in ("network", "process") and name != "crash"
-        expected = set(OF_CLUSTER) - {"sim"} if name in simulated else set() if on_compose else {"compose"}
+        expected = set(CLUSTERS) - {"sim"} if name in simulated else set() if on_compose else {"compose"}
         assert lacking(kind) == expected, name
     exceptions = words(page.partition("Only four kinds of fault")[2].partition(". ")[0])
     assert exceptions == [name for name, kind in FAULTS.items() if not kind.survivable]

@@ -123,7 +123,7 @@ def test_a_fault_that_is_not_in_force_is_refuted(monkeypatch):
         pass
 
     for verb in ("set_network", "kill", "pause", "set_clock"):
-        monkeypatch.setattr(f"splitbrain.harness.clusters.sim.SimCluster.{verb}", nothing)
+        monkeypatch.setattr(f"splitbrain.harness.clusters.sim.messages.SimCluster.{verb}", nothing)
     for name in ("partition", "latency", "kill", "pause", "clock"):
         done = attempt(planned(event(PROVED[name][0])))
         (record,) = done.record.faults
@@ -150,8 +150,8 @@ def test_a_clock_that_is_right_proves_no_fault_of_it(monkeypatch, faults):
     async def read(*_args):
         return 0.002
 
-    monkeypatch.setattr("splitbrain.harness.clusters.sim.SimCluster.set_clock", nothing)
-    monkeypatch.setattr("splitbrain.harness.clusters.sim.SimCluster.probe_clock", read)
+    monkeypatch.setattr("splitbrain.harness.clusters.sim.messages.SimCluster.set_clock", nothing)
+    monkeypatch.setattr("splitbrain.harness.clusters.sim.messages.SimCluster.probe_clock", read)
     events = [event(fault, start_ms=500 - at, name=f"clock-{at}") for at, fault in enumerate(faults)]
     for record in attempt(planned(*events)).record.faults:
         assert record.evidence.verdict != "proved", record
@@ -167,7 +167,7 @@ def test_a_disk_that_was_not_damaged_is_no_proof_though_its_process_died(monkeyp
     async def refuse(*_args):
         raise NothingToDamage("no file '*.snap' with anything in it")
 
-    monkeypatch.setattr("splitbrain.harness.clusters.sim.SimCluster.damage_disk", refuse)
+    monkeypatch.setattr("splitbrain.harness.clusters.sim.messages.SimCluster.damage_disk", refuse)
     (record,) = records_of(planned(event(PROVED["damage"][0])))
     assert record.evidence.verdict == "unproved", record.evidence
     assert record.evidence.lines == ("n2: no file '*.snap' with anything in it",)
@@ -477,7 +477,7 @@ def test_a_power_loss_that_one_file_bypassed_is_not_proved(monkeypatch, fault):
     async def troubles(_cluster, node):
         return {f"{BYPASSED}data": 1} if node == "n2" else {}
 
-    monkeypatch.setattr("splitbrain.harness.clusters.sim.SimCluster.probe_troubles", troubles)
+    monkeypatch.setattr("splitbrain.harness.clusters.sim.messages.SimCluster.probe_troubles", troubles)
     (record,) = records_of(planned(event(fault)))
     assert record.evidence.verdict == "unproved"
     assert record.evidence.lines[0].startswith("the unsynced writes of n2 to data could not")

@@ -5,8 +5,7 @@ from unittest import mock
 
 import pytest
 
-from splitbrain.harness.clusters import compose
-from splitbrain.harness.clusters.real import RealCluster
+from splitbrain.harness.clusters.compose import machines as compose
 from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.target import LinkProbe
 
@@ -19,19 +18,21 @@ def cluster(monkeypatch, tmp_path):
         await asyncio.sleep(0)
         return ANSWER
 
-    monkeypatch.setattr(RealCluster, "__init__", lambda *_: None)
-    monkeypatch.setattr(RealCluster, "probe_link", probe)
-    for name in ("engine", "backends", "local", "scratch"):
+    monkeypatch.setattr(compose.Machines, "__init__", lambda *_: None)
+    monkeypatch.setattr(compose.Machines, "probe_link", probe)
+    for name in ("engine", "scratch"):
         monkeypatch.setattr(compose, name, mock.Mock())
-    made = compose.ComposeCluster(mock.Mock(config=mock.Mock(compose_file=None)), mock.Mock(), tmp_path)
-    made._network, made._deployed = mock.AsyncMock(), mock.Mock()
+    made = compose.ComposeMachines(
+        mock.Mock(config=mock.Mock(compose_file=None)), mock.Mock(), tmp_path, mock.Mock()
+    )
+    made.network, made._deployed = mock.AsyncMock(), mock.Mock()
     return made
 
 
 def test_a_probe_that_overlaps_a_kill_is_discarded(cluster):
     async def probe_during_and_after_a_kill():
         during, _ = await asyncio.gather(
-            cluster.probe_link("db1", "db2"), cluster._kill("db2"), return_exceptions=True
+            cluster.probe_link("db1", "db2"), cluster.kill("db2"), return_exceptions=True
         )
         return during, await cluster.probe_link("db1", "db2")
 

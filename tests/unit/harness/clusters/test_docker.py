@@ -18,10 +18,12 @@ import msgspec
 import pytest
 
 from splitbrain.harness import config, plan
-from splitbrain.harness.clusters import compose, docker
+from splitbrain.harness.clusters.compose import provider as compose
 from splitbrain.harness.clusters.docker import containers, images
+from splitbrain.harness.clusters.docker import provider as docker
 from splitbrain.harness.clusters.real import balancer, bundle, remembered
 from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.systems.raft import RaftDriver
 from splitbrain.harness.systems.raft.service import RaftService
 from splitbrain.nemesis.linux.backend import PROBES, Abilities
 
@@ -280,13 +282,14 @@ def test_addresses_are_dialled_only_where_the_network_of_the_run_is_seen(monkeyp
     monkeypatch.setattr(docker, "probe", lambda: Abilities(dict.fromkeys(PROBES)))
     monkeypatch.setattr(docker, "engine", lambda: types.SimpleNamespace(close=lambda: None))
     monkeypatch.setattr(containers.addresses, "here", lambda: "")
-    cluster = docker.DockerCluster(asked, RaftService(), tmp_path)
+    monkeypatch.setattr("splitbrain.harness.clusters.docker.machines.engine", docker.engine)
+    cluster = docker.create(asked, RaftDriver(), tmp_path)
     with socket.create_server(("127.0.0.1", 0)) as others_node:
-        cluster._addresses = {"n1": "127.0.0.1"}
+        cluster.machines._addresses = {"n1": "127.0.0.1"}
         monkeypatch.setattr(RaftService, "client_port", others_node.getsockname()[1])
-        assert asyncio.run(cluster._can_dial_directly()) is False
-        cluster._box.bridge, cluster._box._subnet = "lo", "10.92.0"
-        assert asyncio.run(cluster._can_dial_directly()) is True
+        assert asyncio.run(cluster.machines._can_dial_directly()) is False
+        cluster.machines._box.bridge, cluster.machines._box._subnet = "lo", "10.92.0"
+        assert asyncio.run(cluster.machines._can_dial_directly()) is True
 
 
 def test_a_subnet_that_somebody_took_at_the_same_moment_is_refused(monkeypatch):

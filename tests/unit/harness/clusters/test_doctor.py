@@ -12,9 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.clusters import docker, leftovers, local, machine, ssh
+from splitbrain.harness.clusters import leftovers, machine
 from splitbrain.harness.clusters.docker import containers
+from splitbrain.harness.clusters.docker import provider as docker
+from splitbrain.harness.clusters.local import provider as local
 from splitbrain.harness.clusters.real import scratch, watcher
+from splitbrain.harness.clusters.ssh import provider as ssh
 from splitbrain.harness.commands import doctor
 from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux import owners
@@ -36,7 +39,8 @@ def _docker(monkeypatch):
 
 def test_a_machine_that_can_all(cli, monkeypatch):
     monkeypatch.setattr(local, "probe", lambda: ALL)
-    monkeypatch.setattr(doctor, "_shim_refusals", dict)
+    for provider in (local, ssh):
+        monkeypatch.setattr(provider, "unbuildable_shims", dict)
     code, out, _ = cli("doctor", "--json")
     clusters = json.loads(out)["clusters"]
     assert code == 0
@@ -65,11 +69,14 @@ def test_a_machine_that_can_all(cli, monkeypatch):
 def test_what_is_missing_is_named_with_a_remedy(cli, monkeypatch):
     poor = Abilities(dict.fromkeys(PROBES) | {"iptables": "sh: iptables: not found", "netem": "unknown"})
     monkeypatch.setattr(local, "probe", lambda: poor)
-    monkeypatch.setattr(doctor, "_shim_refusals", lambda: {"disk": "the fault 'disk' needs a C compiler"})
-    monkeypatch.setattr(doctor.fuse_disks, "why_unavailable", lambda _cluster: "")
-    assert doctor.examine_local().faults["disk"].by == "FUSE"
-    monkeypatch.setattr(doctor.fuse_disks, "why_unavailable", lambda _cluster: "no FUSE")
-    faults = doctor.examine_local().faults
+    for provider in (local, ssh):
+        monkeypatch.setattr(
+            provider, "unbuildable_shims", lambda: {"disk": "the fault 'disk' needs a C compiler"}
+        )
+    monkeypatch.setattr(docker.fuse_disks, "why_unavailable", lambda _cluster: "")
+    assert doctor._report("local", doctor.Config()).faults["disk"].by == "FUSE"
+    monkeypatch.setattr(docker.fuse_disks, "why_unavailable", lambda _cluster: "no FUSE")
+    faults = doctor._report("local", doctor.Config()).faults
     assert faults["partition"].can
     assert not faults["loss"].can
     assert "iptables: not found" in faults["loss"].reason
@@ -160,7 +167,8 @@ def test_without_proc_the_living_are_told_from_the_dead(monkeypatch, tmp_path):
 def test_the_exit_code_answers_what_was_asked(cli, monkeypatch):
     poor = Abilities(dict.fromkeys(PROBES) | {"iptables": "not found", "netem": "unknown"})
     monkeypatch.setattr(local, "probe", lambda: poor)
-    monkeypatch.setattr(doctor, "_shim_refusals", dict)
+    for provider in (local, ssh):
+        monkeypatch.setattr(provider, "unbuildable_shims", dict)
     assert cli("doctor").returncode == 0
     assert cli("doctor", "--cluster", "local").returncode == 0
     assert cli("doctor", "--cluster", "local", "--fault", "partition").returncode == 0
@@ -195,7 +203,8 @@ def test_the_machine_is_told_with_remedies(monkeypatch):
 
 def test_hosts_are_a_column_of_their_own(cli, monkeypatch):
     monkeypatch.setattr(local, "probe", lambda: ALL)
-    monkeypatch.setattr(doctor, "_shim_refusals", dict)
+    for provider in (local, ssh):
+        monkeypatch.setattr(provider, "unbuildable_shims", dict)
     monkeypatch.setattr(ssh, "probe", lambda *_: ALL)
     clusters = json.loads(cli("doctor", "--node", "ann@db1", "--json").stdout)["clusters"]
     assert clusters["ssh"]["faults"]["latency"]["by"] == "netem"
@@ -208,7 +217,8 @@ def test_a_host_that_cannot_be_used_is_an_answer_too(cli, monkeypatch):
         raise SetupError("cluster 'ssh': ann@db1: no connection")
 
     monkeypatch.setattr(local, "probe", lambda: ALL)
-    monkeypatch.setattr(doctor, "_shim_refusals", dict)
+    for provider in (local, ssh):
+        monkeypatch.setattr(provider, "unbuildable_shims", dict)
     monkeypatch.setattr(ssh, "probe", refuse)
     for more in [], ["--cluster", "local"]:
         code, out, _ = cli("doctor", "--node", "ann@db1", *more)

@@ -8,8 +8,9 @@ import types
 import pytest
 
 from splitbrain.harness import clusters, config, plan
-from splitbrain.harness.clusters import local
+from splitbrain.harness.clusters.local import provider as local
 from splitbrain.harness.clusters.real import remembered, shims
+from splitbrain.harness.clusters.real.monitor import Monitor
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.systems import by_name
 from splitbrain.nemesis.linux.backend import PROBES, Abilities
@@ -76,12 +77,12 @@ def test_without_namespaces_there_is_no_local_cluster(monkeypatch):
 
 
 def test_a_helper_that_does_not_start_is_no_bug_of_splitbrain(monkeypatch, tmp_path):
-    async def begin(self):
+    async def begin(self, launch):
         raise NetworkError("nfqueue on n1 did not start: nothing within 30 s")
 
     monkeypatch.setattr(local, "probe", abilities)
-    monkeypatch.setattr(local.LocalCluster, "_begin", begin)
-    cluster = local.LocalCluster(planned("kill"), by_name("raft").service, tmp_path)
+    monkeypatch.setattr(local.LocalMachines, "open", begin)
+    cluster = local.create(planned("kill"), by_name("raft"), tmp_path)
     with pytest.raises(SetupError, match="cluster 'local': nfqueue on n1 did not start"):
         cluster.run(cluster.open)
 
@@ -114,8 +115,8 @@ class Net:
 def test_what_is_prepared_beside_the_run_is_over_before_all_is_healed(monkeypatch, tmp_path, is_ready):
     net = Net()
 
-    async def begin(self):
-        self._network = net
+    async def begin(self, launch):
+        self.network = net
 
     async def get_ready(self, *, elected=True):
         if elected:
@@ -128,11 +129,11 @@ def test_what_is_prepared_beside_the_run_is_over_before_all_is_healed(monkeypatc
         await cluster.close()
 
     monkeypatch.setattr(local, "probe", abilities)
-    monkeypatch.setattr(local.LocalCluster, "_begin", begin)
-    monkeypatch.setattr(local.LocalCluster, "_wait_until_ready", get_ready)
+    monkeypatch.setattr(local.LocalMachines, "open", begin)
+    monkeypatch.setattr(Monitor, "wait_until_ready", get_ready)
     if is_ready:
-        monkeypatch.setattr(local.LocalCluster, "_get_ready", lambda self: get_ready(self, elected=False))
-    cluster = local.LocalCluster(planned("partition"), by_name("raft").service, tmp_path)
+        monkeypatch.setattr(local.RealCluster, "_get_ready", lambda self: get_ready(self, elected=False))
+    cluster = local.create(planned("partition"), by_name("raft"), tmp_path)
     with contextlib.nullcontext() if is_ready else pytest.raises(SetupError, match="elect nobody"):
         cluster.run(main)
     assert net.told == ["began", "ended", "healed"]

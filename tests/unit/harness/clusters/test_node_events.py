@@ -4,7 +4,9 @@ import asyncio
 import json
 
 from splitbrain.harness.clusters.node_events import NodeEvents
-from splitbrain.harness.clusters.real.log_watcher import LogWatcher
+from splitbrain.harness.clusters.real.events import EventStream
+from splitbrain.harness.clusters.real.node import RealNode
+from splitbrain.harness.clusters.real.run_loop import RunLoop, cancel
 from splitbrain.harness.systems.raft.service import RaftService
 
 
@@ -44,14 +46,14 @@ def test_logs_are_read_while_they_are_written(tmp_path):
             file.writelines(json.dumps({"mono_ns": 1, "event": event}) + "\n" for event in events)
 
     async def watch():
-        watcher = LogWatcher(RaftService(), {"n1": log}, lambda: 0, on_configured)
-        watcher.subscribe(lambda event: told.put_nowait(event.kind))
-        watcher.start()
+        stream = EventStream(RaftService(), {"n1": RealNode("n1", log)}, RunLoop())
+        stream.listeners.append(lambda event: told.put_nowait(event.kind))
+        task = asyncio.create_task(stream.follow_logs(on_configured))
         say("started")
         assert await told.get() == "started"
         say("configured")
         assert await told.get() == "configured"
-        watcher.ended("n1")
+        stream.starting("n1")
         say("restored")
         with log.open("a") as file:
             file.write('{"mono_ns": 2, "eve')
@@ -59,7 +61,7 @@ def test_logs_are_read_while_they_are_written(tmp_path):
         with log.open("a") as file:
             file.write('nt": "started"}\n')
         assert await told.get() == "started"
-        await watcher.close()
+        await cancel(task)
 
     asyncio.run(watch())
     assert changing == [("n1", 0)], "asked before anybody was told"

@@ -37,7 +37,7 @@ def performed(*script):
     plan = plans.draw(Config(nodes=3, time_limit_s=3.0, rate_hz=5.0, faults=()), 1)
     record = attempt(replace(plan, faults=events)).record
     struck = {int(one.event.id[0]): one for one in record.faults if one.started_ns is not None}
-    return [event for event in record.events if event.kind == "leader"], struck
+    return [event for event in record.events if event.event == "leader"], struck
 
 
 def test_a_turn_lasts_from_its_election_to_the_next():
@@ -46,8 +46,8 @@ def test_a_turn_lasts_from_its_election_to_the_next():
     )
     assert len(leaders) == 4
     for turn in (1, 2):
-        assert struck[turn].started_ns / 1e6 == leaders[turn].at_ms
-        assert struck[turn].stopped_ns / 1e6 == leaders[turn + 1].at_ms
+        assert struck[turn].started_ns / 1e6 == leaders[turn].at_s * 1000
+        assert struck[turn].stopped_ns / 1e6 == leaders[turn + 1].at_s * 1000
         assert f": {leaders[turn].node} |" in struck[turn].description
 
 

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from splitbrain.harness import cli, clusters
 from splitbrain.harness import plan as plans
-from splitbrain.harness.clusters import suitable
 from splitbrain.harness.clusters.real import linked
+from splitbrain.harness.clusters.real import preflight as suitable
 from splitbrain.harness.commands import run
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.command_line import command_of

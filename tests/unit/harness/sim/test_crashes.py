@@ -1,7 +1,9 @@
 """An exception in a node fails the test, unless the test expects it or a fault explains it."""
 
 import asyncio
+import contextlib
 import logging
+import os
 import sys
 import threading
 
@@ -21,6 +23,10 @@ def program_raising(error, where="program"):
 
     async def program(host):
         await asyncio.sleep(1)
+        with contextlib.suppress(OSError):
+            os.write(os.open("state", os.O_WRONLY | os.O_CREAT), b"x")
+        with contextlib.suppress(ConnectionRefusedError):
+            await asyncio.open_connection("localhost", 1)
         if where == "program":
             fail()
         elif where == "kept task":
@@ -54,7 +60,7 @@ async def partition(sim):
 
 
 async def disk_fault(sim):
-    await sim.world.set_disk("n1", DiskRule())
+    await sim.world.set_disk("n1", DiskRule(write_error=1.0))
 
 
 @pytest.mark.parametrize("where", ["program", "kept task", "callback", "thread", "task group", "log"])

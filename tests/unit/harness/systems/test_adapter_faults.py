@@ -9,6 +9,7 @@ import splitbrain
 from splitbrain.harness import clusters, config, plan
 from splitbrain.harness.clusters.real import fuse_disks, log_patterns
 from splitbrain.harness.clusters.real.log_patterns import LogPatterns
+from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.record.facts import RunRecord
@@ -176,7 +177,7 @@ ONE = {"aim": "one", "nodes": ("n1",)}
             "",
             Custom(**ONE, name="compact"),
             {},
-            "'compact' needs a system with an adapter, and raft has none",
+            "raft cannot be tested with the fault 'compact': it needs a system with an adapter",
         ),
         ("", PowerLoss(**ONE, before_sync=2), {}, "before_sync needs a FUSE disk, but it is missing"),
         ("", PowerLoss(**ONE), {"disk_backend": "fuse"}, "the disk backend is 'fuse', but it is missing"),
@@ -184,7 +185,7 @@ ONE = {"aim": "one", "nodes": ("n1",)}
 )
 def test_a_plan_that_cannot_be_performed_is_rejected(monkeypatch, system, fault, settings, message):
     monkeypatch.setattr(fuse_disks, "why_unavailable", lambda _cluster: "it is missing")
-    monkeypatch.setattr(clusters.suitable, "programs_of", lambda *_: [])
+    monkeypatch.setattr(ExternalDriver, "installed_programs", lambda *_: [])
     empty = drawn(system=f"{STORE}:{system}" if system else "raft", cluster="local", nodes=1, **settings)
     with pytest.raises((ConfigError, SetupError), match=message):
         clusters.check(replace(empty, faults=(FaultEvent(id="a", start_ms=0, stop_ms=1, fault=fault),)))
@@ -193,7 +194,7 @@ def test_a_plan_that_cannot_be_performed_is_rejected(monkeypatch, system, fault,
 def test_without_fuse_a_go_program_is_rejected_with_what_is_missing(monkeypatch):
     monkeypatch.setattr(fuse_disks.mount, "has_binding", lambda: False)
     monkeypatch.setattr(fuse_disks, "why_unavailable", fuse_disks.why_unavailable.__wrapped__)
-    monkeypatch.setattr(clusters.suitable, "programs_of", lambda *_: [])
+    monkeypatch.setattr(ExternalDriver, "installed_programs", lambda *_: [])
     with pytest.raises(
         ConfigError, match=r"needs a FUSE disk; but the package mfusepy is not installed; pip.*\[fuse\]"
     ):
@@ -227,7 +228,9 @@ def test_a_second_version_is_never_ignored():
 class Log:
     def __init__(self, folder):
         self.file = folder / "n1.log"
-        self.patterns = LogPatterns(PANICS, {"n1": self.file})
+        self.node = RealNode("n1", self.file)
+        self.node.begin_incarnation()
+        self.patterns = LogPatterns(PANICS, {"n1": self.node})
 
     def write(self, text):
         with self.file.open("ab") as file:
@@ -260,14 +263,14 @@ def test_panics_of_common_runtimes_are_findings(tmp_path, line, valid):
 
 def test_a_panic_is_excused_only_while_the_disk_fails_or_after_damage(tmp_path):
     log = Log(tmp_path)
-    log.patterns.disk_fails("n1")
+    log.node.expose("disk-error")
     log.write("panic: no space left\n" * 3 * log_patterns.MATCHES_MAX)
-    log.patterns.starts_healthy("n1")
+    log.node.begin_incarnation()
     assert log.check().valid == "valid"
     assert "no space left" in log.check().lines[0]
     log.write("panic: log is out of order")
-    log.patterns.damaged("n1")
-    log.patterns.starts_healthy("n1")
+    log.node.expose("damaged-data")
+    log.node.begin_incarnation()
     log.write("panic: bad checksum")
     assert [match.message[:10] for match in log.patterns.search() if not match.is_excused] == ["panic: log"]
     assert log.check().valid == "invalid"

@@ -275,10 +275,10 @@ def test_a_full_or_failing_disk_stops_the_process_and_is_no_panic():
     host.disk.set_rule(DiskRule(sync_error=1.0))
     host.sync(never)
     loop.run_forever()
-    assert (host.alive, host.disk_deaths, host.panics) == (False, 1, [])
+    assert (host.alive, len(host.exits), host.panics) == (False, 1, [])
     host.disk.set_rule(DiskRule(write_error=1.0))
     host.start()
     host.call_later(1, host.disk.write, ["record"])
     loop.run_forever()
-    assert (host.alive, host.disk_deaths, host.panics) == (False, 2, [])
+    assert (host.alive, len(host.exits), host.panics) == (False, 2, [])
     assert host.disk.read() == []

@@ -205,7 +205,7 @@ def test_local_time_is_utc_whatever_the_zone_of_the_machine(monkeypatch, zone):
 
 
 def test_a_program_that_waits_for_its_clock_without_letting_time_pass_is_refused(monkeypatch):
-    monkeypatch.setattr("splitbrain.harness.sim.world.CLOCK_READS_MAX", 100)
+    monkeypatch.setattr("splitbrain.harness.sim.world.world.CLOCK_READS_MAX", 100)
 
     async def program():
         for _ in range(3):

@@ -69,7 +69,7 @@ def test_a_process_dies_at_its_crash_point_once(point, kept):
     host.crash_point = point
     network.send("b", "a", "write")
     loop.run_forever()
-    assert (host.alive, host.crashes, host.panics, host.crash_point) == (False, 1, [], None)
+    assert (host.alive, len(host.exits), host.panics, host.crash_point) == (False, 1, [], None)
     assert len(host.disk.read()) in kept
     assert "synced" not in log
     host.start()

@@ -1,4 +1,4 @@
-"""Whether a system of a user's own can be tested as a plan asks; what it cannot be tested with is refused.
+"""Rejects a plan with which a system cannot be tested on real nodes.
 
 Rules of this module
     1. A fault that its programs cannot feel would be a quiet run: it is refused, with what would help.
@@ -11,29 +11,26 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Sequence
-from pathlib import Path
 
 from splitbrain.harness import workloads
 from splitbrain.harness.clusters.abilities import library_of
 from splitbrain.harness.clusters.real import fuse_disks
 from splitbrain.harness.clusters.real.linked import asks_kernel
-from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.systems.base import Driver, Service
 from splitbrain.harness.systems.contract import OPERATIONS, operation_of
-from splitbrain.harness.systems.external import ExternalDriver
-from splitbrain.nemesis.abilities import MEMBERSHIP
 from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.linux.shim import CAN_TRACE
 from splitbrain.nemesis.plan.faults import Custom, Upgrade
 from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of
 
-TOLD_BY_PROTOCOL = ("leader", "deposed")  # the system is asked who leads
+POLLED_EVENTS = ("leader", "deposed")
 BYPASSES = "its program makes system calls without libc, which bypasses the LD_PRELOAD shim"
 CLOCK_HELP = "its clock can be shifted only on x86-64"
 
 
-def check(plan: Plan, system: ExternalDriver) -> None:
+def check(plan: Plan, system: Driver) -> None:
     """Refuse what the system cannot be tested with.
 
     Raises:
@@ -41,26 +38,26 @@ def check(plan: Plan, system: ExternalDriver) -> None:
             reference system has.
         SetupError: its program is not here.
     """
-    config = plan.config
+    config, service = plan.config, _service_of(system)
     _check_workload(plan, system)
-    if (count := system.service.node_count) not in (0, len(plan.nodes)):
+    if (count := system.node_count) not in (0, len(plan.nodes)):
         raise ConfigError(
             f"nodes is {len(plan.nodes)}, but the system {system.name} runs on exactly {count}; give --nodes {count}",
             setting="nodes",
         )
-    if not 0 < system.system.port < 1 << 16:
+    if not 0 < service.client_port < 1 << 16:
         raise ConfigError(
             f"the system {system.name} has no port; set the port on which nodes accept clients: port = 7878"
         )
-    for is_asked, what, remedy in (
-        (config.via == "lb", "a load balancer", "give --via nodes or --via leader"),
-        (config.with_log, "an export of its log", "leave out --with-log"),
-        (config.bug is not None, "seeded bugs", "leave out --bug"),
-        (config.session_ttl_ms > 0, "client sessions", "leave out --session-ttl"),
+    for feature, is_asked, what, remedy in (
+        ("via", config.via == "lb", "a load balancer", "give --via nodes or --via leader"),
+        ("with_log", config.with_log, "an export of its log", "leave out --with-log"),
+        ("bug", config.bug is not None, "seeded bugs", "leave out --bug"),
+        ("session_ttl_ms", config.session_ttl_ms > 0, "client sessions", "leave out --session-ttl"),
     ):
-        if is_asked:
+        if is_asked and feature not in system.features:
             raise ConfigError(f"the system {system.name} does not support {what}; {remedy}")
-    for program in system.programs if config.cluster != "compose" else ():
+    for program in service.programs if config.cluster_kind.programs != "provided" else ():
         if not os.access(program, os.X_OK) or program.is_dir():
             raise ConfigError(
                 f"the system {system.name} needs the program {program}, which is not an executable file; build "
@@ -75,7 +72,12 @@ def check(plan: Plan, system: ExternalDriver) -> None:
             )
 
 
-def _check_workload(plan: Plan, system: ExternalDriver) -> None:
+def _service_of(system: Driver) -> Service:
+    assert system.service is not None, "the registry has checked the driver"
+    return system.service
+
+
+def _check_workload(plan: Plan, system: Driver) -> None:
     config = plan.config
     workload = workloads.contract_of(config.workload)
     asked = OPERATIONS.get(workload) or dict.fromkeys(op.f for op in (*plan.ops, *plan.final))
@@ -87,23 +89,22 @@ def _check_workload(plan: Plan, system: ExternalDriver) -> None:
         raise ConfigError(why)
 
 
-def _bypasses_libc(plan: Plan, system: ExternalDriver) -> bool:
+def _bypasses_libc(plan: Plan, system: Driver) -> bool:
     """Whether a program of the system makes system calls without the C library, as far as can be seen from here."""
-    programs = programs_of(system, plan.nodes) if plan.config.cluster == "local" else list(system.programs)
-    return system.system.calls_kernel or any(map(asks_kernel, programs))
+    service, is_here = _service_of(system), plan.config.cluster_kind.programs == "machine"
+    programs = system.installed_programs(plan.nodes) if is_here else service.programs
+    return service.calls_kernel or any(map(asks_kernel, programs))
 
 
-def _why_not(event: FaultEvent, plan: Plan, system: ExternalDriver, *, is_direct: bool) -> str:  # noqa: PLR0911 - one for each reason
+def _why_not(event: FaultEvent, plan: Plan, system: Driver, *, is_direct: bool) -> str:
     """Return why a fault cannot affect the system, or ""; `is_direct` is the result of `_bypasses_libc`."""
     asked = needs(event.fault, plan.nodes)
-    if why := system.system.unfelt.get(kind_of(event)):
+    if why := system.unfelt.get(kind_of(event)):
         return why
     if isinstance(event.fault, Custom | Upgrade) and (why := _why_not_own(event.fault, plan, system)):
         return why
-    if event.when is not None and event.when.on not in TOLD_BY_PROTOCOL:
+    if event.when is not None and event.when.on not in POLLED_EVENTS and not _service_of(system).logs_events:
         return "it is triggered by node events, and splitbrain cannot parse this system's logs"
-    if any(name in MEMBERSHIP or name == "crash-membership" for name in asked):
-        return "its adapter cannot change the membership"
     libraries = {library_of(name) for name in asked}
     if is_direct and "clock" in libraries and not CAN_TRACE:
         return f"{BYPASSES}; {CLOCK_HELP}"
@@ -112,52 +113,38 @@ def _why_not(event: FaultEvent, plan: Plan, system: ExternalDriver, *, is_direct
     return ""
 
 
-def _why_not_own(fault: Custom | Upgrade, plan: Plan, system: ExternalDriver) -> str:
+def _why_not_own(fault: Custom | Upgrade, plan: Plan, system: Driver) -> str:
     """Return why the adapter or its programs do not allow such a fault, or ""."""
     if isinstance(fault, Upgrade):
         return _why_no_upgrade(plan, system)
-    method = system.service.faults.get(fault.name)
+    method = _service_of(system).faults.get(fault.name)
     if method is None:
-        return f"it defines no fault {fault.name!r}; it defines {', '.join(system.service.faults) or 'none'}"
+        return f"it defines no fault {fault.name!r}; it defines {', '.join(_service_of(system).faults) or 'none'}"
     if set(fault.arguments or ()) != set(method.choices):
         return f"the plan has the arguments {list(fault.arguments or ())}; give {list(method.choices)}"
-    if method.traits.wipes and plan.config.cluster == "compose":
-        return "it wipes a node, which cluster 'compose' cannot do; use another cluster"
+    if method.traits.wipes and plan.config.cluster_kind.programs == "provided":
+        return f"it wipes a node, which cluster {plan.config.cluster!r} cannot do; use another cluster"
     return ""
 
 
-def _why_no_upgrade(plan: Plan, system: ExternalDriver) -> str:
+def _why_no_upgrade(plan: Plan, system: Driver) -> str:
     directory = plan.config.upgrade_to
     if directory is None:
         return "it needs a second version; give the directory of its programs with --upgrade-to"
-    if not system.service.reports_version:
+    if not _service_of(system).reports_version:
         return "its adapter has no server_version, which is needed to confirm an upgrade; add that method"
     commands = [name for name in system.commands(plan.nodes) if "/" not in name]
-    if plan.config.cluster != "ssh" and not any(shutil.which(name, path=directory) for name in commands):
+    if plan.config.cluster_kind.programs != "remote" and not any(
+        shutil.which(name, path=directory) for name in commands
+    ):
         return f"{directory} has no program {' or '.join(commands) or 'that it starts by name'}; fix --upgrade-to"
     return ""
 
 
-def programs_of(system: ExternalDriver, nodes: Sequence[str]) -> list[Path]:
-    """Return the files that the nodes run on this machine, or raise `SetupError` if one is missing."""
-    found = []
-    for name in system.commands(nodes):
-        path = system.which(name, nodes)
-        if path is None:
-            packages = " ".join(system.system.packages)
-            install = f"on Debian: apt-get install {packages}" if packages else "install it"
-            raise SetupError(
-                f"the system {system.name} needs the program {name}, which is not installed; {install}, or "
-                "give its directory with --binaries"
-            )
-        found.append(path)
-    return found
-
-
-def _check_source(plan: Plan, system: ExternalDriver) -> None:
+def _check_source(plan: Plan, system: Driver) -> None:
     """Reject a run whose programs would silently come from another place than the user chose."""
     config = plan.config
-    if config.cluster not in ("local", "docker") or config.binaries is None:
+    if config.cluster_kind.programs == "remote" or config.binaries is None:
         return
     commands = [name for name in system.commands(plan.nodes) if "/" not in name]
     if commands and not any(shutil.which(name, path=config.binaries) for name in commands):

@@ -1,0 +1,239 @@
+"""The machines of `--cluster compose`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shutil
+import signal
+import uuid
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any, TypeVar
+
+from splitbrain.harness.clusters.compose.deployed import Deployed, leave_whole, named
+from splitbrain.harness.clusters.compose.project import (
+    LABEL,
+    UP_TIMEOUT_S,
+    Project,
+    last_words,
+)
+from splitbrain.harness.clusters.docker.containers import engine, short
+from splitbrain.harness.clusters.real import scratch
+from splitbrain.harness.clusters.real.http import Connection
+from splitbrain.harness.clusters.real.machines import Launch, Machines
+from splitbrain.harness.clusters.real.process import state_of
+from splitbrain.harness.errors import ConfigError, SetupError, SplitbrainError
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.systems.base import Service
+from splitbrain.nemesis.linux import tree
+from splitbrain.nemesis.linux.backend import Backend
+from splitbrain.nemesis.linux.network import NetworkError
+from splitbrain.nemesis.target import LinkProbe, ProcessState
+
+T = TypeVar("T")
+
+HOSTS = Path("/etc/hosts")
+IDS = "containers"  # that a run has taken as they were
+WITH_HOSTS = 'mount --bind "$0" /etc/hosts && exec "$@"'
+
+
+class ComposeMachines(Machines):
+    """The user's containers, from a compose file or already running."""
+
+    def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:
+        super().__init__(plan, service, directory, backend)
+        self._client = engine()
+        file = plan.config.compose_file
+        self._project = Project(Path(file)) if file else None
+        self._deployed: Deployed | None = None
+        self._scratch = scratch.make(plan.config.cluster)
+        self._changes_begun = self._changes_done = 0  # kills and starts of containers
+        self._keys = f"sb{uuid.uuid4().hex[:8]}-"
+
+    @property
+    def _there(self) -> Deployed:
+        assert self._deployed is not None, "the cluster is open"
+        return self._deployed
+
+    # -- opening and closing ------------------------------------------------------------------------------------
+
+    async def open(self, launch: Launch) -> None:
+        if self._project is not None:
+            await self._compose(self._project, "up", "--no-start")
+            await self._call("the volumes could not be inspected", self._refuse_shared_data)
+            await self._compose(self._project, "up", "--detach")
+        self._deployed = await self._call("no containers", lambda: Deployed(self._client, self._found()))
+        if self._project is None:
+            (self._scratch / IDS).write_text("\n".join(self._deployed.ids), encoding="utf-8")
+        self._write_hosts()
+        for node in self._names:
+            # Whatever a run has left that was killed.
+            tree.send(self._there.pid(node), signal.SIGCONT)
+        self.network = self._there.network_by(self.backend)
+        await self.network.heal()
+        await self.network.open()
+        for node in self._names:
+            await launch(node)
+
+    async def _compose(self, project: Project, *words: str) -> None:
+        process = await asyncio.create_subprocess_exec(
+            *project.command(*words), stdout=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.PIPE
+        )
+        try:
+            async with asyncio.timeout(UP_TIMEOUT_S):
+                _, said = await process.communicate()
+        except TimeoutError:
+            raise SetupError(
+                f"cluster 'compose': the services were not up within {UP_TIMEOUT_S:g} s"
+            ) from None
+        finally:
+            if process.returncode is None:
+                process.terminate()
+                await process.wait()
+        if process.returncode:
+            raise SetupError(
+                f"cluster 'compose': {self.plan.config.compose_file}: {last_words(said.decode(errors='replace'))}"
+            )
+
+    def _of_project(self) -> list[Any]:
+        assert self._project is not None, "there is a file"
+        found: list[Any] = self._client.containers.list(
+            all=True, filters={"label": f"{LABEL}={self._project.name}"}, ignore_removed=True
+        )
+        return found
+
+    def _refuse_shared_data(self) -> None:
+        """Two databases on the same files would destroy them."""
+        ours = self._of_project()
+        mine = {one.id for one in ours}
+        used = {
+            mount["Source"]: one.name
+            for one in self._client.containers.list(ignore_removed=True)
+            for mount in one.attrs["Mounts"]
+            if one.id not in mine and mount["RW"]
+        }
+        for container in ours:
+            for mount in container.attrs["Mounts"]:
+                if mount["RW"] and mount.get("Source") in used:
+                    raise ConfigError(
+                        f"{mount['Source']} is in use by the container {used[mount['Source']]}, which is "
+                        "running; stop it, or test it as it is: remove --file, and name its containers with "
+                        "--node"
+                    )
+
+    def _found(self) -> dict[str, Any]:
+        """The container of each node."""
+        if self._project is None:
+            return named(self._client, self._names)
+        by_service: dict[str, list[Any]] = {node: [] for node in self._names}
+        for container in self._of_project():
+            by_service.get(container.labels["com.docker.compose.service"], []).append(container)
+        for node, containers in by_service.items():
+            if len(containers) != 1:
+                raise ConfigError(
+                    f"the service {node} has {len(containers)} containers; write one service for each node"
+                )
+            if containers[0].attrs["State"]["Status"] != "running":
+                said = last_words(containers[0].logs(tail=3).decode(errors="replace"))
+                raise SetupError(
+                    f"cluster 'compose': the service {node} exited at startup, last output: {said}"
+                )
+        return {node: containers[0] for node, containers in by_service.items()}
+
+    async def _call(self, what: str, call: Callable[[], T]) -> T:
+        try:
+            return await asyncio.to_thread(call)
+        except SplitbrainError:
+            raise
+        except Exception as error:  # noqa: BLE001 - the SDK raises its own kinds, which we may not import
+            raise SetupError(f"cluster 'compose': {what}: {short(error)}") from None
+
+    def _write_hosts(self) -> None:
+        """In place, since it is mounted."""
+        (self._scratch / HOSTS.name).write_text(
+            HOSTS.read_text(encoding="utf-8") + "\n" + self._there.names(), encoding="utf-8"
+        )
+
+    def client_command(self, argv: Sequence[str]) -> Sequence[str]:
+        hosts = str(self._scratch / HOSTS.name)
+        return ["unshare", "--mount", "sh", "-c", WITH_HOSTS, hosts, *argv, self._keys]
+
+    def addresses(self) -> dict[str, str]:
+        return dict(self._there.addresses)
+
+    def remove(self) -> None:
+        try:
+            if self._deployed is not None:
+                self._save_logs(self._deployed)
+            if self._project is not None:
+                self._project.down()
+            elif self._deployed is not None:
+                leave_whole(self._client, self._deployed.ids, self.backend)
+        finally:
+            self._client.close()
+            shutil.rmtree(self._scratch, ignore_errors=True)
+
+    def _save_logs(self, deployed: Deployed) -> None:
+        for node in self._names:
+            with contextlib.suppress(Exception):  # a log that cannot be had must not keep anything broken
+                self.log_file(node).write_bytes(deployed.logs(node))
+
+    async def dial(self, node: str) -> Connection:
+        return Connection(
+            *await asyncio.open_connection(self._there.addresses[node], self.service.client_port)
+        )
+
+    # -- processes ----------------------------------------------------------------------------------------------
+
+    async def exit_status(self, node: str) -> str | None:
+        if self._there.is_running(node):
+            return None
+        how = await self._call(f"{node} could not be inspected", lambda: self._there.how_it_ended(node))
+        self.log_file(node).write_bytes(
+            await self._call(f"cannot read the log of {node}", lambda: self._there.logs(node))
+        )
+        if self.network is not None:
+            await self.network.leave(node)
+        return how
+
+    async def kill(self, node: str) -> None:
+        assert self.network is not None, "the cluster is open"
+        self._changes_begun += 1
+        await self.network.leave(node)  # its rules go with it
+        await self._call(f"{node} was not killed", lambda: self._there.kill(node))
+        self._changes_done += 1
+
+    async def start(self, node: str) -> None:
+        if self._there.is_running(node):
+            return
+        before = self._there.addresses[node]
+        self._changes_begun += 1
+        await self._call(f"{node} was not started", lambda: self._there.start(node))
+        # Its network is a new one: it does nothing until the rules are there again.
+        await self.send_signal(node, signal.SIGSTOP)
+        after = self._there.addresses[node]
+        if after != before:
+            await asyncio.to_thread(self._write_hosts)
+        if self.network is not None:
+            async with self.network_lock:
+                await self.network.refresh(node, after)
+        await self.send_signal(node, signal.SIGCONT)
+        self._changes_done += 1
+
+    async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
+        """Probe a link. A container answers without its network rules while it is being killed or started."""
+        done = self._changes_done
+        found = await super().probe_link(src, dst, count)
+        if self._changes_begun != done:
+            raise NetworkError("a container was killed or started during the probe")
+        return found
+
+    async def send_signal(self, node: str, number: signal.Signals) -> None:
+        tree.send(self._there.pid(node), number)
+
+    async def state(self, node: str) -> ProcessState:
+        try:
+            return state_of(Path(f"/proc/{self._there.pid(node)}/stat").read_text(encoding="ascii"))  # noqa: ASYNC240 - no disk
+        except OSError:
+            return "down"

@@ -1,0 +1,146 @@
+"""Checks, examines and creates `--cluster compose`; a `harness.clusters.registry.Provider`."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib.util
+import os
+import shutil
+from collections.abc import Collection
+from pathlib import Path
+
+import msgspec
+
+from splitbrain.harness.clusters import abilities
+from splitbrain.harness.clusters.abilities import Examination
+from splitbrain.harness.clusters.compose.deployed import Deployed, leave_whole, named
+from splitbrain.harness.clusters.compose.machines import IDS, ComposeMachines
+from splitbrain.harness.clusters.compose.project import (
+    left,
+    services,
+)
+from splitbrain.harness.clusters.docker.containers import engine, is_rootless, short
+from splitbrain.harness.clusters.local import provider as local
+from splitbrain.harness.clusters.real import scratch
+from splitbrain.harness.clusters.real.cluster import RealCluster
+from splitbrain.harness.config import Config
+from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.systems.base import Driver
+from splitbrain.nemesis.abilities import NETWORK
+from splitbrain.nemesis.linux import backend as backends
+from splitbrain.nemesis.plan.faults import FaultError
+
+TAKEN = ("clients", "status", "events", "lb")  # files that a run has beside the logs of its nodes
+
+
+def with_nodes(config: Config) -> Config:
+    """The same configuration, in which each node has its name: of a service, or of a container.
+
+    Raises:
+        ConfigError: there is no such service, or nothing is named.
+    """
+    names = config.hosts
+    if config.compose_file:
+        there = services(Path(config.compose_file))
+        unknown = next((name for name in names if name not in there), None)
+        if unknown is not None:
+            raise ConfigError(
+                f"{config.compose_file} has no service {unknown!r}; it has {', '.join(there)}: name each "
+                "service that is a node with --node"
+            )
+        names = names or tuple(there)
+    if not names:
+        raise ConfigError(
+            "cluster 'compose' needs containers; give --file compose.yaml, or name each running container with "
+            "--node NAME"
+        )
+    taken = next((name for name in names if name in TAKEN or names.count(name) > 1), None)
+    if taken is not None:
+        raise ConfigError(
+            f"no node can be called {taken!r}; give each container once, by another name or its id"
+        )
+    return msgspec.structs.replace(config, hosts=names, nodes=len(names))
+
+
+def require() -> None:
+    """Refuse where nothing of this kind can be had.
+
+    Raises:
+        SetupError: we are not root, or there is no engine, or one whose containers are not reached from here.
+    """
+    if os.geteuid() != 0 or shutil.which("nsenter") is None:
+        raise SetupError(
+            "cluster 'compose' injects faults from the host; run as root, with nsenter (util-linux)"
+        )
+    with contextlib.closing(engine()) as client:
+        if is_rootless(client):
+            raise SetupError(
+                "cluster 'compose' reaches containers by their addresses, and a rootless engine has a network of its "
+                "own; deploy them with an engine that runs as root"
+            )
+
+
+def check(plan: Plan) -> None:
+    """Refuse a plan that cannot be performed on these containers from here.
+
+    Raises:
+        ConfigError: a container does not suit, or a fault has no means.
+        SetupError: there is no engine, or we are not root.
+    """
+    require()
+    try:
+        faults = (event.fault for event in plan.faults)
+        backends.check_faults(faults, plan.nodes, backends.choose(local.probe()), abilities.COMPOSE)
+    except FaultError as error:
+        raise ConfigError(str(error)) from None
+    with contextlib.closing(engine()) as client:
+        if not plan.config.compose_file:
+            Deployed(client, named(client, plan.nodes))
+
+
+def sweep() -> list[str]:
+    """Remove copies of runs that are gone, heal the containers that they broke; says what was done, and what not."""
+    if os.geteuid() != 0 or importlib.util.find_spec("docker") is None:
+        return []
+    try:
+        client = engine()
+    except SetupError:
+        return []  # the containers of `docker` are looked for as well, and that is told there
+    found = []
+    with contextlib.closing(client):
+        for kind, thing in left(client):
+            try:
+                thing.remove(force=True, v=True) if kind == "container" else thing.remove()
+                found.append(f"removed {kind} {thing.name}")
+            except Exception as error:  # noqa: BLE001 - the SDK raises its own kinds, which we may not import
+                found.append(f"could not remove {kind} {thing.name}: {short(error)}")
+        for directory in scratch.left():
+            if (directory / IDS).exists():
+                ids = (directory / IDS).read_text(encoding="utf-8").split()
+                try:
+                    leave_whole(client, ids, backends.choose(local.probe()))
+                    found.append(f"healed {len(ids)} containers")
+                except Exception as error:  # noqa: BLE001 - likewise
+                    found.append(f"could not heal containers: {short(error)}")
+    return found
+
+
+def abilities_for(plan: Plan) -> Collection[str]:
+    """Return what this kind of cluster can inject; `check` tests the network of the actual machines."""
+    del plan
+    return (*NETWORK, *abilities.COMPOSE)
+
+
+def examine(config: Config) -> Examination:
+    """Find out which faults work here, or raise `SetupError`."""
+    del config
+    require()
+    return Examination(local.probe(), abilities.COMPOSE, {})
+
+
+def create(plan: Plan, system: Driver, run_dir: Path | None) -> RealCluster:
+    """Create the cluster of one run."""
+    assert system.service is not None, "the registry has checked the driver"
+    assert run_dir is not None, "real nodes need a directory"
+    return RealCluster(ComposeMachines(plan, system.service, run_dir, backends.choose(local.probe())))

@@ -1,0 +1,276 @@
+"""The machines of `--cluster docker`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import itertools
+import shlex
+import shutil
+import signal
+from collections.abc import Callable, Sequence
+from pathlib import Path, PurePosixPath
+from typing import Any, TypeVar
+
+from splitbrain.harness.clusters.base import LOAD_BALANCER
+from splitbrain.harness.clusters.docker import images, system_image
+from splitbrain.harness.clusters.docker import node as docker_node
+from splitbrain.harness.clusters.docker.containers import LOOPBACK, Box, engine, short
+from splitbrain.harness.clusters.real import (
+    balancer,
+    kept,
+    scratch,
+    shims,
+)
+from splitbrain.harness.clusters.real.http import Connection
+from splitbrain.harness.clusters.real.machines import Launch, Machines
+from splitbrain.harness.clusters.real.process import CLOCK_SCRIPT, ahead_ms, state_of
+from splitbrain.harness.clusters.real.shims import ShimFiles
+from splitbrain.harness.errors import SetupError
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.systems.base import Service
+from splitbrain.nemesis.linux import damage as damages
+from splitbrain.nemesis.linux import power, tree
+from splitbrain.nemesis.linux.backend import Backend
+from splitbrain.nemesis.linux.network import Network
+from splitbrain.nemesis.target import Damage, ProcessState
+
+T = TypeVar("T")
+
+DATA = Path("/data")
+KEPT = PurePosixPath("/run/kept.tar")  # what is to be kept of it
+SHIM_FILES = PurePosixPath("/run/splitbrain")
+DIRECT_TIMEOUT_S = 1.0
+
+
+def installations(plan: Plan) -> tuple[Path, ...]:
+    """Return the directories of this machine that hold the system's programs, in either version."""
+    directories = (plan.config.binaries, plan.config.upgrade_to)
+    return tuple(
+        dict.fromkeys(path for directory in directories for path in system_image.installation(directory))
+    )
+
+
+class DockerMachines(Machines):
+    """Containers on a private network of their own."""
+
+    def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:
+        super().__init__(plan, service, directory, backend)
+        self._client = engine()
+        self._box = Box(self._client)
+        self._box.shared = installations(plan)
+        self._scratch: Path | None = None
+        self._is_direct = False
+        self._first_argv: dict[str, list[str]] = {}
+        self._options: dict[str, list[str]] = {}  # that follow it at the node's next start
+        self._made: set[str] = set()  # nodes whose container was started once
+
+    async def open(self, launch: Launch) -> None:
+        box = self._box
+        self._scratch = scratch.make(self.plan.config.cluster)
+        self.shims = ShimFiles(self._scratch, self._names)
+        self._addresses = await asyncio.to_thread(box.make_network, (*self._names, LOAD_BALANCER))
+        lb_address = self._addresses.pop(LOAD_BALANCER)
+        await asyncio.gather(*(self._call(f"{node} was not made", self._maker(node)) for node in self._names))
+        await asyncio.gather(*(launch(node) for node in self._names))
+        for node in self._names:
+            box.follow(node, self.log_file(node))
+        if self.plan.config.via == "lb":
+            await self._call("the load balancer was not started", lambda: self._start_balancer(lb_address))
+            self._addresses[LOAD_BALANCER] = lb_address
+        await asyncio.to_thread(lambda: box.is_here)  # may wait
+        self._is_direct = await self._can_dial_directly()
+        nodes = {node: self._addresses[node] for node in self._names}
+        self.network = Network(box.reach(), nodes, self.backend, python=box.python)
+
+    def _maker(self, node: str) -> Callable[[], None]:
+        assert self._scratch is not None, "the cluster is opening"
+        libraries = {kind: images.library(kind) for kind in self.shim_kinds}
+        return functools.partial(
+            self._box.create,
+            node,
+            system_image.image_of(self.service),
+            docker_node.keeper(
+                self._first_argv.setdefault(node, self._argv("python3", node, DATA)),
+                waits=self.fuse.is_used,
+            ),
+            address=self._addresses[node],
+            port=self.service.client_port,
+            environment=shims.environment(
+                self.shim_kinds, libraries, SHIM_FILES, node, DATA, notes_synced=self._notes_synced
+            )
+            | self.fuse.environment(DATA),
+            mounts={self._scratch: SHIM_FILES} if self.shim_kinds else {},
+            limits=self.limits,
+        )
+
+    def _start_balancer(self, address: str) -> None:
+        nodes = {node: self._addresses[node] for node in self._names}
+        config = balancer.config(self.service, nodes).encode()
+        file = PurePosixPath("/etc/haproxy/run.cfg")
+        argv = ["haproxy", "-W", "-db", "-f", str(file)]
+        self._box.create(LOAD_BALANCER, images.LB_IMAGE, argv, address=address, port=balancer.PORT)
+        self._box.put(LOAD_BALANCER, file, config)
+        self._box.start(LOAD_BALANCER)
+
+    async def _call(self, what: str, call: Callable[[], T]) -> T:
+        try:
+            return await asyncio.to_thread(call)
+        except Exception as error:  # noqa: BLE001 - as above
+            raise SetupError(f"cluster 'docker': {what}: {short(error)}") from None
+
+    async def _can_dial_directly(self) -> bool:
+        """Whether containers are reached by their addresses: somebody answers there, if only by refusing."""
+        if not self._box.is_near():
+            return False
+        address = (self._addresses[self._names[0]], self.service.client_port)
+        try:
+            async with asyncio.timeout(DIRECT_TIMEOUT_S):
+                Connection(*await asyncio.open_connection(*address)).drop()
+        except ConnectionRefusedError:
+            return True
+        except (OSError, TimeoutError):
+            return False
+        return True
+
+    def client_command(self, argv: Sequence[str]) -> Sequence[str]:
+        if not self._is_direct:
+            raise SetupError(
+                "cluster 'docker': container addresses are unreachable from here, and your system's driver "
+                "needs them; run splitbrain on the machine of the Docker engine, or use --cluster local"
+            )
+        return argv
+
+    def remove(self) -> None:
+        try:
+            if self._box.answers():
+                self._save_logs()
+        finally:
+            self.fuse.close()
+            if self._scratch is not None:
+                shutil.rmtree(self._scratch, ignore_errors=True)
+            try:
+                self._box.remove()
+            finally:
+                self._client.close()
+
+    def _save_logs(self) -> None:
+        for node in self._box.nodes:
+            with contextlib.suppress(Exception):  # a log that cannot be had must not keep anything alive
+                self.log_file(node).write_bytes(self._box.logs(node))
+        keep = self.service.keep or ()
+        for node in self._names if keep else ():
+            with contextlib.suppress(Exception):  # likewise
+                self._box.run(node, f"{kept.packing(PurePosixPath(DATA), keep)} >{KEPT}")
+                kept.unpack(self._box.get(node, KEPT), self.directory / "nodes")
+                kept.unpack(
+                    (self.directory / "nodes" / KEPT.name).read_bytes(), self.directory / "nodes" / node
+                )
+                (self.directory / "nodes" / KEPT.name).unlink()
+
+    async def dial(self, node: str) -> Connection:
+        port = balancer.PORT if node == LOAD_BALANCER else self.service.client_port
+        if self._is_direct:
+            return Connection(*await asyncio.open_connection(self._addresses[node], port))
+        return Connection(*await asyncio.open_connection(LOOPBACK, self._box.port(node, port)))
+
+    def facts(self) -> dict[str, Any]:
+        reached = {"network_reached_by": "nsenter" if self._box.is_here else "docker exec"}
+        dialled = {"clients_dial": "addresses" if self._is_direct else "ports on loopback"}
+        return super().facts() | reached | dialled
+
+    # -- processes ----------------------------------------------------------------------------------------------
+
+    async def exit_status(self, node: str) -> str | None:
+        how = await self._call(f"{node} could not be inspected", lambda: docker_node.ended(self._box, node))
+        if how is not None:
+            with contextlib.suppress(SetupError):  # of a container that is gone: what was followed is there
+                said = await self._call(f"cannot read the log of {node}", lambda: self._box.logs(node))
+                self.log_file(node).write_bytes(said)
+            if self.network is not None and not await asyncio.to_thread(self._box.is_running, node):
+                await self.network.leave(node)
+        return how
+
+    async def kill(self, node: str) -> None:
+        await self._call(f"{node} was not killed", lambda: docker_node.kill(self._box, node))
+
+    async def lose_unsynced(self, node: str, *, torn: bool) -> power.Loss:
+        """From here where the container's files can be seen from here, which takes milliseconds."""
+        box = self._box
+        if box.is_here:
+            assert self.shims is not None, "the cluster is open"
+            data = Path(f"/proc/{box.pid(node)}/root{DATA}")
+            return await asyncio.to_thread(power.cut, data, self.shims.synced(node), torn=torn)
+        synced = Path(SHIM_FILES / shims.file_of(node, shims.SYNCED))
+        script = shlex.join(power.argv(DATA, synced, torn=torn))
+        return power.loss_in(
+            await self._call(f"cannot inject data loss on {node}", lambda: box.run(node, script))
+        )
+
+    async def start(self, node: str) -> None:
+        if node in self._made and await asyncio.to_thread(self._box.is_running, node):
+            await self._update_command_line(node)
+            await self._call(f"{node} was not started", lambda: docker_node.start(self._box, node))
+            return
+        await self._call(f"{node} was not started", lambda: self._box.start(node))
+        if self.fuse.is_used:
+            await self._mount_in_container(node)
+        if node in self._made and self.network is not None:
+            async with self.network_lock:
+                await self.network.refresh(node)
+        self._made.add(node)
+
+    async def _update_command_line(self, node: str) -> None:
+        """A container's command line is fixed, so the words that differ from it now are appended."""
+        pairs = itertools.zip_longest(self._argv("python3", node, DATA), self._first_argv[node])
+        options = [word for word, first in pairs if word != first]
+        if options != self._options.get(node, []):
+            await self._call(
+                f"cannot change the command line of {node}",
+                lambda: docker_node.add_options(self._box, node, options),
+            )
+            self._options[node] = options
+
+    async def _mount_in_container(self, node: str) -> None:
+        """Put a FUSE disk over the volume of a container that has just started, and then start the node."""
+        if not await asyncio.to_thread(lambda: self._box.is_here):
+            raise SetupError(
+                "cluster 'docker': a FUSE disk needs containers whose processes are visible from here; give "
+                "--disk-backend shim, or use --cluster local"
+            )
+        pid = self._box.pid(node)
+        assert self.shims is not None, "the cluster is open"
+        real = Path(f"/proc/{pid}/root{DATA}")
+        await self.fuse.mount(node, pid, DATA, real=real, rule_file=self.shims.disk_rule(node))
+        await self._call(f"{node} was not started", lambda: docker_node.start(self._box, node))
+
+    def pids(self, node: str) -> Sequence[int]:
+        return (
+            tree.members(self._box.pid(node))[2:] if self._box.is_here else ()
+        )  # after Docker's init and the script
+
+    async def send_signal(self, node: str, number: signal.Signals) -> None:
+        await self._call(f"no {number.name} to {node}", lambda: docker_node.send(self._box, node, number))
+
+    async def state(self, node: str) -> ProcessState:
+        return state_of(
+            await self._call(f"cannot read the state of {node}", lambda: docker_node.stat(self._box, node))
+        )
+
+    async def wall_ahead_ms(self, node: str) -> float:
+        """From a process in the container, which has the node's environment."""
+        return ahead_ms(
+            await self._call(f"cannot read the clock of {node}", lambda: self._box.run(node, CLOCK_SCRIPT))
+        )
+
+    # -- files ----------------------------------------------------------------------------------------------------
+
+    async def damage_disk(self, node: str, damage: Damage) -> str:
+        script = shlex.join(damages.argv(DATA, damage))
+        return await self._call(f"cannot damage the disk of {node}", lambda: self._box.run(node, script))
+
+    async def wipe(self, node: str) -> None:
+        await self._call(
+            f"{node} was not wiped", lambda: self._box.run(node, f"find {DATA} -mindepth 1 -delete")
+        )

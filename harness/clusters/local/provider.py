@@ -1,0 +1,86 @@
+"""Checks, examines and creates `--cluster local`; a `harness.clusters.registry.Provider`."""
+
+from __future__ import annotations
+
+import functools
+import shutil
+import subprocess
+import sys
+from collections.abc import Collection
+from pathlib import Path
+
+from splitbrain.harness.clusters import abilities
+from splitbrain.harness.clusters.abilities import Examination
+from splitbrain.harness.clusters.local.machines import LocalMachines, build_shims
+from splitbrain.harness.clusters.real import balancer, remembered, scratch, shims
+from splitbrain.harness.clusters.real.cgroups import Groups, limits_of
+from splitbrain.harness.clusters.real.cluster import RealCluster
+from splitbrain.harness.clusters.real.examination import unbuildable_shims, with_fuse
+from splitbrain.harness.config import Config
+from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.systems.base import Driver
+from splitbrain.nemesis.abilities import NETWORK
+from splitbrain.nemesis.linux import backend as backends
+from splitbrain.nemesis.linux.backend import Abilities
+from splitbrain.nemesis.linux.netns import Netns, NetnsError
+from splitbrain.nemesis.plan.faults import FaultError
+
+
+@functools.cache
+def probe() -> Abilities:
+    """What can be done to a network of namespaces on this machine; takes about half a second, once.
+
+    Raises:
+        SetupError: there are no namespaces to be had.
+    """
+    try:
+        with Netns(("probe",)) as net:
+            return backends.parse(net.run("probe", ["sh"], backends.probe_script(sys.executable)))
+    except (NetnsError, OSError, subprocess.SubprocessError) as error:
+        raise SetupError(f"cluster 'local': {error}") from None
+
+
+def _known() -> Abilities:
+    """The same, as it was when it was last tried."""
+    return remembered.recall("local", probe, Abilities)
+
+
+def check(plan: Plan) -> None:
+    """Refuse a plan that this machine cannot perform.
+
+    Raises:
+        ConfigError: a fault has no means here.
+        SetupError: a tool is missing.
+    """
+    if shutil.which("setpriv") is None:
+        raise SetupError("cluster 'local': setpriv not found; on Debian: apt-get install util-linux")
+    try:
+        faults = (event.fault for event in plan.faults)
+        backends.check_faults(faults, plan.nodes, backends.choose(_known()), abilities.LOCAL)
+    except FaultError as error:
+        raise ConfigError(str(error)) from None
+    if plan.config.via == "lb":
+        balancer.require()
+    Groups(("probe",), limits_of(plan)).remove()
+    with scratch.passing("shims") as directory:
+        build_shims(shims.needed(plan), Path(directory))
+
+
+def abilities_for(plan: Plan) -> Collection[str]:
+    """Return what this kind of cluster can inject; `check` tests the network of the actual machines."""
+    del plan
+    return (*NETWORK, *abilities.LOCAL)
+
+
+def examine(config: Config) -> Examination:
+    """Find out which faults work here, or raise `SetupError`."""
+    del config
+    return Examination(probe(), *with_fuse("local", abilities.LOCAL, unbuildable_shims()))
+
+
+def create(plan: Plan, system: Driver, run_dir: Path | None) -> RealCluster:
+    """Create the cluster of one run."""
+    assert system.service is not None, "the registry has checked the driver"
+    assert run_dir is not None, "real nodes need a directory"
+    return RealCluster(LocalMachines(plan, system.service, run_dir, backends.choose(_known())))

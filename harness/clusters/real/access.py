@@ -1,0 +1,168 @@
+"""One interface to the running nodes of any system, with two implementations: HTTP, and a user's adapter."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from splitbrain.harness.clusters.base import RefusedError
+from splitbrain.harness.clusters.real.clients import Clients, ClientsTransport
+from splitbrain.harness.clusters.real.http import BadAnswer, Connection, HttpTransport, exchange, fetch
+from splitbrain.harness.clusters.real.machines import Machines
+from splitbrain.harness.systems.base import (
+    Call,
+    Digests,
+)
+from splitbrain.harness.systems.transport import Transport
+from splitbrain.nemesis.target import (
+    CustomStep,
+)
+
+REQUEST_TIMEOUT_S = 2.0
+
+
+class NodeAccess(ABC):
+    """The requests that the harness makes of nodes. Optional ones are made only if the `Service` declares them."""
+
+    def __init__(self, machines: Machines) -> None:
+        self._machines, self._service = machines, machines.service
+
+    @abstractmethod
+    def transport(self) -> Transport:
+        """Create the connections of one client."""
+
+    @abstractmethod
+    async def status(self, node: str) -> Any:
+        """Return the node's view of itself, for `Service.leader_term`; None if it is not ready."""
+
+    @abstractmethod
+    def why_silent(self, nodes: Sequence[str]) -> str:
+        """Describe the nodes that have no status."""
+
+    @abstractmethod
+    async def digests(self, node: str) -> Digests | str | None:
+        """Return digests of the node's data; an error message; or None without a response."""
+
+    async def version(self, node: str) -> str | None:
+        """Return the version that a node reports."""
+        del node
+        return None
+
+    async def server_version(self) -> str:
+        """Return the versions of all nodes, for the results."""
+        return ""
+
+    async def call(self, node: str, call: Call) -> bytes:
+        """Make an operator's request and return the body of the response, or raise `RefusedError`."""
+        raise NotImplementedError
+
+    async def fault(self, name: str, step: CustomStep, node: str, arguments: Mapping[str, Any]) -> bool:
+        """Perform a step of a fault that the system defines."""
+        raise NotImplementedError
+
+    @abstractmethod
+    async def close(self) -> None:
+        """Close all connections."""
+
+    def abort(self) -> None:  # noqa: B027 - optional
+        """End what `close` has not, without an event loop."""
+
+
+class HttpAccess(NodeAccess):
+    """Nodes to which the harness itself speaks HTTP."""
+
+    def __init__(self, machines: Machines) -> None:
+        super().__init__(machines)
+        self._transports: set[HttpTransport] = set()
+
+    def transport(self) -> HttpTransport:
+        transport = HttpTransport(self._machines.dial, self._service, self._transports.discard)
+        self._transports.add(transport)
+        return transport
+
+    async def status(self, node: str) -> Any:
+        answer = await fetch(
+            self._machines.dial, node, self._service.status_path, self._service.look_timeout_s
+        )
+        if answer is None or answer.status != 200:
+            return None
+        try:
+            return msgspec.json.decode(answer.body)
+        except msgspec.DecodeError:
+            return None
+
+    def why_silent(self, nodes: Sequence[str]) -> str:
+        return f"no answer from {', '.join(nodes)}"
+
+    async def digests(self, node: str) -> Digests | str | None:
+        try:
+            return self._service.digests(await self.call(node, Call("GET", self._service.digest_path, b"")))
+        except RefusedError:
+            return None
+        except ValueError as error:
+            return str(error)
+
+    async def call(self, node: str, call: Call) -> bytes:
+        connection: Connection | None = None
+        try:
+            async with asyncio.timeout(REQUEST_TIMEOUT_S):
+                connection = await self._machines.dial(node)
+                answer = await exchange(connection, call, node)
+        except (OSError, EOFError, BadAnswer, asyncio.LimitOverrunError) as error:
+            raise RefusedError(f"{node} did not answer: {error}") from None
+        finally:
+            if connection is not None:
+                connection.drop()
+        if not 200 <= answer.status < 300:
+            raise RefusedError(
+                f"{node} answered {answer.status}: {answer.body[:200].decode(errors='replace')}"
+            )
+        return answer.body
+
+    async def close(self) -> None:
+        while self._transports:
+            self._transports.pop().drop()
+
+
+class AdapterAccess(NodeAccess):
+    """Nodes that an adapter reaches, from a process in their network."""
+
+    def __init__(self, machines: Machines) -> None:
+        super().__init__(machines)
+        self.clients = Clients(
+            self._service, machines.client_command, machines.addresses, machines.log_file("clients")
+        )
+
+    def transport(self) -> ClientsTransport:
+        return ClientsTransport(self.clients)
+
+    async def status(self, node: str) -> Any:
+        return await self.clients.look(node)
+
+    def why_silent(self, nodes: Sequence[str]) -> str:
+        return f"{nodes[0]} is not ready ({self.clients.errors.get(nodes[0], 'it was not asked')})"
+
+    async def digests(self, node: str) -> Digests | str:
+        return await self.clients.digests(node)
+
+    async def version(self, node: str) -> str | None:
+        return await self.clients.version(node)
+
+    async def server_version(self) -> str:
+        return await self.clients.server_version()
+
+    async def fault(self, name: str, step: CustomStep, node: str, arguments: Mapping[str, Any]) -> bool:
+        return await self.clients.fault(name, step, node, arguments)
+
+    async def close(self) -> None:
+        await self.clients.close()
+
+    def abort(self) -> None:
+        self.clients.kill()
+
+
+ACCESS: Mapping[str, Callable[[Machines], NodeAccess]] = {"http": HttpAccess, "adapter": AdapterAccess}

@@ -1,0 +1,185 @@
+"""The life of a cluster of real processes: it is opened, closed and removed, and reports its results.
+
+A cluster is ready when every node responds and one of them leads. Whatever ends a run, `Machines.remove` is called
+last, outside the event loop, and leaves nothing behind.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any, TypeVar
+
+import msgspec
+
+from splitbrain.harness.clusters.real.log_patterns import LogPatterns
+from splitbrain.harness.clusters.real.machines import Machines
+from splitbrain.harness.clusters.real.run_loop import RunLoop, cancel
+from splitbrain.harness.clusters.real.target import RealTarget
+from splitbrain.harness.errors import SetupError
+from splitbrain.harness.record.facts import LogMatch
+from splitbrain.harness.record.node_events import NodeEvent, merge
+from splitbrain.harness.record.replicas import Replicas
+from splitbrain.harness.systems.base import (
+    CommittedRequests,
+)
+from splitbrain.harness.systems.transport import Transport
+from splitbrain.nemesis.linux.network import NetworkError
+from splitbrain.nemesis.node_exits import NodeExit, count_excused
+
+T = TypeVar("T")
+
+
+class RealCluster(RealTarget):
+    """A `harness.clusters.base.Cluster` on these machines; one instance serves one run."""
+
+    def __init__(self, machines: Machines) -> None:
+        self.kind = machines.plan.config.cluster
+        self._loop = RunLoop()
+        super().__init__(machines, self._loop)
+        self._tasks: list[asyncio.Task[None]] = []
+        self._server_version = ""
+
+    def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        try:
+            return self._loop.run(main, self.close)
+        finally:
+            self.access.abort()
+            self._loop.final_step(self.machines.remove)
+            self._loop.final_step(self.machines.fuse.close)
+
+    def interrupt(self) -> None:
+        self._loop.interrupt()
+
+    def now_ns(self) -> int:
+        return self._loop.now_ns()
+
+    def transport(self) -> Transport:
+        return self.access.transport()
+
+    async def open(self) -> None:
+        machines = self.machines
+        try:
+            (machines.directory / "nodes").mkdir(exist_ok=True)
+            await machines.open(self.supervisor.launch)
+            await self._get_ready()
+            self._server_version = await self.access.server_version()
+        except BaseException as error:
+            await self._close_after_failure()
+            if isinstance(error, OSError):
+                where = f"{error.filename}: " if error.filename else ""
+                raise SetupError(f"cluster {self.kind!r}: {where}{error.strerror or error}") from None
+            if isinstance(error, NetworkError):  # such as a helper that a busy machine did not start in time
+                raise SetupError(f"cluster {self.kind!r}: {error}") from None
+            raise
+        self._loop.start_clock()
+        self.monitor.start()
+        self._tasks.append(asyncio.create_task(self.events.follow_logs(self._on_membership_change)))
+        if machines.network is not None and machines.plan.faults:
+            self._tasks.append(asyncio.create_task(machines.network.prepare_to_probe()))
+
+    async def _get_ready(self) -> None:
+        """Wait for the nodes. An election takes time but no CPU, so network faults are prepared meanwhile."""
+        await self.monitor.wait_until_ready(elected=False)
+        if self.machines.network is not None:
+            steps = [
+                asyncio.ensure_future(self.machines.network.open()),
+                asyncio.ensure_future(self.monitor.wait_until_ready()),
+            ]
+            try:
+                await asyncio.gather(*steps)
+            finally:
+                await cancel(*steps)  # a step that continued would start something after the cleanup
+
+    async def _close_after_failure(self) -> None:
+        """Clean up without raising an error, since there is a worse one to report."""
+        with contextlib.suppress(Exception):
+            await self.access.close()
+        if self.machines.network is not None:
+            with contextlib.suppress(Exception):
+                await self.machines.network.heal()
+
+    async def recover(self) -> None:
+        await self.monitor.wait_for_recovery()
+
+    async def close(self) -> None:
+        loop, machines = self._loop, self.machines
+        loop.stop_clock()
+        await cancel(*self._tasks)
+        await self.monitor.close()
+        await self.supervisor.slowness.close()
+        for node in self.nodes:
+            await loop.close_step(self.supervisor.is_up(node))
+            await loop.close_step(self.supervisor.disks[node].note_exposure())
+        loop.problems += [why for why in machines.fuse.problems() if why not in loop.problems]
+        await loop.close_step(self.access.close())
+        if machines.network is not None:
+            await loop.close_step(machines.network.heal())
+        await asyncio.sleep(0)  # lets dropped connections go
+        await loop.close_step(machines.close())
+
+    # -- results
+
+    def left(self) -> Sequence[str]:
+        return self._loop.problems
+
+    def exits(self) -> list[NodeExit]:
+        return self.supervisor.exits
+
+    def violations(self) -> Sequence[str] | None:
+        """Return None: the state of a real node is not visible."""
+        return None
+
+    def node_events(self) -> list[NodeEvent]:
+        matches = self._log_matches
+        panics = (
+            NodeEvent(
+                self.events.time_of(match.node, match.offset), match.node, "panic", {"line": match.message}
+            )
+            for match in (matches if isinstance(matches, list) else ())
+        )
+        return merge(self.events.recorded(), panics)
+
+    def log_matches(self) -> Sequence[LogMatch] | str | None:
+        return self._log_matches
+
+    @functools.cached_property
+    def _log_matches(self) -> list[LogMatch] | str | None:
+        try:
+            return LogPatterns(self.machines.service.log_patterns, self.machines.nodes).search()
+        except OSError as error:
+            return f"{error.filename} cannot be searched: {error.strerror}"
+
+    async def committed(self, leader: str | None) -> CommittedRequests | str:
+        return await self.monitor.committed(leader)
+
+    async def compare_replicas(self) -> None:
+        await self.monitor.compare_replicas()
+
+    def replicas(self) -> Replicas | None:
+        return self.monitor.replicas.replicas if self.monitor.replicas is not None else None
+
+    def facts(self) -> dict[str, Any]:
+        machines, excused = self.machines, count_excused(self.exits())
+        return {
+            "server_version": self._server_version or None,
+            "node_versions": self.monitor.versions.changes,
+            "roles": dict(zip(self.nodes, machines.service.roles, strict=False)),
+            "is_leaderless": self.monitor.claims.is_leaderless,
+            "network_backend": msgspec.to_builtins(machines.backend),
+            "disk_backend": "fuse"
+            if machines.fuse.is_used
+            else "shim"
+            if "disk" in machines.shim_kinds
+            else None,
+            "packets_met_by_faults": self._packets_met.total(),
+            "packets_met_by_link": {
+                f"{src}->{dst}": n for (src, dst), n in sorted(self._packets_met.items())
+            },
+            "processes_started": sum(len(node.incarnations) for node in machines.nodes.values()),
+            "nodes_stopped_by_their_disk": excused["disk-error"],
+            "nodes_stopped_by_other_faults": excused.total() - excused["disk-error"],
+            **machines.facts(),
+        }

@@ -1,0 +1,123 @@
+"""Disk faults of real nodes, by a FUSE disk or by the `LD_PRELOAD` shim."""
+
+from __future__ import annotations
+
+import signal
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping
+from random import Random
+
+from splitbrain.harness.clusters.real.machines import Machines
+from splitbrain.harness.clusters.real.node import RealNode
+from splitbrain.nemesis.linux import power
+from splitbrain.nemesis.target import (
+    BYPASSED,
+    BYTES_LOST,
+    HEALTHY_DISK,
+    NAMES_LOST,
+    POWER_LOSSES,
+    SYNC_MISSED,
+    WRITE_BACKS,
+    DiskRule,
+)
+
+# On a FUSE disk most power losses wait for a sync and block it: a node that acknowledges too early does so then.
+DURING_SYNC_PROBABILITY = 0.75
+
+
+class Disk:
+    """The disk of one node, and the record of which faults have reached its incarnations."""
+
+    def __init__(self, machines: Machines, node: RealNode) -> None:
+        self._machines, self._fuse, self._node, self._name = machines, machines.fuse, node, node.name
+        self._rule = HEALTHY_DISK
+        self._is_loss_due = False  # the process ended during a power loss
+        self._losses: list[power.Loss] = []
+        self._counts: Mapping[str, int] = {}  # as last read
+        self._lying_from: int | None = None  # an offset in the log
+
+    async def set_rule(self, rule: DiskRule, is_up: Callable[[str], Awaitable[bool]]) -> None:
+        """Make the disk behave exactly like this."""
+        if self._machines.shims is None:
+            return
+        was_losing, self._rule = self._rule.lose_unsynced, rule
+        if rule.before_sync and not was_losing:
+            self._fuse.missed_sync.add(self._name)  # until it is reached
+        self._note_rule()
+        await self._machines.shims.set_disk(self._name, rule)
+        if rule.lose_unsynced and not was_losing and not await is_up(self._name):
+            self._is_loss_due = True  # no kill will follow: another fault has stopped the node already
+            await self.lose_if_due()
+
+    def _note_rule(self) -> None:
+        incarnation = self._node.incarnations[-1]
+        if (self._rule.sync_error or self._rule.write_error) and incarnation.failing_from is None:
+            incarnation.failing_from = self._node.log_size()
+        if self._rule.lying_sync and self._lying_from is None:
+            self._lying_from = self._node.log_size()
+
+    async def note_exposure(self) -> None:
+        """Attribute to the latest incarnation the faults that its calls have met."""
+        if not self._node.incarnations:
+            return
+        counts = await self._machines.disk_counts(self._name)
+        met = {name for name, count in counts.items() if count > self._counts.get(name, 0)}
+        self._counts = counts
+        if "crash" in met:
+            self._node.expose("crash-point")
+        if met & {"sync_error", "write_error"}:
+            self._node.expose("disk-error", self._node.incarnations[-1].failing_from)
+        if "lying_sync" in met:
+            self._node.expose("damaged-data", self._lying_from)
+
+    async def before_start(self) -> None:
+        """Prepare for a new incarnation."""
+        await self.lose_if_due()
+        self._note_rule()
+        await self._fuse.starting(self._name)
+
+    async def before_kill(self) -> None:
+        """On FUSE, send SIGKILL, in a power loss during a sync; then end the calls that keep the node from dying."""
+        if self._name not in self._fuse:
+            return
+        is_during_sync = self._rule.lose_unsynced and self._draw() < DURING_SYNC_PROBABILITY
+        try:
+            if (self._rule.before_sync or is_during_sync) and not self._node.is_paused:
+                await self._fuse.block_sync(self._name, self._rule)
+        finally:
+            await self._machines.send_signal(self._name, signal.SIGKILL)
+            await self._fuse.killed(self._name)
+
+    def process_ended(self) -> None:
+        """Note that the node's process is gone."""
+        self._is_loss_due = self._is_loss_due or self._rule.lose_unsynced
+
+    async def lose_if_due(self) -> None:
+        """Discard what was not synced, if the process has ended during a power loss."""
+        if not self._is_loss_due:
+            return
+        self._is_loss_due = False
+        if self._name in self._fuse:
+            loss = await self._fuse.lose_power(self._name, self._rule.torn_write)
+        else:
+            loss = await self._machines.lose_unsynced(self._name, torn=self._draw() < self._rule.torn_write)
+        self._losses.append(loss)
+
+    def _draw(self) -> float:
+        """Return a number in [0, 1) that depends on the seed and on the number of starts so far."""
+        starts = sum(len(node.incarnations) for node in self._machines.nodes.values())
+        return Random(f"{self._machines.plan.seed}/{self._name}/{starts}").random()
+
+    async def counts(self) -> dict[str, int]:
+        """Return how many calls each fault has met, and what the power losses have discarded."""
+        counts = dict(await self._machines.disk_counts(self._name))
+        if losses := self._losses:
+            counts |= {
+                POWER_LOSSES: len(losses),
+                BYTES_LOST: sum(loss.lost_bytes for loss in losses),
+                NAMES_LOST: sum(loss.lost_names for loss in losses),
+                WRITE_BACKS: losses[-1].write_backs,
+                SYNC_MISSED: int(self._name in self._fuse.missed_sync),
+            }
+            counts |= Counter(f"{BYPASSED}{file}" for loss in losses for file in loss.bypassed)
+        return counts

@@ -1,0 +1,34 @@
+"""Which backends for clock and disk faults work on this machine."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from splitbrain.harness.clusters.abilities import library_of
+from splitbrain.harness.clusters.real import fuse_disks, scratch, shims
+from splitbrain.nemesis.linux import shim
+
+
+def unbuildable_shims() -> dict[str, str]:
+    """Why the libraries for clock and disk cannot be built, if they cannot."""
+    refusals: dict[str, str] = {}
+    with scratch.passing("shims") as directory:
+        for name in shims.KINDS:
+            try:
+                shim.build(name, Path(directory))
+            except shim.ShimError as error:
+                refusals[name] = str(error)
+    return refusals
+
+
+def with_fuse(
+    cluster: str, backends: Mapping[str, str], missing_shims: Mapping[str, str]
+) -> tuple[Mapping[str, str], Mapping[str, str]]:
+    """Replace the shim for disks with a FUSE disk in both tables, if this kind of cluster can have one here."""
+    if fuse_disks.why_unavailable(cluster):
+        return backends, missing_shims
+    return (
+        {name: "FUSE" if library_of(name) == "disk" else backend for name, backend in backends.items()},
+        {kind: why for kind, why in missing_shims.items() if kind != "disk"},
+    )

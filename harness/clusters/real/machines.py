@@ -1,0 +1,159 @@
+"""The machines on which real nodes run. Each kind of cluster implements this interface in its own way."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from splitbrain.harness.clusters.real import shims
+from splitbrain.harness.clusters.real.cgroups import limits_of
+from splitbrain.harness.clusters.real.fuse_disks import FuseDisks
+from splitbrain.harness.clusters.real.http import Connection
+from splitbrain.harness.clusters.real.node import RealNode
+from splitbrain.harness.clusters.real.shims import ShimFiles
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.systems.base import (
+    Service,
+)
+from splitbrain.nemesis.linux import power
+from splitbrain.nemesis.linux.backend import Backend
+from splitbrain.nemesis.linux.network import Network
+from splitbrain.nemesis.target import (
+    Damage,
+    LinkProbe,
+    ProcessState,
+)
+
+PROBE_TIMEOUT_MS = 400.0
+
+Launch = Callable[[str], Awaitable[None]]
+
+
+class Machines(ABC):
+    """The processes, files and network of one run. A method is called only if there is something to do.
+
+    Attributes:
+        nodes: by name.
+        network, shims: set by `open`.
+        network_lock: allows one change of the network at a time.
+        shim_kinds: the `LD_PRELOAD` libraries that the plan's faults need.
+    """
+
+    def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:
+        self.plan, self.service, self.directory, self.backend = plan, service, directory, backend
+        self.nodes = {name: RealNode(name, self.log_file(name)) for name in plan.nodes}
+        self.limits = limits_of(plan)
+        self.network: Network | None = None
+        self.network_lock = asyncio.Lock()
+        self.shims: ShimFiles | None = None
+        self.shim_kinds = shims.needed(plan)
+        self.fuse = FuseDisks(plan, directory / "nodes")
+        self._names = tuple(plan.nodes)
+        self._addresses: dict[str, str] = {}
+        self._notes_synced = shims.loses_power(plan)
+
+    @abstractmethod
+    async def open(self, launch: Launch) -> None:
+        """Create the machines, and start each node with `launch`."""
+
+    async def close(self) -> None:  # noqa: B027 - optional
+        """Do the part of the cleanup that needs the event loop."""
+
+    @abstractmethod
+    def remove(self) -> None:
+        """Remove everything, also after `open` has failed. This is called once, and last."""
+
+    def facts(self) -> dict[str, Any]:
+        """Return what this kind of cluster adds to the results."""
+        return {}
+
+    def log_file(self, name: str) -> Path:
+        """Return the file for the output of a node or of a helper process."""
+        return self.directory / "nodes" / f"{name}.log"
+
+    # -- network
+
+    def addresses(self) -> dict[str, str]:
+        """Return the addresses by which nodes and clients know the nodes."""
+        return {name: self._addresses[name] for name in self._names}
+
+    def client_command(self, argv: Sequence[str]) -> Sequence[str]:
+        """Wrap a command line, so that it runs where those addresses can be reached."""
+        return argv
+
+    @abstractmethod
+    async def dial(self, node: str) -> Connection:
+        """Connect to the client port of a node, or raise `OSError`."""
+
+    async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
+        """Time connections from the machine of one node to that of another."""
+        assert self.network is not None, "the cluster is open"
+        took_ms = await self.network.probe(src, dst, self.service.client_port, count, PROBE_TIMEOUT_MS)
+        answered = tuple(one_ms for one_ms in took_ms if one_ms is not None)
+        return LinkProbe(count, len(answered), answered)
+
+    # -- processes
+
+    @abstractmethod
+    async def start(self, node: str) -> None:
+        """Start the node's process."""
+
+    @abstractmethod
+    async def kill(self, node: str) -> None:
+        """Send SIGKILL, and wait for the end."""
+
+    @abstractmethod
+    async def send_signal(self, node: str, number: signal.Signals) -> None:
+        """Send a signal to the node's processes."""
+
+    @abstractmethod
+    async def exit_status(self, node: str) -> str | None:
+        """Return how the node's process ended, and update its log; None while it runs."""
+
+    @abstractmethod
+    async def state(self, node: str) -> ProcessState:
+        """Return the state of a process that has not ended, according to the operating system."""
+
+    def pids(self, node: str) -> Sequence[int]:
+        """Return the processes of a node that are visible from here."""
+        del node
+        return ()
+
+    def _argv(self, python: str, name: str, data: Path) -> list[str]:
+        """Return the command line for the node's next start."""
+        config, node = self.plan.config, self.nodes[name]
+        first_path = config.upgrade_to if node.is_upgraded else None
+        return self.service.argv(
+            python, name, self.addresses(), data, config.bug, first_path=first_path, is_wiped=node.is_wiped
+        )
+
+    # -- clocks and disks; a kind of cluster that lacks these abilities gets no such call
+
+    async def wall_ahead_ms(self, node: str) -> float:
+        """Return how far the wall clock of a node's process is ahead."""
+        raise NotImplementedError
+
+    async def clock_file(self, node: str) -> Path:
+        """Return the file that the node's clock follows, as the node has it now."""
+        assert self.shims is not None, "clocks are probed only where they are changed"
+        return self.shims.directory / shims.file_of(node, "clock")
+
+    async def disk_counts(self, node: str) -> Mapping[str, int]:
+        """Return how many calls each disk fault has met since the start of the run."""
+        return self.shims.struck(node) if self.shims is not None else {}
+
+    async def lose_unsynced(self, node: str, *, torn: bool) -> power.Loss:
+        """Discard what a node that is down has not synced, according to the shim."""
+        raise NotImplementedError
+
+    async def damage_disk(self, node: str, damage: Damage) -> str:
+        """Damage a file of a node that is down, and describe the change."""
+        raise NotImplementedError
+
+    async def wipe(self, node: str) -> None:
+        """Remove the files of a node that is down."""
+        raise NotImplementedError

@@ -1,0 +1,206 @@
+"""Polls real nodes for their readiness, leaders, digests, versions and committed log.
+
+Once a second, each node's status is written to `nodes/status.jsonl`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import math
+import time
+from collections.abc import Callable, Sequence
+from typing import Any, cast
+
+from splitbrain.harness.clusters.base import RefusedError
+from splitbrain.harness.clusters.real import leaders
+from splitbrain.harness.clusters.real.access import NodeAccess
+from splitbrain.harness.clusters.real.events import EventStream
+from splitbrain.harness.clusters.real.log_follower import LogFollower, LoggedService
+from splitbrain.harness.clusters.real.machines import Machines
+from splitbrain.harness.clusters.real.replicas import ReplicaWatch
+from splitbrain.harness.clusters.real.run_loop import cancel
+from splitbrain.harness.clusters.real.supervisor import Supervisor
+from splitbrain.harness.clusters.real.versions import Versions
+from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.errors import SetupError
+from splitbrain.harness.systems.base import (
+    Call,
+    CommittedRequests,
+    Digests,
+)
+from splitbrain.nemesis.node_exits import unexcused
+
+READY_POLL_S = 0.05
+RECENT_S = 0.01  # a status is reused for so long
+SAMPLE_INTERVAL_S = 1.0
+
+
+class Monitor:
+    """The observations of one run.
+
+    Attributes:
+        replicas: compares the nodes' data; None if the system reports none.
+    """
+
+    def __init__(
+        self,
+        machines: Machines,
+        access: NodeAccess,
+        supervisor: Supervisor,
+        events: EventStream,
+        now_ns: Callable[[], int],
+    ) -> None:
+        self._machines, self._service, self._nodes = machines, machines.service, machines.nodes
+        self._access, self._supervisor, self._events, self._now_ns = access, supervisor, events, now_ns
+        self.claims = leaders.Claims(self._service.leader_term)
+        self.versions = Versions(access.version, now_ns)
+        self.replicas: ReplicaWatch | None = None
+        self._polled: dict[str, Any] = {}  # the latest status from each node's own polls
+        self._polled_claims = leaders.Claims(self._service.leader_term)
+        self._leader: str | None = None  # as it was last published
+        self._log: LogFollower | None = None
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._latest: tuple[float, dict[str, Any]] = -math.inf, {}  # the time and the result of the last poll
+
+    def start(self) -> None:
+        """Begin to poll a cluster that is ready."""
+        config, names = self._machines.plan.config, tuple(self._nodes)
+        jobs = {"samples": self._sample()}
+        if config.with_log:
+            self._log = LogFollower(cast("LoggedService", self._service), names, self._get, self._now_ns)
+            jobs["log"] = self._log.follow()
+        if len(names) > 1 and self._service.tells_digests:
+            self.replicas = ReplicaWatch(names, self._digests, self._now_ns)
+            jobs["replicas"] = self.replicas.watch()
+        if not self._service.logs_events:
+            self.claims.is_leaderless = len(self.claims) > 1
+            self._polled = dict(self._latest[1])
+            if self._events.listeners:
+                jobs |= {f"leader {name}": self._poll_leadership(name) for name in names}
+        self._tasks = {name: asyncio.create_task(job) for name, job in jobs.items()}
+        self.versions.begin(names if config.upgrade_to else ())
+
+    async def close(self) -> None:
+        """Stop polling."""
+        await cancel(*self._tasks.values())
+        await self.versions.close()
+
+    # -- statuses
+
+    async def statuses(self) -> dict[str, Any]:
+        """Poll all nodes."""
+        answers = await asyncio.gather(*map(self._status, self._nodes))
+        self._latest = time.monotonic(), dict(zip(self._nodes, answers, strict=True))
+        return self._latest[1]
+
+    async def _status(self, name: str) -> Any:
+        return None if self._nodes[name].is_paused else await self._access.status(name)
+
+    async def primaries(self) -> Sequence[str]:
+        """Return all nodes that claim to lead."""
+        at_s, statuses = self._latest
+        if time.monotonic() - at_s >= RECENT_S:
+            statuses = await self.statuses()
+        term_of = self._service.leader_term
+        return [
+            name for name, status in statuses.items() if status is not None and term_of(status) is not None
+        ]
+
+    async def _poll_leadership(self, name: str) -> None:
+        """Poll one node by itself, so that a silent node does not delay the events of the others."""
+        node = self._nodes[name]
+        recorder = leaders.ClaimRecorder(node, self._events)
+        while True:
+            status = await self._status(name)
+            self._polled[name] = status if node.is_up else None
+            if self._polled[name] is not None:
+                term = self._service.leader_term(status)
+                recorder.take(None if term is True and self.claims.is_leaderless else term)
+                self._publish_leader()
+            await asyncio.sleep(leaders.INTERVAL_S)
+
+    def _publish_leader(self) -> None:
+        leader = self._polled_claims.leader(self._polled)
+        if leader is not None and leader != self._leader:
+            if self._leader is not None:
+                self._events.publish(self._leader, "follower", {})
+            self._events.publish(leader, "leader", {})
+            self._leader = leader
+
+    async def _sample(self) -> None:
+        file = self._machines.directory / "nodes" / "status.jsonl"
+        # A full disk ends the samples; the history decides whether it ends the run.
+        with contextlib.suppress(OSError), file.open("w", encoding="utf-8") as samples:
+            while True:
+                at_s = round(self._now_ns() / 1e9, 3)
+                for name, status in (await self.statuses()).items():
+                    samples.write(json.dumps({"at_s": at_s, "node": name, "status": status}) + "\n")
+                samples.flush()
+                await asyncio.sleep(SAMPLE_INTERVAL_S)
+
+    # -- readiness
+
+    async def wait_until_ready(self, *, elected: bool = True) -> None:
+        """Wait until all nodes respond and, if `elected`, one of them leads; or raise `SetupError`."""
+        config, logs = self._machines.plan.config, self._machines.directory / "nodes"
+        timeout_s = self._service.ready_timeout_s
+        deadline_s = time.monotonic() + timeout_s
+        silent: list[str] = []
+        while time.monotonic() < deadline_s:
+            statuses = await self.statuses()
+            silent = [name for name, status in statuses.items() if status is None]
+            if not silent and (
+                not elected or self.claims.leader(statuses) or config.bug
+            ):  # it may prevent elections
+                return
+            for name in self._nodes:
+                await self._supervisor.is_up(name)
+            if crashes := unexcused(self._supervisor.exits):
+                raise SetupError(f"cluster {config.cluster!r}: {crashes[0]}; see its log in {logs}")
+            await asyncio.sleep(READY_POLL_S)
+        what = self._access.why_silent(silent) if silent else "no node became the leader"
+        raise SetupError(
+            f"cluster {config.cluster!r}: {what} within {timeout_s:g} s{self._machines.limits.told()}; see the logs in "
+            f"{logs}"
+        )
+
+    async def wait_for_recovery(self) -> None:
+        """Wait until the nodes that run respond and one of them leads, or until the system's time limit."""
+        deadline_s = time.monotonic() + self._service.ready_timeout_s
+        while time.monotonic() < deadline_s:
+            up = [name for name in self._nodes if await self._supervisor.is_up(name)]
+            statuses = await self.statuses()
+            if up and all(statuses[name] is not None for name in up) and self.claims.leader(statuses):
+                return
+            await asyncio.sleep(READY_POLL_S)
+
+    # -- the nodes' data
+
+    async def committed(self, leader: str | None) -> CommittedRequests | str:
+        """Return the requests in the committed log, or why they are not known."""
+        if self._log is None:
+            return "this system does not export its log"
+        await cancel(self._tasks["log"])
+        status = await self._status(leader) if leader is not None else None
+        return await self._log.committed(
+            leader, self._service.leader_term(status) if status is not None else None
+        )
+
+    async def _get(self, name: str, call: Call) -> bytes | None:
+        with contextlib.suppress(RefusedError):
+            return await self._access.call(name, call) if self._nodes[name].can_respond else None
+        return None
+
+    async def compare_replicas(self) -> None:
+        """Compare the nodes' data a last time, after the load."""
+        if self.replicas is not None:
+            await cancel(self._tasks["replicas"])
+            await self.replicas.settle()
+
+    async def _digests(self, name: str) -> Digests | str | None:
+        digests = await self._access.digests(name) if self._nodes[name].can_respond else None
+        if digests and not isinstance(digests, str):
+            self._events.record(name, "digest", position=mask(next(iter(digests))))
+        return digests

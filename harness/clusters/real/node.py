@@ -1,0 +1,88 @@
+"""The state of one real node, and of each of its incarnations."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from splitbrain.harness.config.credentials.masking import read_tail
+from splitbrain.nemesis.node_exits import Exposure
+
+TAIL_BYTES = 4096
+TAIL_LINES = 3
+
+
+@dataclass(slots=True)
+class Incarnation:
+    """One process of a node.
+
+    Attributes:
+        log_offset: where its output begins in the node's log.
+        faults: those that have reached it, each with the offset in the log from which on it did.
+        failing_from: the offset at which its disk was first made to fail; no call may have met that.
+    """
+
+    log_offset: int = 0
+    faults: dict[Exposure, int] = field(default_factory=dict)
+    failing_from: int | None = None
+
+
+@dataclass(slots=True)
+class RealNode:
+    """What the harness knows of a node.
+
+    Attributes:
+        is_up: it was started, and was neither killed nor seen to exit since.
+        is_wiped: it has lost its files, and starts as a new member.
+        is_upgraded: its next start takes the programs of `Config.upgrade_to`.
+        ahead_ns: how far the monotonic clock of its machine is ahead of ours.
+        damaged_from: the offset in the log from which on it may lack synced data.
+    """
+
+    name: str
+    log: Path
+    is_up: bool = False
+    is_paused: bool = False
+    is_wiped: bool = False
+    is_upgraded: bool = False
+    ahead_ns: int = 0
+    damaged_from: int | None = None
+    incarnations: list[Incarnation] = field(default_factory=list)
+
+    @property
+    def can_respond(self) -> bool:
+        """Whether a request to it may get a response."""
+        return self.is_up and not self.is_paused
+
+    def log_size(self) -> int:
+        """Return the length of the log so far."""
+        with contextlib.suppress(OSError):
+            return self.log.stat().st_size
+        return 0
+
+    def log_tail(self) -> str:
+        """Return the end of the log, in one line."""
+        lines = read_tail(self.log, TAIL_BYTES)
+        return " / ".join(line.strip() for line in lines[-TAIL_LINES:]) or "nothing"
+
+    def begin_incarnation(self) -> None:
+        """Note that a new process is about to start."""
+        self.incarnations.append(Incarnation(self.log_size()))
+
+    def expose(self, fault: Exposure, since: int | None = None) -> None:
+        """Note that a fault has reached the latest incarnation, now or at an earlier offset of the log."""
+        offset = self.log_size() if since is None else since
+        if fault != "damaged-data":
+            self.incarnations[-1].faults.setdefault(fault, offset)
+        elif self.damaged_from is None:
+            self.damaged_from = offset
+
+    def faults_at(self, offset: float = math.inf) -> tuple[Exposure, ...]:
+        """Return the faults that had reached the incarnation which wrote this part of the log, or its end."""
+        begun = [one for one in self.incarnations if one.log_offset <= offset]
+        faults = dict(begun[-1].faults) if begun else {}
+        if self.damaged_from is not None:
+            faults["damaged-data"] = self.damaged_from
+        return tuple(fault for fault, since in faults.items() if since <= offset)

@@ -1,0 +1,115 @@
+"""The event loop and the clock of a run on real nodes.
+
+An error during the cleanup is reported with the results, so that it never costs a verdict.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, TypeVar
+
+from splitbrain.harness.clusters.real import watcher
+from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.errors import CutShort, Interrupted, SplitbrainError
+from splitbrain.nemesis.linux import children
+from splitbrain.nemesis.linux.network import NetworkError
+
+T = TypeVar("T")
+
+
+async def cancel(*tasks: asyncio.Future[None] | None) -> None:
+    """Cancel background tasks and wait for them, ignoring their errors."""
+    started = [task for task in tasks if task is not None]
+    for task in started:
+        task.cancel()
+    await asyncio.gather(*started, return_exceptions=True)
+
+
+class RunLoop:
+    """Runs one coroutine on the real clock.
+
+    Attributes:
+        opened_ns: our monotonic clock at time 0 of the run.
+        problems: the errors of the cleanup.
+    """
+
+    def __init__(self) -> None:
+        self.opened_ns = time.monotonic_ns()
+        self.problems: list[str] = []
+        self._closed_ns: int | None = None
+        self._main: asyncio.Task[Any] | None = None
+        self._is_interrupted = False
+        self._has_begun = False
+
+    def now_ns(self) -> int:
+        """Return the nanoseconds since the cluster was ready; the clock stops when it is closed."""
+        return (self._closed_ns or time.monotonic_ns()) - self.opened_ns
+
+    def start_clock(self) -> None:
+        """Make this moment time 0."""
+        self.opened_ns, self._has_begun = time.monotonic_ns(), True
+
+    def stop_clock(self) -> None:
+        """Make this moment the end of the run."""
+        self._closed_ns = time.monotonic_ns()
+
+    def run(self, main: Callable[[], Coroutine[Any, Any, T]], close: Callable[[], Awaitable[None]]) -> T:
+        """Run `main`, and then `close` if the clock is still running.
+
+        Raises:
+            CutShort: the run failed after it had begun.
+        """
+        try:
+            with asyncio.Runner() as runner:
+                return runner.run(self._guard(main, close))
+        except asyncio.CancelledError:
+            raise Interrupted("interrupted") from None
+        except Exception as error:
+            if not self._has_begun:
+                raise
+            raise CutShort(f"the run ended at {self.now_ns() / 1e9:.1f} s: {_message(error)}") from error
+
+    async def _guard(
+        self, main: Callable[[], Coroutine[Any, Any, T]], close: Callable[[], Awaitable[None]]
+    ) -> T:
+        self._main = asyncio.current_task()
+        try:
+            if self._is_interrupted:
+                raise asyncio.CancelledError
+            return await main()
+        finally:
+            self._main = None
+            if self._has_begun and self._closed_ns is None:
+                await self.close_step(close())
+            await children.finish_all()
+
+    def interrupt(self) -> None:
+        """Cancel the coroutine, which heals and closes on its way out. This is safe in a signal handler."""
+        self._is_interrupted = True
+        if (main := self._main) is not None:
+            main.get_loop().call_soon_threadsafe(main.cancel)
+
+    async def close_step(self, step: Awaitable[object]) -> None:
+        """Await one step of closing; its error does not prevent the next step."""
+        try:
+            await step
+        except Exception as error:  # noqa: BLE001 - see the module
+            if (message := _message(error)) not in self.problems:
+                self.problems.append(message)
+
+    def final_step(self, step: Callable[[], object]) -> None:
+        """Call one step of the cleanup outside the loop; if it fails, the watcher process tries again."""
+        try:
+            step()
+        except Exception as error:  # noqa: BLE001 - see the module
+            watcher.need()
+            self.problems.append(_message(error))
+            if not self._has_begun:  # there will be no results
+                sys.stderr.write(f"{_message(error)}\n")
+
+
+def _message(error: Exception) -> str:
+    return mask(str(error) if isinstance(error, SplitbrainError | NetworkError) else repr(error))

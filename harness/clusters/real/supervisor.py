@@ -1,0 +1,98 @@
+"""Starts, kills and pauses the processes of real nodes, and notices their exits. Every method is idempotent."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import time
+from collections.abc import Callable
+
+from splitbrain.harness.clusters.real.disks import Disk
+from splitbrain.harness.clusters.real.events import EventStream
+from splitbrain.harness.clusters.real.machines import Machines
+from splitbrain.harness.clusters.real.slowness import SlowProcesses
+from splitbrain.nemesis.node_exits import NodeExit
+
+SHUTDOWN_TIMEOUT_S, SHUTDOWN_POLL_S = 3.0, 0.01
+
+
+class Supervisor:
+    """The processes of one run.
+
+    Attributes:
+        exits: of the processes that ended although `kill` was not called.
+    """
+
+    def __init__(self, machines: Machines, events: EventStream, now_ns: Callable[[], int]) -> None:
+        self.exits: list[NodeExit] = []
+        self.disks = {name: Disk(machines, node) for name, node in machines.nodes.items()}
+        self.slowness = SlowProcesses(self._may_run, machines.send_signal)
+        self._machines, self._nodes, self._events, self._now_ns = machines, machines.nodes, events, now_ns
+
+    async def is_up(self, name: str) -> bool:
+        """Return whether a node's process runs; an exit is recorded once."""
+        node = self._nodes[name]
+        incarnation = len(node.incarnations)
+        if not node.is_up or (status := await self._machines.exit_status(name)) is None:
+            return node.is_up
+        await self.disks[name].note_exposure()
+        if (node.is_up, len(node.incarnations)) == (True, incarnation):  # else another task got there first
+            node.is_up = False
+            self.disks[name].process_ended()
+            message = (
+                f"{name} ended with {status}, last output: {node.log_tail()}{self._machines.limits.told()}"
+            )
+            self.exits.append(
+                NodeExit(name, incarnation, "status", message, node.faults_at(), self._now_ns())
+            )
+        return node.is_up
+
+    async def _may_run(self, name: str) -> bool:
+        return not self._nodes[name].is_paused and await self.is_up(name)
+
+    async def launch(self, name: str) -> None:
+        """Start a node that is down."""
+        node, disk = self._nodes[name], self.disks[name]
+        await disk.note_exposure()
+        node.begin_incarnation()
+        await disk.before_start()
+        self._events.starting(name)
+        await self._machines.start(name)
+        node.is_up = True
+
+    async def kill(self, name: str) -> None:
+        """Send SIGKILL. Unsynced writes survive in the kernel, unless a power loss is active."""
+        node, disk = self._nodes[name], self.disks[name]
+        if await self.is_up(name):
+            node.is_up = False
+            await disk.before_kill()
+            node.is_paused = False
+            await self._machines.kill(name)
+            self._events.record(name, "killed")
+            disk.process_ended()
+        await disk.lose_if_due()
+
+    async def shut_down(self, name: str) -> None:
+        """Send SIGTERM, and wait up to `SHUTDOWN_TIMEOUT_S` for the exit."""
+        if await self._may_run(name):
+            self._nodes[name].expose("shutdown")
+            await self._machines.send_signal(name, signal.SIGTERM)
+            await self._machines.send_signal(
+                name, signal.SIGCONT
+            )  # a signal to a tree of processes stops them first
+            deadline_s = time.monotonic() + SHUTDOWN_TIMEOUT_S
+            while await self.is_up(name) and time.monotonic() < deadline_s:  # noqa: ASYNC110 - another process
+                await asyncio.sleep(SHUTDOWN_POLL_S)
+
+    async def pause(self, name: str) -> None:
+        """Send SIGSTOP."""
+        if await self.is_up(name):
+            self._nodes[name].is_paused = True
+            await self._machines.send_signal(name, signal.SIGSTOP)
+            await self._machines.fuse.paused(name)
+
+    async def resume(self, name: str) -> None:
+        """Send SIGCONT."""
+        self._nodes[name].is_paused = False
+        if await self.is_up(name):
+            await self._machines.send_signal(name, signal.SIGCONT)

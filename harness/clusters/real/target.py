@@ -1,0 +1,210 @@
+"""Real nodes as a target of the nemesis. `nemesis.target` specifies each method."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any, TypeVar
+
+from splitbrain.harness.clusters.base import RefusedError
+from splitbrain.harness.clusters.real import linked
+from splitbrain.harness.clusters.real.access import ACCESS
+from splitbrain.harness.clusters.real.events import EventStream
+from splitbrain.harness.clusters.real.machines import Machines
+from splitbrain.harness.clusters.real.monitor import Monitor
+from splitbrain.harness.clusters.real.run_loop import RunLoop
+from splitbrain.harness.clusters.real.supervisor import Supervisor
+from splitbrain.harness.systems.base import (
+    Call,
+    MemberService,
+)
+from splitbrain.nemesis.linux import clock
+from splitbrain.nemesis.linux.network import NetworkError
+from splitbrain.nemesis.target import (
+    ClockRule,
+    CrashPoint,
+    CustomStep,
+    CustomTraits,
+    Damage,
+    DiskRule,
+    Link,
+    LinkProbe,
+    Listener,
+    Members,
+    ProcessState,
+    Ruleset,
+    Version,
+)
+
+T = TypeVar("T")
+
+CLOCK_READ_TIMEOUT_S, CLOCK_READ_POLL_S = 3.0, 0.05
+
+
+class RealTarget:
+    """Passes each fault and probe to the part of the cluster that performs it."""
+
+    def __init__(self, machines: Machines, loop: RunLoop) -> None:
+        self.machines = machines
+        self.nodes: Sequence[str] = tuple(machines.nodes)
+        self.access = ACCESS[machines.service.access](machines)
+        self.events = EventStream(machines.service, machines.nodes, loop)
+        self.supervisor = Supervisor(machines, self.events, loop.now_ns)
+        self.monitor = Monitor(machines, self.access, self.supervisor, self.events, loop.now_ns)
+        self._packets_met: Counter[Link] = Counter()  # up to the last change of the network
+        self._crash_in_change: set[str] = set()  # the nodes that die in their next membership change
+
+    def subscribe(self, listener: Listener) -> None:
+        self.events.listeners.append(listener)
+
+    # -- network
+
+    async def set_network(self, rules: Ruleset) -> None:
+        if (network := self.machines.network) is not None:
+            async with self.machines.network_lock:
+                self._packets_met.update(await self._on_all_machines(network.evidence))
+                await self._on_all_machines(functools.partial(network.apply, rules))
+
+    async def _on_all_machines(self, call: Callable[[], Awaitable[T]]) -> T:
+        """Make a call, and repeat it once if it failed because a machine has just died."""
+        try:
+            return await call()
+        except NetworkError:
+            up = [name for name, node in self.machines.nodes.items() if node.is_up]
+            if all(await asyncio.gather(*map(self.supervisor.is_up, up))):
+                raise
+        return await call()
+
+    async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
+        return await self.machines.probe_link(src, dst, count)
+
+    async def probe_met(self) -> Mapping[Link, int]:
+        return dict(self._packets_met)
+
+    # -- processes
+
+    async def kill(self, node: str) -> None:
+        await self.supervisor.kill(node)
+
+    async def start(self, node: str) -> None:
+        if self.machines.network is not None and not await self.supervisor.is_up(node):
+            await self.supervisor.launch(node)
+            self.monitor.versions.started(node)
+
+    async def pause(self, node: str) -> None:
+        await self.supervisor.pause(node)
+
+    async def resume(self, node: str) -> None:
+        await self.supervisor.resume(node)
+
+    async def set_slowness(self, node: str, factor: float) -> None:
+        await self.supervisor.slowness.set(node, factor)
+
+    async def set_crash_point(self, node: str, point: CrashPoint | None) -> None:
+        (self._crash_in_change.add if point == "membership" else self._crash_in_change.discard)(node)
+        if self.machines.shims is not None:
+            await self.machines.shims.set_crash_point(node, None if point == "membership" else point)
+
+    async def _on_membership_change(self, node: str) -> None:
+        if node in self._crash_in_change:
+            self._crash_in_change.discard(node)
+            await self.kill(node)
+            self.events.publish(node, "crashed", {"point": "membership"})
+
+    async def probe_process(self, node: str) -> ProcessState:
+        return await self.machines.state(node) if await self.supervisor.is_up(node) else "down"
+
+    # -- clocks and disks
+
+    async def set_clock(self, node: str, rule: ClockRule) -> None:
+        if self.machines.shims is not None:
+            await self.machines.shims.set_clock(node, rule)
+
+    async def probe_clock(self, node: str) -> float:
+        if not self.machines.service.is_bundled:
+            await self._wait_for_clock_read(node)
+        return await self.machines.wall_ahead_ms(node)
+
+    async def _wait_for_clock_read(self, node: str) -> None:
+        """Wait until the server itself has read the shifted clock, or raise `RefusedError`."""
+        if program := await asyncio.to_thread(
+            lambda: linked.deaf(linked.untraced(self.machines.pids(node)), "libsbclock")
+        ):
+            raise RefusedError(
+                f"{program} of {node} reads the time directly from the kernel, which bypasses the LD_PRELOAD shim"
+            )
+        deadline_s = time.monotonic() + CLOCK_READ_TIMEOUT_S
+        while not clock.is_felt(await self.machines.clock_file(node)):
+            if time.monotonic() > deadline_s:
+                raise RefusedError(f"no program of {node} has read the shifted clock since then")
+            await asyncio.sleep(CLOCK_READ_POLL_S)
+
+    async def set_disk(self, node: str, rule: DiskRule) -> None:
+        await self.supervisor.disks[node].set_rule(rule, self.supervisor.is_up)
+
+    async def damage_disk(self, node: str, damage: Damage) -> str:
+        async with self.machines.fuse.changing_files(node):
+            change = await self.machines.damage_disk(node, damage)
+        self.machines.nodes[node].expose("damaged-data")
+        return change
+
+    async def wipe(self, node: str) -> None:
+        async with self.machines.fuse.changing_files(node):
+            await self.machines.wipe(node)
+        self.machines.nodes[node].is_wiped = True
+
+    async def probe_troubles(self, node: str) -> Mapping[str, int]:
+        held = self.supervisor.slowness.held
+        return await self.supervisor.disks[node].counts() | ({"slow": held[node]} if node in held else {})
+
+    # -- upgrades and user-defined faults
+
+    async def set_version(self, node: str, version: Version) -> None:
+        await self.supervisor.shut_down(node)
+        self.machines.nodes[node].is_upgraded = version == "new"
+        self.monitor.versions.switch(node)
+
+    async def probe_version(self, node: str) -> tuple[str | None, str | None]:
+        return await self.monitor.versions.change_of(node)
+
+    def custom_traits(self, name: str) -> CustomTraits:
+        return self.machines.service.faults[name].traits
+
+    async def call_custom(self, name: str, step: CustomStep, node: str, arguments: Mapping[str, Any]) -> bool:
+        method = self.machines.service.faults[name]
+        if step == "inject" and (method.traits.stops or method.is_destructive):
+            await self.supervisor.is_up(node)  # an earlier exit is not this fault's
+            self.machines.nodes[node].expose("damaged-data" if method.is_destructive else "shutdown")
+        return await self.access.fault(name, step, node, arguments)
+
+    # -- leaders and members
+
+    async def leader(self) -> str | None:
+        return self.monitor.claims.leader(await self.monitor.statuses())
+
+    async def primaries(self) -> Sequence[str]:
+        return await self.monitor.primaries()
+
+    async def members(self) -> Members | None:
+        statuses = await self.monitor.statuses()
+        leader = self.monitor.claims.leader(statuses)
+        return None if leader is None else self._membership().members(statuses[leader])
+
+    async def change_members(self, voters: Sequence[str], learners: Sequence[str] = ()) -> None:
+        await self._call_leader(self._membership().change_members(voters, learners))
+
+    async def transfer(self, node: str) -> None:
+        await self._call_leader(self._membership().transfer(node))
+
+    def _membership(self) -> MemberService:
+        if self.machines.service.membership is None:
+            raise RefusedError("this system does not support membership changes")
+        return self.machines.service.membership
+
+    async def _call_leader(self, call: Call) -> None:
+        if (leader := await self.leader()) is None:
+            raise RefusedError("nobody leads")
+        await self.access.call(leader, call)

@@ -1,0 +1,126 @@
+"""Loads the chosen kind of cluster, and matches a plan with the capabilities of its cluster and its driver."""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Collection
+from pathlib import Path
+from typing import Protocol, cast
+
+from splitbrain.harness.clusters.abilities import Examination
+from splitbrain.harness.clusters.base import Cluster
+from splitbrain.harness.config import Config
+from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
+from splitbrain.harness.config.credentials.settings import require_variables
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.process.platforms import require_unix
+from splitbrain.harness.systems.base import Driver
+from splitbrain.harness.systems.tuning import system_of
+from splitbrain.nemesis.linux.backend import needs
+from splitbrain.nemesis.plan.schedule import kind_of
+
+CLUSTERS = tuple(CLUSTER_KINDS)
+
+
+class Provider(Protocol):
+    """The module `provider` in the folder of a kind of cluster."""
+
+    def abilities_for(self, plan: Plan) -> Collection[str]:
+        """Return the names of `nemesis.abilities` that this kind can have, without examining any machine."""
+
+    def check(self, plan: Plan) -> None:
+        """Raise `ConfigError` or `SetupError` if the actual machines cannot perform the plan."""
+
+    def examine(self, config: Config) -> Examination:
+        """Find out which faults work here, for `splitbrain doctor`; or raise `SetupError`."""
+
+    def create(self, plan: Plan, system: Driver, run_dir: Path | None) -> Cluster:
+        """Create the cluster of one run."""
+
+    def with_nodes(self, config: Config) -> Config:
+        """Fill in the names of the nodes; needed only with `ClusterKind.names_nodes`."""
+
+
+def provider_of(kind: str) -> Provider:
+    """Load a kind of cluster, or raise `ConfigError` for an unknown name."""
+    require(kind)
+    return cast("Provider", importlib.import_module(f"splitbrain.harness.clusters.{kind}.provider"))
+
+
+def require(kind: str) -> None:
+    """Raise `ConfigError` for an unknown kind of cluster."""
+    cluster_kind(kind)
+
+
+def with_nodes(config: Config) -> Config:
+    """Return the configuration with the names of its nodes, if the cluster chooses them."""
+    return provider_of(config.cluster).with_nodes(config) if config.cluster_kind.names_nodes else config
+
+
+def check(plan: Plan) -> None:
+    """Reject a plan that cannot be performed here, before anything of the run exists.
+
+    Raises:
+        ConfigError: the cluster is unknown, or it or the system lacks a capability.
+        SetupError: the machine lacks something.
+    """
+    config, is_simulated = plan.config, plan.config.cluster_kind.is_simulated
+    if not is_simulated or config.depth == "whole":
+        require_unix("--depth whole" if is_simulated else f"cluster {config.cluster!r}")
+    require_variables(config)
+    system = system_of(config)
+    _check_driver(config, system)
+    _check_abilities(plan, system)
+    if not is_simulated:
+        from splitbrain.harness.clusters.real import fuse_disks, preflight, watcher  # noqa: PLC0415 - slow to load
+
+        preflight.check(plan, system)
+        fuse_disks.check(plan)
+        watcher.start()
+    provider_of(config.cluster).check(plan)
+
+
+def make_cluster(plan: Plan, system: Driver, run_dir: Path | None = None) -> Cluster:
+    """Create the cluster for a plan, not yet opened. Only a simulated one can do without a run directory."""
+    _check_driver(plan.config, system)
+    return provider_of(plan.config.cluster).create(plan, system, run_dir)
+
+
+def _check_driver(config: Config, system: Driver) -> None:
+    """Reject a system whose nodes cannot run on this kind of cluster."""
+    kind = config.cluster_kind
+    if kind.is_simulated and system.simulation is None and not system.command:
+        raise ConfigError(
+            f"the system {system.name} needs real nodes, and cannot run in the simulator (cluster {kind.name!r}); "
+            "add --cluster local, docker or ssh"
+        )
+    if config.random_commands and system.random_commands is None:
+        raise ConfigError(
+            f"random_commands is set, but the system {system.name} has no model for them; remove it"
+        )
+    if not kind.is_simulated and system.service is None:
+        raise ConfigError(
+            f"the system {system.name} runs only on the simulated network, not on cluster {kind.name!r}; give "
+            "--cluster sim"
+        )
+
+
+def _check_abilities(plan: Plan, system: Driver) -> None:
+    """Reject a fault that the system or the kind of cluster can never have."""
+    config = plan.config
+    supported = provider_of(config.cluster).abilities_for(plan)
+    for event in plan.faults:
+        for need in needs(event.fault, plan.nodes):
+            if why := system.unsupported.get(need):
+                raise ConfigError(
+                    f"the system {system.name} cannot be tested with the fault {kind_of(event)!r}: {why}"
+                )
+            if need not in supported:
+                where = f"cluster {config.cluster!r}" + (
+                    " at depth 'whole'" if config.depth == "whole" else ""
+                )
+                raise ConfigError(
+                    f"fault {kind_of(event)!r} needs the capability {need!r}, which {where} does not support; "
+                    "remove the fault or use another cluster"
+                )

@@ -1,0 +1,75 @@
+"""Checks and creates `--cluster sim`; a `harness.clusters.registry.Provider`."""
+
+# ruff: noqa: PLC0415 - a run loads only the simulator that it uses
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from pathlib import Path
+
+from splitbrain.harness.clusters import abilities
+from splitbrain.harness.clusters.abilities import Examination
+from splitbrain.harness.clusters.base import Cluster
+from splitbrain.harness.clusters.sim.messages import SimCluster
+from splitbrain.harness.config import Config
+from splitbrain.harness.config.credentials.references import resolve
+from splitbrain.harness.config.credentials.settings import map_arguments
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.systems import by_name
+from splitbrain.harness.systems.base import Driver
+from splitbrain.nemesis.abilities import CLOCK
+from splitbrain.nemesis.linux.backend import needs
+from splitbrain.nemesis.plan.schedule import kind_of
+
+
+def abilities_for(plan: Plan) -> Collection[str]:
+    """Return what the simulator can inject into the nodes of this plan."""
+    if by_name(plan.config.system).command:
+        return (*abilities.MAELSTROM, *CLOCK)
+    return abilities.WHOLE if plan.config.depth == "whole" else abilities.SIM
+
+
+def check(plan: Plan) -> None:
+    """Raise `ConfigError` for a plan that cannot be simulated here."""
+    _reject_balancer(plan)
+    if by_name(plan.config.system).command:
+        _check_clock_faults(plan)
+
+
+def examine(config: Config) -> Examination:
+    """Report that the simulator needs nothing of the machine."""
+    del config
+    return Examination(None, abilities.SIM, {})
+
+
+def create(plan: Plan, system: Driver, run_dir: Path | None) -> Cluster:
+    """Create the cluster of one run."""
+    _reject_balancer(plan)
+    if system.simulation is None:
+        from splitbrain.harness.clusters.maelstrom.cluster import MaelstromCluster
+
+        return MaelstromCluster(plan, map_arguments(system.command, resolve), run_dir)
+    if plan.config.depth == "whole":
+        from splitbrain.harness.clusters.sim.whole import WholeCluster
+
+        return WholeCluster(plan, system.simulation, run_dir)
+    return SimCluster(plan, system.simulation)
+
+
+def _reject_balancer(plan: Plan) -> None:
+    if plan.config.via == "lb":
+        raise ConfigError("cluster 'sim' has no load balancer; give --via nodes or --via leader")
+
+
+def _check_clock_faults(plan: Plan) -> None:
+    """Reject clock faults for Maelstrom nodes that run on real time."""
+    from splitbrain.harness.clusters.maelstrom.cluster import tracer_of
+
+    if not isinstance(reason := tracer_of(plan), str):
+        return
+    for event in plan.faults:
+        if any(need in CLOCK for need in needs(event.fault, plan.nodes)):
+            raise ConfigError(
+                f"fault {kind_of(event)!r} needs nodes on virtual time, but {reason}; remove the fault"
+            )

@@ -1,0 +1,205 @@
+"""The machines of `--cluster ssh`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shlex
+import shutil
+import signal
+import subprocess
+from collections.abc import Mapping, Sequence
+from pathlib import Path, PurePosixPath
+
+from splitbrain.harness.clusters.base import LOAD_BALANCER
+from splitbrain.harness.clusters.real import balancer, kept, scratch, shims
+from splitbrain.harness.clusters.real.http import Connection
+from splitbrain.harness.clusters.real.machines import Launch, Machines
+from splitbrain.harness.clusters.real.process import CLOCK_SCRIPT, ahead_ms, state_of
+from splitbrain.harness.clusters.real.shims import ShimFiles
+from splitbrain.harness.clusters.ssh.connections import CommandError, pool_for
+from splitbrain.harness.clusters.ssh.site import Site
+from splitbrain.harness.config import Config
+from splitbrain.harness.errors import SetupError
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.systems.base import Service
+from splitbrain.nemesis.linux import damage as damages
+from splitbrain.nemesis.linux import disk, power
+from splitbrain.nemesis.linux.backend import Backend
+from splitbrain.nemesis.linux.network import Network
+from splitbrain.nemesis.target import Damage, ProcessState
+
+LOOPBACK = "127.0.0.1"
+
+
+def login_of(config: Config) -> tuple[tuple[str, ...], str | None, str | None]:
+    """Return the hosts, the private key and the file of known hosts."""
+    return config.hosts, config.ssh_key, config.ssh_known_hosts
+
+
+class SshMachines(Machines):
+    """Hosts that are reached over ssh."""
+
+    def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:
+        super().__init__(plan, service, directory, backend)
+        hosts, key, known_hosts = login_of(plan.config)
+        self._site = Site(pool_for(self._names, hosts, key, known_hosts))
+        self._scratch: Path | None = None
+        self._balancer: subprocess.Popen[bytes] | None = None
+        self._balancer_port = 0
+        self._published: dict[
+            str, bytes
+        ] = {}  # shim files as the hosts have them, but for what is counted there
+
+    async def open(self, launch: Launch) -> None:
+        self._scratch = scratch.make(self.plan.config.cluster)
+        site = self._site
+        await site.open()
+        await site.install(self.shim_kinds)
+        if not self.service.is_bundled:
+            await asyncio.gather(
+                *(site.pool.call(site.bring, node, self.service.programs) for node in self._names)
+            )
+        self._addresses = site.addresses
+        for node in self._names:
+            self.nodes[node].ahead_ns = await site.pool.call(site.ahead_ns, node)
+        self.shims = ShimFiles(self._scratch, self._names, self._publish)
+        if self.shim_kinds:
+            await asyncio.gather(*(self._put_shim_files(node) for node in self._names))
+        self.network = Network(site, self._addresses, self.backend, python="python3")
+        await self.network.open()
+        await asyncio.gather(*(launch(node) for node in self._names))
+        for node in self._names:
+            await site.pool.call(site.follow, node, self.log_file(node))
+        if self.plan.config.via == "lb":
+            self._balancer_port = balancer.free_port()
+            self._balancer = balancer.spawn(
+                [], self.service, self._addresses, f"{LOOPBACK}:{self._balancer_port}", self._scratch,
+                self.log_file(LOAD_BALANCER),
+            )  # fmt: skip
+
+    async def _put_shim_files(self, node: str) -> None:
+        assert self._scratch is not None, "the cluster is opening"
+        for kind in self.shim_kinds:
+            file = shims.file_of(node, kind)
+            self._published[file] = (self._scratch / file).read_bytes()
+            await self._site.pool.call(
+                self._site.pool.put, node, self._site.directory / file, self._published[file]
+            )
+
+    async def _publish(self, file: Path) -> None:
+        """Only what changed: the node has it mapped, and its library counts in the rest."""
+        pool, node = self._site.pool, file.name.partition(".")[0]
+        if file.name in self._published:
+            old, new = self._published[file.name], file.read_bytes()  # noqa: ASYNC240 - some bytes, in memory
+            await pool.call(pool.change, node, self._site.directory / file.name, old, new)
+            self._published[file.name] = new
+
+    async def _there(self, node: str, kind: str) -> Path | None:
+        """A copy of the file on the host, in which its library notes things; None where there is none."""
+        file = shims.file_of(node, kind)
+        if file not in self._published or self._scratch is None:
+            return None
+        copy = self._scratch / f"{file}.there"
+        pool = self._site.pool
+        copy.write_bytes(await pool.call(pool.read, node, self._site.directory / file))
+        return copy
+
+    async def clock_file(self, node: str) -> Path:
+        return await self._there(node, "clock") or await super().clock_file(node)
+
+    async def disk_counts(self, node: str) -> Mapping[str, int]:
+        """The library's counts are in the file on the host."""
+        there = await self._there(node, "disk")
+        return disk.read_struck(there) if there is not None else {}
+
+    async def close(self) -> None:
+        """Fetch the logs, then end everything."""
+        await asyncio.gather(*(self._fetch_log(node) for node in self._names))
+        await asyncio.gather(*(self._fetch_kept(node) for node in self._names))
+        await self._site.close()
+
+    async def _fetch_kept(self, node: str) -> None:
+        keep = self.service.keep or ()
+        if keep:
+            with contextlib.suppress(SetupError, CommandError, OSError):  # as a log
+                script = kept.packing(self._site.directory / "data", keep)
+                archive = await self._site.pool.call(self._site.pool.run, node, script)
+                kept.unpack(archive, self.directory / "nodes" / node)
+
+    async def _fetch_log(self, node: str) -> None:
+        with contextlib.suppress(Exception):  # a log that cannot be had must not keep anything alive
+            await self._site.pool.call(self._site.log, node, self.log_file(node))
+
+    def remove(self) -> None:
+        if self._balancer is not None:
+            self._balancer.kill()
+            self._balancer.wait()
+        self._site.drop()
+        if self._scratch is not None:
+            shutil.rmtree(self._scratch, ignore_errors=True)
+
+    async def dial(self, node: str) -> Connection:
+        if node == LOAD_BALANCER:
+            return Connection(*await asyncio.open_connection(LOOPBACK, self._balancer_port))
+        return Connection(*await asyncio.open_connection(self._addresses[node], self.service.client_port))
+
+    # -- processes ----------------------------------------------------------------------------------------------
+
+    async def exit_status(self, node: str) -> str | None:
+        how = await self._site.pool.call(self._site.ended, node)
+        if how is not None:
+            await self._fetch_log(node)
+        return how
+
+    async def kill(self, node: str) -> None:
+        await self._site.pool.call(self._site.kill, node)
+
+    async def lose_unsynced(self, node: str, *, torn: bool) -> power.Loss:
+        synced = Path(self._site.directory / shims.file_of(node, shims.SYNCED))
+        return power.loss_in(await self._beside(node, power.argv(self._data, synced, torn=torn)))
+
+    async def start(self, node: str) -> None:
+        site = self._site
+        argv = self._argv("python3", node, self._data)
+        environment = self._environment(node)
+        try:
+            await site.pool.call(site.start, node, argv, environment)
+        except CommandError as error:
+            raise SetupError(f"cluster 'ssh': {node} was not started: {error}") from None
+
+    def _environment(self, node: str) -> dict[str, str]:
+        site = self._site
+        libraries = {kind: site.library(kind) for kind in self.shim_kinds}
+        files = PurePosixPath(site.directory)
+        return shims.environment(
+            self.shim_kinds, libraries, files, node, self._data, notes_synced=self._notes_synced
+        )
+
+    @property
+    def _data(self) -> Path:
+        return Path(self._site.directory / "data")
+
+    async def state(self, node: str) -> ProcessState:
+        return state_of(await self._site.pool.call(self._site.stat, node))
+
+    async def wall_ahead_ms(self, node: str) -> float:
+        environment = self._environment(node)
+        return ahead_ms(await self._site.pool.call(self._site.run_beside, node, CLOCK_SCRIPT, environment))
+
+    async def send_signal(self, node: str, number: signal.Signals) -> None:
+        await self._site.pool.call(self._site.signal, node, number)
+
+    # -- files ----------------------------------------------------------------------------------------------------
+
+    async def damage_disk(self, node: str, damage: Damage) -> str:
+        return (await self._beside(node, damages.argv(self._data, damage))).strip()
+
+    async def _beside(self, node: str, argv: Sequence[str]) -> str:
+        """Run something of ours where the node is."""
+        code = {"PYTHONPATH": f"{self._site.directory}/code"}
+        said: str = await self._site.pool.call(self._site.run_beside, node, shlex.join(argv), code)
+        return said
+
+    async def wipe(self, node: str) -> None:
+        await self._site.pool.call(self._site.run_beside, node, f"rm -rf {self._data}", {})

@@ -1,0 +1,62 @@
+"""The kinds of cluster and their capabilities. All other code asks for a capability, and never tests a name.
+
+A new kind is a row of `CLUSTER_KINDS` and the folder `harness/clusters/NAME`, whose module `provider` is imported only
+when that kind is chosen. The table is here because a configuration is validated and a plan is drawn without any
+cluster.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Literal
+
+from splitbrain.harness.errors import ConfigError
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterKind:
+    """What is known about a kind of cluster without loading it.
+
+    Attributes:
+        settings: the fields of `Config` that apply to this kind, of those that do not apply to all.
+        programs: where the server's programs are: installed on this `machine`, `mounted` from it or built into an
+            image, installed on `remote` hosts, or `provided` with the nodes.
+        is_simulated: time is virtual, so faults and operations happen exactly when they are planned.
+        is_deterministic: a seed fixes all that the cluster does.
+        is_parallel: several runs at once do not disturb each other.
+        names_nodes: the nodes are called as in `Config.hosts`, and not n1, n2 and so on.
+        needs_hosts: it cannot even be examined without `Config.hosts`.
+    """
+
+    name: str
+    settings: tuple[str, ...] = ()
+    programs: Literal["machine", "mounted", "remote", "provided"] = "provided"
+    is_simulated: bool = False
+    is_deterministic: bool = False
+    is_parallel: bool = False
+    names_nodes: bool = False
+    needs_hosts: bool = False
+
+
+_PROGRAMS = ("binaries", "upgrade_to", "disk_backend")
+_RESOURCES = ("node_cpus", "node_memory_mb")
+
+CLUSTER_KINDS = {
+    kind.name: kind
+    for kind in (
+        ClusterKind(
+            "sim", ("depth", "stop_when_broken"), is_simulated=True, is_deterministic=True, is_parallel=True
+        ),
+        ClusterKind("local", (*_PROGRAMS, *_RESOURCES), programs="machine"),
+        ClusterKind("docker", (*_PROGRAMS, *_RESOURCES, "image"), programs="mounted"),
+        ClusterKind("ssh", (*_PROGRAMS, "hosts"), programs="remote", needs_hosts=True),
+        ClusterKind("compose", ("hosts", "compose_file"), names_nodes=True),
+    )
+}
+
+
+def cluster_kind(name: str) -> ClusterKind:
+    """Return the kind of cluster with this name, or raise `ConfigError`."""
+    if name not in CLUSTER_KINDS:
+        raise ConfigError(f"unknown cluster {name!r}; known: {', '.join(CLUSTER_KINDS)}", setting="cluster")
+    return CLUSTER_KINDS[name]

@@ -1,0 +1,40 @@
+"""Election safety (Raft, figure 3): a term has at most one leader, whatever clients saw of it.
+
+A server may read its role and its term at different moments when it is polled. So a polled claim counts only if the
+next poll confirmed it, and not if the node went on to lead a higher term within `TERM_LAG_S`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from splitbrain.harness.record.node_events import Leadership, NodeEvent, leaderships
+
+TERM_LAG_S = 1.0
+
+
+def violations(events: Iterable[NodeEvent]) -> list[str] | None:
+    """Report the first term that had several leaders, if there is one; None if no leader reported a term."""
+    leaders: dict[int, dict[str, Leadership]] = {}
+    for period in filter(_is_reliable, leaderships(events)):
+        if period.term is not None:
+            leaders.setdefault(period.term, {}).setdefault(period.node, period)
+    shared = sorted(term for term, by_node in leaders.items() if len(by_node) > 1)
+    if not shared:
+        return [] if leaders else None
+    periods = leaders[shared[0]].values()
+    shown = ", ".join(f"{period.node} from {max(0, period.start_s):.3f} s" for period in periods)
+    message = f"Election Safety: term {shared[0]} had {len(periods)} leaders: {shown}"
+    if len(shared) > 1:
+        message += f"; so had {len(shared) - 1} other terms"
+    if any(period.is_polled for period in periods):
+        message += "; if the system allows that, set has_unique_terms = False in its adapter"
+    return [message]
+
+
+def _is_reliable(period: Leadership) -> bool:
+    if not period.is_polled:
+        return True
+    end = period.end
+    has_lagged = end is not None and end.event == "leader" and end.at_s - period.start_s < TERM_LAG_S
+    return period.is_confirmed and not has_lagged

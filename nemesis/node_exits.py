@@ -1,0 +1,91 @@
+"""The rule that decides whether a fault excuses the exit of a node, on every kind of cluster and in scenarios.
+
+An exit is excused only by a fault that reached that incarnation of the node, and that can explain its cause.
+
+>>> NodeExit("n1", 2, "status", "n1 ended with exit code 3").excuse is None
+True
+>>> NodeExit("n1", 1, "status", "n1 ended with signal SIGKILL", faults=("crash-point",)).excuse
+'crash-point'
+>>> NodeExit("n1", 1, "exception", "n1 raised EOFError", faults=("network",)).excuse is None
+True
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import Literal
+
+import msgspec
+
+#: What has reached an incarnation.
+Exposure = Literal[
+    "crash-point",  # it got to an armed crash point
+    "disk-error",  # one of its writes or syncs failed
+    "damaged-data",  # synced data of the node was changed or lost, also before this incarnation
+    "shutdown",  # an upgrade or a user-defined fault asked it to stop
+    "network",  # a fault was active during its life, which can delay or break its connections
+    "hang-up",  # a peer closed a connection, and only a task ended of it; that needs no fault
+    "declared",  # the test expects this exception
+]
+Cause = Literal[
+    "status",  # only the exit status of a process is known
+    "panic",  # a line of its log matches the system's patterns
+    "crash-point",
+    "disk-error",  # an injected error that it did not handle
+    "network-error",  # a timeout, or an error that traces back to a connection
+    "mistake",  # an exception that only wrong code raises, such as `TypeError`
+    "exception",  # any other
+]
+
+_DISK: tuple[Exposure, ...] = ("disk-error", "damaged-data")
+EXCUSES: Mapping[Cause, tuple[Exposure, ...]] = {
+    "status": ("crash-point", "shutdown", *_DISK),
+    "panic": _DISK,
+    "crash-point": ("crash-point",),
+    "disk-error": ("declared", *_DISK),
+    "network-error": ("declared", "hang-up", "network", *_DISK),
+    "mistake": ("declared",),
+    "exception": ("declared", *_DISK),
+}
+
+
+def excuse_of(cause: Cause, faults: Iterable[Exposure]) -> Exposure | None:
+    """Return the fault that explains an exit or a panic, of those that reached the incarnation."""
+    reached = set(faults)
+    return next((fault for fault in EXCUSES[cause] if fault in reached), None)
+
+
+class NodeExit(msgspec.Struct, frozen=True):
+    """A node, or one of its tasks, ended although the nemesis did not kill it.
+
+    Attributes:
+        incarnation: 1 for the node's first process, and one more for each restart.
+        message: what is reported if nothing excuses it.
+        faults: those that had reached this incarnation.
+        at_ns: when it was noticed.
+        is_fatal: whether the process ended, and not only a task, a callback or a thread.
+    """
+
+    node: str
+    incarnation: int
+    cause: Cause
+    message: str
+    faults: tuple[Exposure, ...] = ()
+    at_ns: int = 0
+    is_fatal: bool = True
+
+    @property
+    def excuse(self) -> Exposure | None:
+        """The fault that explains it; None if it is a finding."""
+        return excuse_of(self.cause, self.faults)
+
+
+def unexcused(exits: Iterable[NodeExit]) -> list[str]:
+    """Return the messages of the exits that no fault explains."""
+    return [one.message for one in exits if one.excuse is None]
+
+
+def count_excused(exits: Iterable[NodeExit]) -> Counter[Exposure]:
+    """Count the exits of processes by the fault that explains them."""
+    return Counter(one.excuse for one in exits if one.excuse is not None and one.is_fatal)
