@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Protocol, TypeVar, runtime_checkable
 
-from splitbrain.harness.record.facts import LogMatch
+from splitbrain.harness.record.facts import LogMatch, Recovery
 from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.systems.base import CommittedRequests
@@ -105,7 +105,7 @@ class LogSearcher(Protocol):
 class Recovering(Protocol):
     """A cluster whose nodes take a while to be back after everything was healed."""
 
-    async def recover(self) -> None:
+    async def recover(self) -> Recovery:
         """Wait until those that run answer and one of them leads, or until they have had their time."""
 
 

@@ -74,6 +74,25 @@ class LogMatch(NamedTuple):
 
 
 @dataclass(slots=True)
+class Recovery:
+    """The state of real nodes after all faults were healed.
+
+    Attributes:
+        timeout_s: the time that they had to become ready, and again to accept a write.
+        unready: a description of each node that runs but did not respond.
+        damaged: the nodes whose synced data a fault has destroyed.
+        write_error: the last error, if no write succeeded.
+        is_healed: whether every injection and heal has worked.
+    """
+
+    timeout_s: float
+    unready: dict[str, str]
+    damaged: tuple[str, ...] = ()
+    write_error: str | None = None
+    is_healed: bool = True
+
+
+@dataclass(slots=True)
 class RunRecord:
     """What a run leaves behind, beside the history.
 
@@ -97,6 +116,7 @@ class RunRecord:
         leader_changes: how often another node became the leader; None if no leader was ever seen.
         events: what the nodes did, from all sources.
         replicas: what the nodes told of their states, compared; None where the system does not tell.
+        recovery: None in the simulator, and for a run that ended early.
         log_matches: panics in the nodes' output, or why it could not be searched; None if there are no patterns.
     """
 
@@ -120,6 +140,7 @@ class RunRecord:
     nodes: tuple[str, ...] = ()
     leader_changes: int | None = None
     log_matches: Sequence[LogMatch] | str | None = None
+    recovery: Recovery | None = None
 
     @property
     def crashes(self) -> list[str]:

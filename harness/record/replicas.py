@@ -2,7 +2,7 @@
 
 Rules of this module
     1. Only equal positions are compared: a node that is behind holds something else, and rightly so.
-    2. A node's first word on a position counts.
+    2. A node must also agree with its own earlier reports, such as those from before a restart.
     3. The first difference is told; what follows from it says nothing new.
     4. At most `POSITIONS_MAX` positions are remembered, the newest ones.
     5. Where the system tells what nodes hold, and no position could be compared, nobody knows whether replicas differ.
@@ -50,7 +50,9 @@ class Replicas:
         for position, digest in digests.items():
             there = self._held.setdefault(position, {})
             if node in there:
-                continue
+                if self.is_broken or there[node] == digest:
+                    continue
+                there[f"{node} (earlier)"] = there[node]
             # Most are alike, and may be long: those are kept once.
             there[node] = next((other for other in there.values() if other == digest), digest)
             self.compared += len(there) == 2

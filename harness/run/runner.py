@@ -48,16 +48,16 @@ from splitbrain.harness.plan.components import Components, resolve
 from splitbrain.harness.plan.liveness import RETRY_PAUSE_S, LivenessRecord, among_members
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp, keys_of
 from splitbrain.harness.record import node_events
-from splitbrain.harness.record.facts import FaultRecord, RunRecord
+from splitbrain.harness.record.facts import FaultRecord, Recovery, RunRecord
 from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.record.recorder import Recorder
-from splitbrain.harness.run import by_test
+from splitbrain.harness.run import by_test, write_probe
 from splitbrain.harness.run.by_generator import drive
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.run.progress import Progress
 from splitbrain.harness.systems.base import Client, ClientOptions, Driver, LoggedClient
 from splitbrain.harness.verdict import election_safety
-from splitbrain.nemesis.node_exits import NodeExit
+from splitbrain.nemesis.node_exits import NodeExit, unexcused
 from splitbrain.nemesis.plan.schedule import quiet_at_end_ms
 
 FINAL_ATTEMPTS = 10  # in the simulator, at first without a pause: stored runs repeat themselves
@@ -177,6 +177,8 @@ class _Runner:
             await self.injector.heal_all()
             if not self.recorder.is_violated:
                 await self._final_phase(workers)
+                if self.result.recovery is not None:
+                    await self._probe_writes(self.result.recovery)
                 if isinstance(self.cluster, Replicated):
                     await self.cluster.compare_replicas()
             if self.plan.config.with_log:
@@ -266,11 +268,12 @@ class _Runner:
             self.result.problems.append(str(error))
 
     async def _final_phase(self, workers: list[_Worker]) -> None:
+        if self.plan.final:
+            await asyncio.sleep(self.plan.config.recovery_s)
+        if isinstance(self.cluster, Recovering):
+            self.result.recovery = await self.cluster.recover()
         if not self.plan.final:
             return
-        await asyncio.sleep(self.plan.config.recovery_s)
-        if isinstance(self.cluster, Recovering):
-            await self.cluster.recover()
         final = self._final_of_used_keys() if self.plan.reads_every_node else self.plan.final
         ops: list[list[PlannedOp]] = [[] for _ in workers]
         for op in final:
@@ -278,6 +281,23 @@ class _Runner:
         await asyncio.gather(*(worker.read_finally(mine) for worker, mine in zip(workers, ops, strict=True)))
         if self.plan.reads_every_node and len(self.plan.nodes) > 1:
             await self._read_every_node(workers, [op for op in final if op.is_read])
+
+    async def _probe_writes(self, recovery: Recovery) -> None:
+        nodes = self.plan.nodes
+        options = ClientOptions(
+            op_timeout_ms=self.plan.config.op_timeout_ms, workload=self.contract, settings=self.settings
+        )
+
+        def connect(attempt: int) -> Client:
+            return self.system.client(
+                self.cluster.transport(), nodes, nodes[attempt % len(nodes)], f"probe{attempt}", options
+            )
+
+        healed_ns = max((fault.stopped_ns or 0 for fault in self.result.faults), default=0)
+        writes = write_probe.writes_to_repeat(self.recorder.ops, healed_ns)
+        recovery.is_healed = not self.injector.problems
+        if recovery.is_healed and not recovery.damaged and not unexcused(self.cluster.exits()):
+            recovery.write_error = await write_probe.probe(writes, connect, recovery.timeout_s)
 
     def _final_of_used_keys(self) -> list[PlannedOp]:
         """Leave out the final operations on keys that were planned, but that the load never reached."""

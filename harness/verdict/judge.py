@@ -6,6 +6,7 @@
     invariants     no term had two leaders; in the simulator, all invariants of the protocol held after each event
     replicas       nodes at one position of the system's history held the same, where the system tells what they hold
     logs           no line of a node's output matches the system's patterns for panics and failed assertions
+    recovery       after the last heal, real nodes were ready again and a write succeeded
     stats          every kind of operation succeeded at least once (else nothing was tested)
     availability   the system answered for enough of the run (`verdict.availability`), else hardly anything was tested
     exercised      faults that hit the leader caused a failover; its details are the figures of `verdict.exercise`
@@ -49,6 +50,7 @@ from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.exercise_figures import exercise_of
 from splitbrain.harness.verdict.linearizable import check_model, crashed, details
+from splitbrain.harness.verdict.recovery import check_recovery
 from splitbrain.harness.verdict.run_checks import (
     PROBLEMS_SHOWN,
     check_faults,
@@ -79,6 +81,7 @@ def check_run(
         *check_invariants(record),
         *check_replicas(record),
         *check_node_logs(record),
+        *check_recovery(record),
         check_operations(ops),
         check_harness(record),
         *check_online(recorder, config),

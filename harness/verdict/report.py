@@ -42,6 +42,7 @@ _PURPOSES = {
     "invariants": "the nodes keep the invariants of their protocol",
     "revisions": "the database gives each write a unique revision number, and these numbers never decrease",
     "replicas": "the replicas hold the same data",
+    "recovery": "the cluster recovered after the faults",
     "logs": "the nodes' logs are free of panics",
     "liveness": "a majority of nodes, once free of faults, serves its clients within --liveness-bound",
 }

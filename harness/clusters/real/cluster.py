@@ -19,7 +19,7 @@ from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.run_loop import RunLoop, cancel
 from splitbrain.harness.clusters.real.target import RealTarget
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.record.facts import LogMatch
+from splitbrain.harness.record.facts import LogMatch, Recovery
 from splitbrain.harness.record.node_events import NodeEvent, merge
 from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.systems.base import (
@@ -101,8 +101,10 @@ class RealCluster(RealTarget):
             with contextlib.suppress(Exception):
                 await self.machines.network.heal()
 
-    async def recover(self) -> None:
-        await self.monitor.wait_for_recovery()
+    async def recover(self) -> Recovery:
+        unready = await self.monitor.wait_for_recovery()
+        damaged = [name for name, node in self.machines.nodes.items() if "damaged-data" in node.faults_at()]
+        return Recovery(self.machines.service.ready_timeout_s, unready, tuple(damaged))
 
     async def close(self) -> None:
         loop, machines = self._loop, self.machines

@@ -166,14 +166,20 @@ class Monitor:
             f"{logs}"
         )
 
-    async def wait_for_recovery(self) -> None:
-        """Wait until the nodes that run respond and one of them leads, or until the system's time limit."""
+    async def wait_for_recovery(self) -> dict[str, str]:
+        """Wait until the nodes that run respond and one of them leads, or until the system's time limit.
+
+        Returns a description of each node that runs but never responded.
+        """
         deadline_s = time.monotonic() + self._service.ready_timeout_s
-        while time.monotonic() < deadline_s:
+        silent = list(self._nodes)
+        while True:
             up = [name for name in self._nodes if await self._supervisor.is_up(name)]
             statuses = await self.statuses()
-            if up and all(statuses[name] is not None for name in up) and self.claims.leader(statuses):
-                return
+            silent = [name for name in silent if name in up and statuses[name] is None]
+            is_ready = up and all(statuses[name] is not None for name in up) and self.claims.leader(statuses)
+            if is_ready or time.monotonic() > deadline_s:
+                return {name: mask(self._access.why_silent([name])) for name in silent}
             await asyncio.sleep(READY_POLL_S)
 
     # -- the nodes' data

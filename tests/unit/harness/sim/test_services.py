@@ -9,6 +9,7 @@ import nats
 import pytest
 import redis.asyncio as redis
 
+import splitbrain
 from splitbrain import services
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.scenario import run
@@ -204,3 +205,19 @@ def test_a_client_of_a_function_that_raises_does_not_wait_for_ever():
 
     ran = run(test, 1)
     assert {check.name for check in ran.checks if check.valid != "valid"} == {"nodes"}, "the client was told"
+
+
+def test_ordinary_requests_of_an_http_client():
+    routes = {"POST /upload": "stored", "GET /files/{name}": lambda request: request.parts["name"]}
+
+    async def scenario(sim):
+        sim.node("api", splitbrain.services.http(routes))
+        await asyncio.sleep(1)
+        async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(10)) as session:
+            assert (
+                await (await session.post("http://api/upload", data=b"x", expect100=True)).text() == "stored"
+            )
+            assert await (await session.get("http://api/files/a%2Fb")).text() == "a/b"
+            assert (await session.head("http://api/files/a")).status == 200
+
+    assert splitbrain.run_scenario(scenario, 1).lines == ()

@@ -1,0 +1,34 @@
+"""Whether real nodes recovered after all faults were healed: every node is ready, and a write succeeds."""
+
+from __future__ import annotations
+
+from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.verdict.checks import Check
+
+CHECK = "recovery"
+REMEDY = "if the system only needs more time, raise ready_timeout_s in its adapter"
+
+
+def check_recovery(record: RunRecord) -> tuple[Check, ...]:
+    """Judge the recovery. A crashed node or a failed heal explains a failure, and the check `harness` reports those."""
+    recovery = record.recovery
+    if recovery is None:
+        return ()
+    # Without a majority that has its data, the other nodes may be right to wait.
+    has_majority = 2 * len(recovery.damaged) < len(record.nodes)
+    unready = {
+        node: why for node, why in recovery.unready.items() if has_majority and node not in recovery.damaged
+    }
+    late = f"{recovery.timeout_s:g} s after all faults were healed"
+    if unready:
+        anomaly, lines = "node not ready", [f"{late}: {why}" for why in unready.values()]
+    elif recovery.write_error is not None:
+        anomaly, lines = (
+            "writes fail",
+            [f"{late}, no write had succeeded (last error: {recovery.write_error})"],
+        )
+    else:
+        return (Check(CHECK, "valid"),)
+    if record.crashes or not recovery.is_healed:
+        return ()
+    return (Check(CHECK, "invalid", (*lines, REMEDY), {"anomaly": anomaly, "nodes": [*unready]}),)
