@@ -21,7 +21,7 @@ from typing import Any, Literal, NamedTuple
 
 from splitbrain.harness.clusters.real.clients import Clients
 from splitbrain.harness.clusters.real.cluster import RealCluster
-from splitbrain.harness.systems.contract import System
+from splitbrain.harness.systems.contract import System, serves
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 
 TIMEOUT_S = 1.0
@@ -97,7 +97,7 @@ class Verifier:
             self._connections,
             self._retries,
         ]
-        if "register" in self._served:
+        if "register" in self._served and serves(self._system, "register"):
             checks.insert(2, self._cas)
         checks += [self._timeouts, self._late_answers, self._stale_reads]
         for check in checks:
@@ -313,7 +313,13 @@ class Verifier:
             read = await self._surely(client, *_of(probe.read, keys[1]))
             if read.type != "ok" or not probe.has(read.value, 2):
                 why = f"after a read timed out, a read of another key, which held 2, ended with {_told(read)}"
-                return Finding(what, "wrong", f"{why}; `connect` must not return the old connection")
+                if read.type != "ok":
+                    return Finding(what, "unknown", f"{why}; the server did not recover from a pause")
+                if probe.has(read.value, 1):
+                    return Finding(what, "wrong", f"{why}; `connect` must not return the old connection")
+                return Finding(
+                    what, "wrong", f"{why}; that is not the first key's value, so the server lost the write"
+                )
         return Finding(what, "ok")
 
     async def _stale_reads(self, probe: Probe) -> Finding:

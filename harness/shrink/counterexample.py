@@ -68,17 +68,21 @@ def candidates(
 
 
 def planned_by_index(plan: Plan, lines: Sequence[Op]) -> dict[int, PlannedOp]:
-    """Map the index of each invocation to its planned operation; a worker performs its operations in order."""
+    """Map the index of each invocation to its planned operation.
+
+    Each worker performs its operations in order; with `Plan.shares_operations`, all take them from one queue.
+    """
+    queues = 1 if plan.shares_operations else plan.config.concurrency
     left: dict[int, deque[PlannedOp]] = {}
     for op in plan.ops:
-        left.setdefault(op.worker, deque()).append(op)
+        left.setdefault(op.worker % queues, deque()).append(op)
     final = {(op.f, op.key): op for op in plan.final}
     limit_ns = plan.config.time_limit_s * 1e9
     found: dict[int, PlannedOp] = {}
     for line in lines:
         if line.type != "invoke" or not isinstance(line.process, int):
             continue
-        pending = left.get(line.process % plan.config.concurrency)
+        pending = left.get(line.process % queues)
         planned = pending.popleft() if pending and line.time_ns < limit_ns else final.get((line.f, line.key))
         if planned is not None:
             found[line.index] = planned

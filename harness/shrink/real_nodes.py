@@ -25,10 +25,16 @@ from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.shrink import counterexample, edits
 from splitbrain.harness.shrink.driver import Budget, Shrinker, Step
 from splitbrain.harness.verdict.signature import CRASH
-from splitbrain.harness.verdict.violations import STORED_CONFIGURATIONS_MAX, Violation, violations_of
+from splitbrain.harness.verdict.violations import (
+    NODE_CHECKS,
+    STORED_CONFIGURATIONS_MAX,
+    Violation,
+    violations_of,
+)
 
 SLACK_FACTOR, SLACK_MS = 1.25, 1_000  # the next run may reach the violation later
 START_WINDOWS_MS = (4_000, 8_000, 16_000, 32_000)
+LENGTH_SHARE_MAX = 0.9  # a cut that keeps more of the run is not worth an attempt
 GAP_MS_MIN = 2_000  # closing a shorter gap saves too little
 
 
@@ -49,8 +55,18 @@ class FailingRun:
         violations = [*violations_of(ops, plan.config, configurations=STORED_CONFIGURATIONS_MAX)]
         if (crash := results["checks"].get("harness", {}).get("anomaly")) and ops:
             violations.append(Violation(None, ops[-1].index, ops[-1].time_ns, CRASH, crash))
+        violations += _of_nodes(ops, results)
         first = next((one for one in violations if like is None or one.is_like(like)), None)
         return None if first is None else cls(ops, results, first)
+
+
+def _of_nodes(ops: Sequence[Op], results: Mapping[str, Any]) -> list[Violation]:
+    """Return the failures that are not in the history; they count as happening at its end."""
+    return [
+        Violation(None, ops[-1].index, ops[-1].time_ns, name, check.get("anomaly", ""))
+        for name, check in results["checks"].items()
+        if name in NODE_CHECKS and check["valid"] is False and ops
+    ]
 
 
 class RealNodeShrinker(Shrinker[Plan, FailingRun]):
@@ -131,7 +147,9 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         self.stage = "truncate after the violation"
         limit_ms = round(self.best_run.violation.time_ns / 1_000_000 * SLACK_FACTOR) + SLACK_MS
         earlier = edits.keep_ops(self.best, lambda op: op.at_us < limit_ms * edits.US_PER_MS)
-        return limit_ms < edits.limit_ms(self.best) and self.consider(edits.clipped(earlier, limit_ms))
+        return limit_ms < LENGTH_SHARE_MAX * edits.limit_ms(self.best) and self.consider(
+            edits.clipped(earlier, limit_ms)
+        )
 
     def _start(self) -> bool:
         self.stage = "remove the start of the run"

@@ -24,7 +24,7 @@ from typing import Any
 from splitbrain.harness.config.credentials.masking import known, mask
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.systems.base import ClientOptions, Driver, Outcome, Service
-from splitbrain.harness.systems.contract import OPERATIONS, Node, System, operation_of, serves
+from splitbrain.harness.systems.contract import OPERATIONS, Node, System, missing, operation_of, serves
 from splitbrain.harness.systems.custom_faults import faults_of
 from splitbrain.harness.systems.options import options_of, register_secrets_of, with_options
 from splitbrain.harness.systems.transport import Transport
@@ -189,6 +189,10 @@ class ExternalDriver(Driver):
         self.service = ExternalService(system, place, binaries, image)
         self.unfelt = system.unfelt
         self.workload_defaults = system.workload_defaults
+        if missing(system, "register") == ["cas"]:
+            self.contracts = {"register": OPERATIONS["register"], **self.contracts}
+            options = {"cas": False, **system.workload_defaults.get("register", {})}
+            self.workload_defaults = {**system.workload_defaults, "register": options}
         self.node_count = len(system.roles) or system.node_count
 
     def with_options(self, options: Mapping[str, Any]) -> ExternalDriver:

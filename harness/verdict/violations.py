@@ -18,6 +18,13 @@ from splitbrain.harness.verdict.signature import CRASH, anomaly_of
 CONFIGURATIONS_MAX, STORED_CONFIGURATIONS_MAX = 3_000, 2_000_000
 LIVENESS = "liveness"
 INVARIANT = "invariant "  # followed by its name
+#: The checks of real nodes that fail without any wrong operation, each with its rule.
+NODE_CHECKS = {
+    "invariants": "A term must have at most one leader.",
+    "logs": "A node must not panic, unless its disk fails.",
+    "replicas": "Nodes at the same position of the system's history must hold the same data.",
+    "recovery": "After all faults are healed, every node must become ready, and a write must succeed.",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,8 +47,8 @@ class Violation:
 
     @property
     def inside(self) -> bool:
-        """Whether it is a broken invariant or a crash, which clients need not have seen."""
-        return self.what.startswith(INVARIANT) or self.what == CRASH
+        """Whether it is a failure inside the nodes, which clients need not have seen."""
+        return self.what.startswith(INVARIANT) or self.what in (CRASH, *NODE_CHECKS)
 
     def is_like(self, other: Violation) -> bool:
         """Whether both are the same anomaly of the same check."""

@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 
+import splitbrain
 from splitbrain.harness.record.node_events import NodeEvent, leaderships, merge, read
+from splitbrain.harness.shrink.real_nodes import FailingRun
 from splitbrain.harness.systems.raft.service import RaftService
 from tests.system.schedules import double_vote_options
 from tests.tiers import found_within
@@ -26,8 +28,6 @@ def run(folder, *options):
         "run",
         "--cluster",
         "local",
-        "--option",
-        "cas=false",
         "--recovery",
         "0",
     ]
@@ -63,6 +63,12 @@ def test_a_defect_after_an_injected_crash_is_reported(cli, tmp_path, defect, nod
     assert (found, failing) == (code, [check] if check else [])
     assert results["checks"]["exercised"]["excused_exits"] == 1
     assert cli("check", "store/latest", cwd=tmp_path).returncode == code
+    run_dir = tmp_path / "store/latest"
+    plan, ops = (
+        splitbrain.read_plan(run_dir / "plan.json"),
+        splitbrain.read_history(run_dir / "history.jsonl").lines,
+    )
+    assert (FailingRun.find(plan, ops, results) is not None) == bool(code), "every failure can be shrunk"
 
 
 @pytest.mark.long

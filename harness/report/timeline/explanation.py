@@ -15,7 +15,7 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.values import freeze
 from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.verdict.signature import CRASH
-from splitbrain.harness.verdict.violations import INVARIANT, LIVENESS, Violation
+from splitbrain.harness.verdict.violations import INVARIANT, LIVENESS, NODE_CHECKS, Violation
 
 #: Each invariant, and the consequence of breaking it.
 INVARIANTS: Mapping[str, str] = {
@@ -145,6 +145,8 @@ def explain(
         return _no_progress(liveness)
     if violation.what == CRASH:
         return NO_CRASH
+    if violation.what in NODE_CHECKS:
+        return NODE_CHECKS[violation.what]
     if violation.what.startswith(INVARIANT):
         name = violation.what.removeprefix(INVARIANT)
         message = next((message for message in invariants if message.startswith(name)), name)

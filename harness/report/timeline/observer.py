@@ -195,12 +195,22 @@ def recorded_events(run_dir: Path) -> list[Event]:
     observer = ClusterObserver()
     for message in between_nodes(run_dir / files.MESSAGES):
         observer.on_message(*message)
-    return [*sorted(_leadership(run_dir / files.EVENTS), key=lambda event: event[0]), *observer.events()]
+    return [*sorted(_of_nodes(run_dir / files.EVENTS), key=lambda event: event[0]), *observer.events()]
 
 
-def _leadership(events_file: Path) -> Iterator[Event]:
-    """Yield when each node began and ceased to report that it leads."""
-    for period in node_events.leaderships(node_events.read(events_file)):
+def _of_nodes(events_file: Path) -> Iterator[Event]:
+    """Yield when each node began and ceased to report that it leads, its exits, and its panics."""
+    events = node_events.read(events_file)
+    for at_s, node, event, fields in events:
+        if event == "panic":
+            yield Event(int(at_s * 1e9), node, f"logs: {fields.get('line')}")
+        elif event == "exited":
+            yield Event(
+                int(at_s * 1e9),
+                node,
+                f"has exited {'because of a fault' if fields.get('excuse') else 'unexpectedly'}",
+            )
+    for period in node_events.leaderships(events):
         term = "" if period.term is None else f" of term {period.term}"
         yield Event(int(max(0, period.start_s) * 1e9), period.node, f"reports that it is leader{term}")
         if period.end is not None and period.end.event != "leader":

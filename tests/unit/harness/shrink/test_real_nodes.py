@@ -5,11 +5,13 @@ import itertools
 import msgspec
 import pytest
 
+import splitbrain
 from splitbrain.checkers import Op, read_history
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.record import store
+from splitbrain.harness.record.recorder import MemoryRecorder
 from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.shrink import counterexample, real_nodes
@@ -137,3 +139,11 @@ def test_who_added_what_a_wrong_read_lacks_is_in_the_first_guess():
     (_, small), *_ = counterexample.candidates(plan, lines, {"checks": {}}, violation)
     assert lost in small.ops
     assert len(small.ops) < len(adds)
+
+
+def test_shared_operations_are_mapped_whichever_worker_took_them():
+    plan = splitbrain.draw_plan(splitbrain.Config(cluster="local", time_limit_s=1, faults=()), 1)
+    recorder = MemoryRecorder(int)
+    for op in plan.ops:
+        recorder.record(0, "invoke", op.f, key=op.key, value=op.value)
+    assert tuple(counterexample.planned_by_index(plan, recorder.ops).values()) == plan.ops
