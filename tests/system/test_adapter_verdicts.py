@@ -12,7 +12,6 @@ from splitbrain.harness.record.node_events import NodeEvent, leaderships, merge,
 from splitbrain.harness.shrink.real_nodes import FailingRun
 from splitbrain.harness.systems.raft.service import RaftService
 from tests.system.schedules import double_vote_options
-from tests.tiers import found_within
 
 pytestmark = pytest.mark.system
 
@@ -92,15 +91,16 @@ def test_an_adapter_sees_the_leaders_that_the_built_in_driver_reads_from_the_log
 @pytest.mark.long
 @pytest.mark.parametrize(
     "system",
-    [("--bug", "vote-not-persisted"), (*RAFT, "--system-option", "bug=vote-not-persisted")],
+    [("--bug", "quorum-one-short"), (*RAFT, "--system-option", "bug=quorum-one-short")],
     ids=["built-in", "adapter"],
 )
-def test_a_forgotten_vote_violates_election_safety(tmp_path, system):
-    """Whether a node votes twice depends on real timers."""
-    code, results = found_within(
-        3,
-        lambda _: run(tmp_path, *system, *double_vote_options(tmp_path)),
-        until=lambda outcome: outcome[1]["checks"]["invariants"]["valid"] is False,
+def test_isolated_nodes_that_elect_themselves_violate_election_safety(tmp_path, system):
+    nodes = ("n1", "n2", "n3")
+    grudge = {node: [other for other in nodes if other != node] for node in nodes}
+    fault = {"fault": "partition", "topology": "custom", "grudge": grudge}
+    (tmp_path / "faults.json").write_text(
+        json.dumps([{"id": "a", "start_ms": 1000, "stop_ms": 4500, "fault": fault}])
     )
-    assert code == 1
+    code, results = run(tmp_path, *system, "--nodes", "3", "--time-limit", "6", "--fault-plan", "faults.json")
+    assert (code, results["checks"]["invariants"]["valid"]) == (1, False)
     assert "Election Safety" in json.dumps(results["checks"]["invariants"])
