@@ -39,7 +39,7 @@ from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.linear.columns import from_events
 from splitbrain.checkers.linear.compiled_search import CompiledSearcher, TooLarge, explore
 from splitbrain.checkers.linear.problem import Meter, compile_problem
-from splitbrain.checkers.models import revisions
+from splitbrain.checkers.models import misfit, revisions
 from splitbrain.checkers.values import freeze
 
 VALUES = (0, 1, 2)
@@ -197,12 +197,12 @@ class Clients:
         """(state after, result, None, whether it happened)."""
         found = [self.steps(state, value)] if f == "txn" else [value]
         if f in _ASKING and f != "txn":
-            found = answers(state, self.seen)
+            found = answers(state or 0 if self.name == "counter" else state, self.seen)
             self.rng.shuffle(found)
         for result in found:
             operation = Operation(0, f, key, freeze(value), freeze(result), "ok", 0, 1, 0)
             after = self.model.step(state, operation)
-            if not isinstance(after, Inconsistent):
+            if not isinstance(after, Inconsistent) and not misfit(self.model, operation):
                 return after, result, None, True
         return state, None, None, False
 
@@ -248,7 +248,11 @@ def random_history(rng, name):
     asked = answered + [n for n, op in enumerate(lines) if op.error or (op.type, op.f) == ("ok", "cas")]
     if asked and rng.random() < 0.6:
         n = rng.choice(asked)
-        lines[n] = changed(clients, lines[n], lines[rng.choice(asked)])
+        wrong = History.of(
+            [*lines[:n], changed(clients, lines[n], lines[rng.choice(asked)]), *lines[n + 1 :]]
+        )
+        if not any(misfit(clients.model, operation) for operation in wrong.operations):
+            return wrong, clients.model
     return History.of(lines), clients.model
 
 

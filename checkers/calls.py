@@ -13,13 +13,15 @@ import msgspec
 
 from splitbrain.checkers.history import (
     History,
+    HistoryError,
     Op,
     check_answer,
     collector_paused,
+    is_transaction,
     order_numbers,
     paired_places,
 )
-from splitbrain.checkers.values import freeze
+from splitbrain.checkers.values import freeze, same, show
 
 CallStatus = Literal["ok", "fail", "info"]
 
@@ -55,6 +57,60 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     def span(self) -> str:
         """Where it is in the history: ``[3..7]``, ``[3..]`` where the end is not known."""
         return f"[{self.invoke.index}..{self.complete.index if self.ret is not None else ''}]"
+
+
+class UnknownFormError(HistoryError):
+    """A response that a checker cannot interpret, and that is therefore no evidence of a violation."""
+
+
+def unknown_form(call: Call, expected: str) -> UnknownFormError:
+    """Return the error for a result that is not what the noun phrase `expected` describes."""
+    return UnknownFormError(
+        f"the {call.f} {call.span} of process {call.process} returned {show(hashable(call.result), 60)}, but the "
+        f"checker understands only {expected}; record the result in that form, or choose another checker"
+    )
+
+
+def completed_steps(call: Call) -> Any:
+    """Return the micro-operations of an ``ok`` transaction, including invoked writes that its completion leaves out.
+
+    Raises:
+        UnknownFormError: the completion lacks a write, and its steps cannot be matched with the invoked ones.
+    """
+    asked, answered = call.argument, call.result
+    if not is_transaction(asked) or not (is_transaction(answered) or answered in ([], ())):
+        return answered
+    writes, listed = ([step for step in steps if _target(step)[0] != "r"] for steps in (asked, answered))
+    if len(writes) <= len(listed) and all(
+        step[-1] is None or (_target(step) == _target(other) and same(step[-1], other[-1]))
+        for step, other in zip(writes, listed, strict=False)
+    ):
+        return answered
+    answers: dict[Hashable, list[Any]] = {}
+    for step in reversed(answered):
+        answers.setdefault(_target(step), []).append(step)
+    steps = []
+    for step in asked:
+        left = answers.get(_target(step))
+        if _target(step)[0] != "r":
+            steps.append(step)
+            if left and (left[-1][-1] is None or same(left[-1][-1], step[-1])):
+                left.pop()
+        elif left:
+            steps.append(left.pop())
+        elif left is not None:  # it is not known which reads of this key were answered
+            left.append(step)
+            break
+    if any(answers.values()):
+        raise unknown_form(
+            call, f"the steps of its invocation, {show(hashable(asked), 60)}, or only its reads"
+        )
+    return steps
+
+
+def _target(step: Sequence[Any]) -> tuple[str, Hashable]:
+    """Return the first letter of a micro-operation's name, and its key."""
+    return step[0].removeprefix(":")[0], hashable(step[1])
 
 
 def calls_of(history: History) -> list[Call]:

@@ -1,8 +1,8 @@
 """Every checker that is not a model's, by name: what a history's header or `splitbrain check --checker` may ask for.
 
 Rules of this module
-    1. A checker is a pure function from a history and its options to a `Verdict`. It never raises for what a system
-       under test answered: only a malformed history is a `HistoryError`.
+    1. A checker is a pure function from a history and its options to a `Verdict`. A malformed history is a
+       `HistoryError`. So is a response of an unknown form in a file; in a run, that makes the verdict ``unknown``.
     2. Nothing that was checked is never a pass: a history without the operations that a checker needs is ``unknown``.
     3. What a checker does not know may have changed what it judges: where such an operation did not fail, the answer is
        ``unknown``. The option ``ignore`` of every checker has the names of operations that change nothing, joined by
@@ -17,14 +17,17 @@ import importlib
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 from types import MappingProxyType
 from typing import Any
 
 from splitbrain.checkers.budget import Budget, OverBudget, guarded
-from splitbrain.checkers.calls import calls_of
+from splitbrain.checkers.calls import UnknownFormError, calls_of
 from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
 from splitbrain.checkers.synonyms import in_terms_of
+from splitbrain.checkers.ties import with_client_order
+from splitbrain.checkers.transactions import NOT_UNIQUE
 from splitbrain.checkers.transactions.isolation import ANOMALIES
 from splitbrain.checkers.usage import Use
 from splitbrain.checkers.user_checker import CheckerObject, is_own, run_own
@@ -51,6 +54,7 @@ class CheckerEntry:
         uses_real_time: whether it needs to know when operations began.
         uses: the parts of operations that it looks at, where it leaves some out (`checkers.usage`).
         inferred: options whose default it does not assume: it takes them from the history, or asks for them.
+        is_search: whether it searches for an order of its own, and so takes the argument ``budget``.
     """
 
     summary: str
@@ -63,6 +67,7 @@ class CheckerEntry:
     uses_real_time: bool = True
     uses: Mapping[str, Use] | None = None
     inferred: Collection[str] = ()
+    is_search: bool = False
 
 
 def _deferred(module: str, name: str) -> Callable[..., Verdict]:
@@ -199,6 +204,20 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             ("read", "write"),
             uses_real_time=False,
         ),
+        "sequential": CheckerEntry(
+            "one order of all operations fits a model and keeps each process's order",
+            _deferred("workloads.sequential", "check_sequential"),
+            {"model": ""},
+            any_name=True,
+            uses_real_time=False,
+            is_search=True,
+        ),
+        "monotonic": CheckerEntry(
+            "counters and timestamps that only grow are never seen to decrease",
+            _deferred("workloads.monotonic", "check_monotonic"),
+            {"order": "realtime", "unique": True},
+            any_name=True,
+        ),
         "causal-reverse": CheckerEntry(
             "no read sees a write without those that ended before it",
             _deferred("workloads.forks", "check_causal_reverse"),
@@ -275,13 +294,17 @@ def run_checker(
         HistoryError: the history is malformed.
     """
     entry = CHECKERS.get(call.name)
-    if entry is not None and entry.is_linearizability:  # it guards itself, and not its counterexample
-        return _run(call, history, confirm, budget or Budget())
-    budget = (budget or Budget(seconds=seconds)).started()
     try:
+        if entry is not None and (entry.is_linearizability or entry.is_search):
+            return _run(
+                call, history, confirm, budget or Budget()
+            )  # it guards itself, and not its counterexample
+        budget = (budget or Budget(seconds=seconds)).started()
         with guarded(budget, len(history)):
             return _run(call, history, confirm, budget)
-    except OverBudget as error:
+    except (OverBudget, UnknownFormError) as error:
+        if isinstance(error, UnknownFormError) and history.is_parsed:
+            raise UnknownFormError(f"{history.source}: {error}") from None
         return Verdict(valid="unknown", checker=call.name, cause=str(error))
 
 
@@ -306,13 +329,29 @@ def _run(call: CheckerCall, history: History, confirm: ConfirmationScope, budget
         return Verdict(valid="unknown", checker=call.name, cause=cause)
     if entry.is_linearizability:
         options |= {"confirm": confirm, "budget": budget}
+    if entry.is_search:
+        options["budget"] = budget
     if "allow" in entry.options or call.name == etcd.CHECKER:
         options["seconds"] = budget.seconds_left()
     defaults = {name: value for name, value in entry.options.items() if name not in entry.inferred}
-    verdict = entry.check(history, **{**defaults, **options})
+    verdict = _checked(entry, history, defaults | options, budget)
     idle = sorted(names - fs) if fs else []
     note = f"ignore={'+'.join(idle)} has no effect, because the history has no operation with such a name"
     return replace(verdict, notes=(*verdict.notes, note)) if idle else verdict
+
+
+def _checked(entry: CheckerEntry, history: History, options: dict[str, Any], budget: Budget) -> Verdict:
+    """Run a checker, several times if the history has ties or repeated values that it cannot handle itself."""
+    check = partial(entry.check, **options)
+    is_transactional = "allow" in options
+    if entry.uses_real_time and not entry.is_linearizability and not is_transactional:
+        return with_client_order(history, check, lambda found: found.valid == "invalid")
+    verdict = check(history)
+    if not is_transactional or not (verdict.cause or "").endswith(NOT_UNIQUE):
+        return verdict
+    from splitbrain.checkers.workloads.repeated_values import check_repeated  # noqa: PLC0415 - few histories need it
+
+    return check_repeated(history, check, budget, model=options["model"], allow=options["allow"])
 
 
 def _options(call: CheckerCall, entry: CheckerEntry) -> tuple[dict[str, Any], frozenset[str]]:
@@ -331,8 +370,9 @@ def _options(call: CheckerCall, entry: CheckerEntry) -> tuple[dict[str, Any], fr
         if name not in entry.options:
             known = ", ".join(("ignore", *entry.options))
             raise CheckerCallError(f"checker {call.name} has no option {name!r}; its options are {known}")
-        if type(value) is not type(entry.options[name]):
-            kind = _KINDS[type(entry.options[name])]
+        expected = float if name == "total" else type(entry.options[name])
+        if type(value) is not expected and not (expected is float and type(value) is int):
+            kind = _KINDS[expected]
             raise CheckerCallError(f"option {name} of checker {call.name} is {value!r}; give {kind}")
     names = frozenset(filter(None, ignored.split("+")))
     if "allow" in entry.options and names & ANOMALIES:

@@ -20,23 +20,47 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, OverBudget, guarded, now_s
-from splitbrain.checkers.choice import Choice, Rival, choose, choose_by_shape, option_of, transaction_checker
+from splitbrain.checkers.choice import (
+    Choice,
+    Rival,
+    choose,
+    choose_by_shape,
+    default_model,
+    option_of,
+    transaction_checker,
+)
 from splitbrain.checkers.code_gate import named_by
 from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.formats import read_history
+from splitbrain.checkers.formats.fields import Fields, mapping_of
 from splitbrain.checkers.formats.records import ALONE
-from splitbrain.checkers.history import CheckerCall, CheckerCallError, History, HistoryError, Unused
+from splitbrain.checkers.history import (
+    READS,
+    CheckerCall,
+    CheckerCallError,
+    History,
+    HistoryError,
+    Unused,
+    is_transaction,
+)
 from splitbrain.checkers.in_memory import Lines, history_of
 from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.models import MODELS, Model, Register, StringKv, model_by_name, uses_of
-from splitbrain.checkers.models.validation import validate_model
+from splitbrain.checkers.models.validation import UserModel, as_recorded, terms_of, validate_model
 from splitbrain.checkers.own_code import absolute, is_place, made
 from splitbrain.checkers.stored_verdict import compared_with_test, verdicts_of_run
 from splitbrain.checkers.synonyms import empty_as_absent, in_terms_of
-from splitbrain.checkers.ties import apart
-from splitbrain.checkers.usage import NOTHING_ANSWERED, UnusedPart, notes_on, refusal, settle, unused_parts
+from splitbrain.checkers.usage import (
+    NOTHING_ANSWERED,
+    UnusedPart,
+    notes_on,
+    refusal,
+    settle,
+    unused_parts,
+    why_unobserved,
+)
 from splitbrain.checkers.user_checker import given_checker, is_own
-from splitbrain.checkers.values import show
+from splitbrain.checkers.values import freeze, show
 from splitbrain.checkers.verdict import Verdict, merge
 
 
@@ -69,10 +93,11 @@ def check(
     """
     one = isinstance(checkers, str) or not isinstance(checkers, Iterable)
     calls = [] if checkers is None else [call_of(call) for call in ([checkers] if one else checkers)]
-    if model is not None and calls:
+    if model is not None and calls and calls != [CheckerCall(SEQUENTIAL)]:
         raise ValueError("check was given a model and checkers: give one of them")
     budget = (budget or Budget()).before_reading()
-    read = read_within(budget, lambda: _history_of(history, fields))
+    model = loaded(model)
+    read = read_within(budget, lambda: _history_of(history, mapping_of(fields, terms_of(model))))
     if isinstance(read, Verdict):
         return read
     if initial is not None:
@@ -85,6 +110,13 @@ def check(
     return judge(read, model, checkers=calls, budget=budget, allow_code=allow_code).verdict(read)
 
 
+def loaded(model: str | Model | None) -> str | Model | None:
+    """Load and validate a user-defined model; return the name of any other as it is."""
+    if isinstance(model, str):
+        return own_model(model) if is_place(model) else model
+    return None if model is None else validate_model(model)
+
+
 def read_within(budget: Budget, read: Callable[[], History]) -> History | Verdict:
     """Return the history that is read, or the verdict ``unknown`` if reading it exceeds the budget."""
     try:
@@ -94,6 +126,8 @@ def read_within(budget: Budget, read: Callable[[], History]) -> History | Verdic
         return Verdict(valid="unknown", checker="reader", cause=str(error))
 
 
+#: The one checker that can be combined with a model.
+SEQUENTIAL = "sequential"
 #: Checkers that a run names in its header beside those of its workload: told where they alone find something.
 BESIDE = frozenset({"revisions"})
 #: Longer histories are not checked a second time for the sake of a note.
@@ -125,9 +159,22 @@ class Judgement:
         first, *others = self.verdicts
         return replace(self, verdicts=[replace(first, notes=(*first.notes, *notes)), *others])
 
-    def verdict(self, history: History) -> Verdict:
-        """All of them together, as far as the history tells enough, with what the run said of itself."""
+    def verdict(self, history: History, *, needs_reads: bool = True) -> Verdict:
+        """All of them together, as far as the history tells enough, with what the run said of itself.
+
+        With `needs_reads`, a history whose reads never succeeded is not valid.
+        """
         verdicts = [as_known(one, history) for one in self.verdicts]
+        if (
+            needs_reads
+            and all(one.valid == "valid" for one in verdicts)
+            and (
+                cause := why_unobserved(
+                    self.history or history, by_names=not isinstance(self.model, UserModel)
+                )
+            )
+        ):
+            verdicts[0] = replace(verdicts[0], valid="unknown", cause=cause)
         return merge([*verdicts, *verdicts_of_run(history.source, verdicts, is_requested=self.is_requested)])
 
 
@@ -146,14 +193,20 @@ def judge(
         HistoryError: the history cannot be checked so, or its header names code without `allow_code`.
         ValueError: an unknown model or checker.
     """
+    model = loaded(model)
     request = _Request(model, tuple(checkers), (budget or Budget()).started(), algorithm)
-    if isinstance(model, str) and model not in MODELS and not is_place(model):
+    if isinstance(model, str) and model not in MODELS:
         request = _as_checker(request, model, history)
     elif isinstance(model, str) and etcd.stands_for_checker(model, history):
         request = replace(request, model=None)
 
     is_requested = request.model is not None or bool(request.checkers)  # the header is then not used
     is_allowed = allow_code or is_requested or not history.is_parsed
+    if not is_requested:
+        with named_by(history.source, allow_code=is_allowed, trusts_own_runs=True):
+            model = loaded(history.model)
+        request = replace(request, header_model=model)
+    history = as_recorded(history, model)
 
     def judge_reading(reading: History, *, is_brief: bool) -> Judgement:
         with named_by(history.source, allow_code=is_allowed, trusts_own_runs=True):
@@ -161,7 +214,7 @@ def judge(
 
     def recheck(other: History) -> str:
         other.initial = history.initial
-        return judge_reading(other, is_brief=True).verdict(other).valid
+        return judge_reading(other, is_brief=True).verdict(other, needs_reads=False).valid
 
     judged = judge_reading(history, is_brief=False)
     if not history.names_processes and _needs_processes(judged):
@@ -170,7 +223,8 @@ def judge(
             "this check needs the process of each operation, but no field identifies it; name that "
             "field with --field process=FIELD",
         )
-    return _classified(judged.noting(settle(history, judged.verdict(history).valid, recheck)))
+    validity = judged.verdict(history, needs_reads=False).valid
+    return _classified(judged.noting(settle(history, validity, recheck)))
 
 
 def _classified(judged: Judgement) -> Judgement:
@@ -180,7 +234,7 @@ def _classified(judged: Judgement) -> Judgement:
     if model is None or history is None or (first.valid, first.checker) != ("invalid", "linearizable"):
         return judged
     keys = first.failing_keys[:_CLASSIFIED_KEYS] if first.keys > 1 else None
-    if not type(model).__module__.startswith("splitbrain."):
+    if isinstance(model, UserModel):
         return judged
     from splitbrain.checkers.linear import anomalies  # noqa: PLC0415 - only for invalid histories
 
@@ -196,20 +250,26 @@ class _Request:
     checkers: tuple[CheckerCall, ...]
     budget: Budget
     algorithm: str
+    header_model: str | Model | None = None
 
 
 def _needs_processes(judged: Judgement) -> bool:
     """Whether a verdict rests on the order of each client's operations, rather than on real time."""
     names = (name for verdict in judged.verdicts for name in (verdict.checker, verdict.model))
-    return any("session" in name or name.endswith("causal") for name in names)
+    return any("session" in name or name.endswith(("causal", SEQUENTIAL)) for name in names)
 
 
 def _as_checker(request: _Request, name: str, history: History) -> _Request:
     """Take a name that is no model for an isolation level or a checker, as other tools do."""
     from splitbrain.checkers.catalogue import CHECKERS  # noqa: PLC0415 - most histories need none of these
-    from splitbrain.checkers.transactions.isolation import is_model  # noqa: PLC0415
+    from splitbrain.checkers.transactions.isolation import is_known_name, models_in  # noqa: PLC0415
 
-    if all(map(is_model, name.split("+"))):
+    if request.checkers:
+        return request
+    has_transactions = any(is_transaction(op.value) for op in history.samples)
+    if name == "linearizable" and not has_transactions:
+        return replace(request, model=None)
+    if all(map(is_known_name, models_in(name))) and (name != SEQUENTIAL or has_transactions):
         call = CheckerCall(transaction_checker(history), {"model": name})
     elif name in CHECKERS:
         call = CheckerCall(name)
@@ -220,8 +280,9 @@ def _as_checker(request: _Request, name: str, history: History) -> _Request:
 
 def _judge(history: History, request: _Request, *, is_brief: bool = False) -> Judgement:
     """Check one reading of a history; `is_brief` leaves out the work that only adds notes."""
-    history = apart(history)
     model, checkers = request.model, request.checkers
+    if checkers == (CheckerCall(SEQUENTIAL),):
+        return _sequentially(history, request)
     calls = checkers or (() if model is not None else history.checkers)
     if not checkers and any(call.name in BESIDE for call in calls) and not history.has_revisions():
         calls = (
@@ -232,9 +293,49 @@ def _judge(history: History, request: _Request, *, is_brief: bool = False) -> Ju
         return Judgement(verdicts if checkers else _told(verdicts))
     if model is None and history.model is None:
         return _by_choice(history, choose(history), request, is_brief=is_brief)
-    judged = _by_named_model(history, history.model if model is None else model, request)
+    judged = _by_named_model(history, request.header_model if model is None else model, request)
     why = choose(history).why if model is None else ""
     return Judgement(_told([*judged.verdicts, *verdicts]), judged.model, why, judged.history)
+
+
+def _sequentially(history: History, request: _Request) -> Judgement:
+    """Check sequential consistency with the named model, or else with the one that fits the operations."""
+    from splitbrain.checkers.workloads.sequential import check_sequential  # noqa: PLC0415 - few ask
+
+    model = request.model
+    if model is None and any(is_transaction(op.value) for op in history.samples):
+        call = CheckerCall(transaction_checker(history), {"model": SEQUENTIAL})
+        return Judgement([_by_checker(call, history, request.budget)])
+    if model is None:
+        model = default_model(history)[0]
+        model = "" if model in {"register", "cas-register"} else model  # they let a read of null pass
+        history = empty_as_absent(history) if model == "kv" else history
+    return Judgement([check_sequential(history, model=model, budget=request.budget)])
+
+
+def _expect_comparable_reads(history: History) -> None:
+    """Reject a history whose reads all wrap their values, as in ``{"value": 3}`` for a written 3.
+
+    Raises:
+        AmbiguousHistoryError: they do.
+    """
+    events = [op for op in history.samples if op.value is not None and type(op.process) is int]
+    reads = [op for op in events if op.type == "ok" and op.f in {*READS, "dequeue", "pop"}]
+    written = [
+        op.value for op in events if op.type == "invoke" and op.f in {"write", "put", "enqueue", "push"}
+    ]
+    is_wrapped = reads and all(isinstance(op.value, list | dict) for op in reads)
+    if (
+        is_wrapped
+        and written
+        and not any(isinstance(one, list | dict) for one in (*written, history.initial))
+    ):
+        raise refusal(
+            history,
+            f"the {reads[0].f} at index {reads[0].index} returned {show(freeze(reads[0].value), 40)}, but written "
+            f"values have another form, such as {show(freeze(written[0]), 40)}; record both in the same form, name the "
+            "part that holds the value with --field result=FIELD, or write your own model",
+        )
 
 
 def _by_target(history: History, target: Any, request: _Request) -> Judgement:
@@ -242,11 +343,13 @@ def _by_target(history: History, target: Any, request: _Request) -> Judgement:
     if isinstance(target, CheckerCall):
         return Judgement([_by_checker(target, history, request.budget)])
     if isinstance(target, str):
-        target = own_model(target) if is_place(target) else model_by_name(target, history.initial)
+        target = model_by_name(target, history.initial)
     history = in_terms_of(history, uses_of(target) or (), history.client_fs())
     verdict = check_linearizable(
         history, target, budget=request.budget, algorithm=request.algorithm, confirm="counterexample"
     )
+    if verdict.valid == "invalid" and not isinstance(target, UserModel):
+        _expect_comparable_reads(history)
     return Judgement([verdict], target, history=history)
 
 
@@ -481,7 +584,7 @@ def _by_checker(call: CheckerCall, history: History, budget: Budget) -> Verdict:
     )
 
 
-def _history_of(given: str | Path | History | Lines, fields: Sequence[str]) -> History:
+def _history_of(given: str | Path | History | Lines, fields: Fields) -> History:
     if isinstance(given, History):
         return given
     if isinstance(given, str | Path):

@@ -22,6 +22,7 @@ from splitbrain.checkers.events import Events
 from splitbrain.checkers.formats.stored_test import StoredTest, stored_test
 from splitbrain.checkers.history import (
     READS,
+    WRITES,
     CheckerCall,
     History,
     HistoryError,
@@ -50,7 +51,7 @@ _MODEL_BY_FS: tuple[tuple[frozenset[str], str], ...] = (
     (frozenset({"acquire", "renew", "release"}), "lease"),
     (frozenset({"read", "append"}), "append-list"),
     (frozenset({"read", "get", "add", "remove", "contains"}), "set"),
-    (frozenset({"read", "get", "add", "subtract"}), "counter"),
+    (frozenset({"read", "get", "add", "subtract", "write", "put", "set", "cas"}), "counter"),
 )
 #: Operations that only one workload has, and its checker (docs/workloads.md).
 _CHECKER_BY_F: tuple[tuple[frozenset[str], CheckerCall], ...] = (
@@ -215,6 +216,8 @@ class _Shape:
             return self._transactions()
         names = {"read" if f == FINAL_READ else f for f in self.names}
         model = next((model for known, model in _MODEL_BY_FS if known >= names), None)
+        if model == "counter" and names.isdisjoint({"add", "subtract"}):
+            model = "kv"
         if model is None or (model == "multi-register" and self._sends()):
             return self._workload()
         refine = {
@@ -398,6 +401,8 @@ class _Shape:
         """Tell sets from counters, which both have ``add`` and ``read``."""
         reads = (op.value for op in self._sample() if op.f in {*READS, FINAL_READ} and op.type == "ok")
         read = next((value for value in reads if value is not None), None)
+        if isinstance(read, dict) and self.fs == ["inc", "read"]:  # Jepsen's monotonic workload
+            return self._plain(CheckerCall("monotonic"))
         is_set = model == "set" and (
             bool(self.names & {"remove", "contains"})
             or isinstance(read, list | tuple | set | frozenset)
@@ -411,7 +416,7 @@ class _Shape:
                 "; this checker requires only the final reads to be up to date",
                 stricter,
             )
-        if "results" in self._unused_by(model) and self._returns(bool if is_set else int):
+        if "results" in self._unused_by(model) and self._returns(*((bool,) if is_set else (int, float))):
             if is_set:
                 return self._plain(
                     "set-with-results", "; in this model, add and remove return whether they changed the set"
@@ -422,14 +427,11 @@ class _Shape:
             )
         if is_set:
             return self._plain(model, "", Rival(_EVENTUAL_SET, "if reads may be stale"))
-        return self._plain(
-            model,
-            "",
-            Rival(
-                CheckerCall("counter"),
-                "if a read may return any value between the lowest and the highest possible sum",
-            ),
+        bounds = Rival(
+            CheckerCall("counter"),
+            "if a read may return any value between the lowest and the highest possible sum",
         )
+        return self._plain(model, "", *([bounds] if self.names <= {*READS, "add", "subtract"} else []))
 
     def _has_final_reads(self) -> bool:
         return FINAL_READ in self.names or any(op.final for op in self.history.samples)
@@ -442,9 +444,11 @@ class _Shape:
             return "add" in self.fs
         return not ("results" in self._unused_by("counter") and self._returns(int))
 
-    def _returns(self, kind: type) -> bool:
-        changes = (op for op in self.history.samples if op.type == "ok" and op.f not in {*READS, "contains"})
-        return any(type(op.value) is kind for op in changes)
+    def _returns(self, *kinds: type) -> bool:
+        others = {*READS, *WRITES, "contains"}
+        return any(
+            type(op.value) in kinds for op in self.history.samples if op.type == "ok" and op.f not in others
+        )
 
 
 def _by_test(test: StoredTest, shape: _Shape, choice: Choice) -> Choice | None:

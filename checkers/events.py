@@ -88,12 +88,15 @@ def prefers_columns(history: History) -> bool:
 
 def pairs_of(history: History) -> Pairs | None:
     """Pair a history on columns; None if it is unusual in any way, so that it must be paired as objects."""
+    if history.ordered_clients:
+        return None
     kept = history.lines.pairs if isinstance(history.lines, Events) else {}
-    if history.timed not in kept:
+    by_time = history.timed and not history.is_line_order
+    if by_time not in kept:
         table = table_of(history)
         pairs = None if table is None else Pairs(table)
-        kept[history.timed] = pairs if pairs is not None and pairs.pair(history.timed) else None
-    return kept[history.timed]
+        kept[by_time] = pairs if pairs is not None and pairs.pair(by_time) else None
+    return kept[by_time]
 
 
 def decode_scalar(table: EventTable, code: int) -> Hashable:

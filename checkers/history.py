@@ -14,8 +14,8 @@ Theory of operation
     `History.operations` pairs the lines once. Every event (invocation or completion) gets an *order
     number*, its place in real-time order; of events with equal times all calls come before all returns,
     which makes the intervals closed: operations that touch are concurrent. One operation precedes another
-    when its ``ret`` is smaller than the other's ``call``; an ``info`` operation has no ``ret`` and precedes
-    nothing.
+    when its ``ret`` is smaller than the other's ``call``, or when the same process invoked it earlier. An
+    ``info`` operation has no ``ret`` and precedes nothing.
 
     A failed operation never happened and says nothing, so it is left out. The one exception is a failed
     compare-and-set which was refused *because the value differed*: at some moment between its call and its
@@ -38,7 +38,7 @@ from __future__ import annotations
 
 import gc
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cached_property
 from typing import Any, Literal
@@ -105,6 +105,28 @@ class Unused(msgspec.Struct, frozen=True):
     is_partly_used: bool = False
 
 
+class ModelTerms(msgspec.Struct, frozen=True):
+    """What a reader knows of a user-defined model; see `checkers.formats.recorded`.
+
+    Attributes:
+        words: the strings in its code.
+        is_literal: whether it has turned all shorthands off, with ``as_recorded = True``.
+        uses_keys: whether it looks at `Operation.key`, or has each key checked separately.
+    """
+
+    words: frozenset[str]
+    is_literal: bool = False
+    uses_keys: bool = False
+
+    def mentions(self, word: str) -> bool:
+        """Whether the model's code contains this string, with or without the colon of an EDN keyword."""
+        return word.removeprefix(":") in self.words
+
+    def allows_shorthand_for(self, word: str) -> bool:
+        """Whether a reader may interpret this name or value, because the model does not."""
+        return not self.is_literal and not self.mentions(word)
+
+
 class CheckerCall(msgspec.Struct, frozen=True, omit_defaults=True):
     """A checker of `checkers.catalogue` with its options."""
 
@@ -141,6 +163,7 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
         call_ns: the time of the invocation; None if the history has no timestamps.
         ret_ns: the time of the completion; None for ``info``, or if the history has no timestamps.
         revision: the `Op.revision` of an ``ok`` or ``mismatch`` completion; None if the system did not report one.
+        description: in a report, the text that the model's ``describe_operation`` gave for it; otherwise None.
     """
 
     process: int
@@ -156,6 +179,7 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
     call_ns: int | None = None
     ret_ns: int | None = None
     revision: int | None = None
+    description: str | None = None
 
 
 _MICRO_OPERATIONS = frozenset({"r", "read", "w", "write", "append"})
@@ -199,8 +223,14 @@ class History:
         names_processes: False if the file does not identify processes, so that the reader assigned them.
         reinterpret: a function that rereads the file with additional ``--field`` values; None if nothing is ambiguous.
         is_parsed: whether a reader made the history, so that `model` and `checkers` come from data, not from a program.
+        reread: a function that reads the file for a user-defined model; None if that would give the same events.
+        is_line_order: whether the order of the events counts even where their times are equal.
+        ordered_clients: for some times, the one client whose events at that time get order numbers in its own order.
     """
 
+    reread: Callable[[ModelTerms], History] | None = None
+    is_line_order: bool = False
+    ordered_clients: Mapping[int, int] | None = None
     is_parsed: bool = False
     unused: tuple[Unused, ...] = ()
     ignored: frozenset[str] = frozenset()
@@ -253,7 +283,7 @@ class History:
     def with_lines(self, lines: Sequence[Op]) -> History:
         """Return a copy of this history with different events."""
         other = History(())
-        vars(other).update(vars(self), lines=lines)
+        vars(other).update(vars(self), lines=lines, reread=None)
         vars(other).pop("operations", None)
         return other
 
@@ -292,7 +322,7 @@ class History:
 
     def __getstate__(self) -> dict[str, Any]:
         """Leave out the functions, which cannot be pickled and may hold the text of the file."""
-        return vars(self) | {"locate": None, "reinterpret": None}
+        return vars(self) | {"locate": None, "reinterpret": None, "reread": None}
 
     def __copy__(self) -> History:
         other = History(())
@@ -424,7 +454,7 @@ def _operation(
 def order_numbers(history: History) -> Sequence[int]:
     """Order number of each line; see the theory of operation. Linear but for ties, which are sorted."""
     lines = history.lines
-    if not history.timed:
+    if not history.timed or history.is_line_order:
         return range(len(lines))
     before = None
     tied = False
@@ -436,9 +466,12 @@ def order_numbers(history: History) -> Sequence[int]:
         before = op
     if not tied:
         return range(len(lines))
-    ranked = sorted(
-        range(len(lines)), key=lambda place: (lines[place].time_ns, lines[place].type != "invoke", place)
-    )
+    ordered = history.ordered_clients or {}
+    phases = [
+        3 * op.time_ns + (1 if ordered.get(op.time_ns) == op.process else 0 if op.type == "invoke" else 2)
+        for op in lines
+    ]
+    ranked = sorted(range(len(lines)), key=phases.__getitem__)
     order = [0] * len(lines)
     for rank, place in enumerate(ranked):
         order[place] = rank

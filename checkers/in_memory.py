@@ -11,12 +11,13 @@ from __future__ import annotations
 import datetime as dt
 import io
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from typing import IO, Any, TypeAlias
 
 from splitbrain.checkers.formats import parse_history
 from splitbrain.checkers.formats.clients import number_clients
+from splitbrain.checkers.formats.fields import Fields
 from splitbrain.checkers.formats.unpack import unpack
 from splitbrain.checkers.history import History, HistoryError, Op
 from splitbrain.checkers.values import freeze, number, show
@@ -28,7 +29,7 @@ _GIVE = "give a sequence of splitbrain.Op objects or dicts, an open file, or a p
 _SHOWN = 60
 
 
-def history_of(given: Lines, fields: Sequence[str] = ()) -> History:
+def history_of(given: Lines, fields: Fields = ()) -> History:
     """The history that these lines are.
 
     Raises:
@@ -57,7 +58,7 @@ def history_of(given: Lines, fields: Sequence[str] = ()) -> History:
     return history
 
 
-def _of_file(file: Any, fields: Sequence[str]) -> History:
+def _of_file(file: Any, fields: Fields) -> History:
     name = getattr(file, "name", None)
     source = name if isinstance(name, str) else "history"
     try:
@@ -74,7 +75,7 @@ def _of_file(file: Any, fields: Sequence[str]) -> History:
     return parse_history(text.data, source=source, fields=fields)
 
 
-def _of_dicts(lines: Iterable[Mapping[str, Any]], fields: Sequence[str]) -> History:
+def _of_dicts(lines: Iterable[Mapping[str, Any]], fields: Fields) -> History:
     """By way of JSON; see rule 1."""
     texts = []
     for place, line in enumerate(lines):

@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
+from splitbrain.checkers.calls import calls_of, completed_steps
 from splitbrain.checkers.history import READS, History
 
 #: Names that mean the same to every model.
@@ -13,11 +14,11 @@ SPELLINGS: Mapping[str, str] = {
     "lock": "acquire",
     "unlock": "release",
     "read-init": "read",
-    "increment": "add",
-    "decrement": "subtract",
+    **dict.fromkeys(("increment", "incr", "inc", "incrby"), "add"),
+    **dict.fromkeys(("decrement", "decr", "dec", "decrby"), "subtract"),
     "contains?": "contains",
 }
-_SYNONYMS = {**SPELLINGS, "get": "read", "put": "write", "read": "get"}
+_SYNONYMS = {**SPELLINGS, "get": "read", "put": "write", "read": "get", "set": "write"}
 FINAL_READ = "final-read"
 
 
@@ -40,6 +41,23 @@ def _with_final_reads(history: History) -> History:
             is_final[op.process] = op.final and op.f == "read"
         lines.append(replace(op, f=FINAL_READ) if op.f == "read" and is_final.get(op.process) else op)
     return history.with_lines(lines)
+
+
+def with_invoked_writes(history: History) -> History:
+    """Add to each ``ok`` transaction the invoked writes that its completion leaves out."""
+    completed = {
+        call.complete.index: steps
+        for call in calls_of(history)
+        if call.status == "ok" and (steps := completed_steps(call)) is not call.result
+    }
+    if not completed:
+        return history
+    return history.with_lines(
+        [
+            replace(op, value=completed[op.index]) if op.type == "ok" and op.index in completed else op
+            for op in history.lines
+        ]
+    )
 
 
 def empty_as_absent(history: History) -> History:

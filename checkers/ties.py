@@ -1,82 +1,104 @@
-"""Operations of one client that touch: one ends and the next begins at the same time, as the clock shows it.
+"""Ties: a client's operation completes and its next one is invoked at the same timestamp.
 
 Theory of operation
-    Lines of one time are concurrent (`checkers.history`), for nobody knows which came first. Of one client it is known:
-    it asks again when it has been answered. Were these two concurrent as well, a client could miss its own write, and a
-    history that is wrong would fit.
+    Events with equal times are concurrent, except that each process keeps its own order. If two clients have a tie at
+    one time, no intervals express that. Here a precedes b and c precedes d, but intervals would also put a before d,
+    or c before b:
 
-    `apart` gives the history with times that say both. At one time the invocations of others and the answer come first,
-    and a moment later the next invocation of the same client and the answers to others. Where two clients touch at one
-    time, one of them was faster, and nobody knows which: there all stay concurrent.
+        p0  |--- a ---|--- b ---|
+        p1  |--- c ---|--- d ---|
+
+    Most algorithms work on intervals, so they get bounds on the true order:
+
+    - `in_line_order` orders more. A history that is valid in that order is valid.
+    - Each of `Ties.relaxations` keeps the order of one client at each time. If one is invalid, so is the history.
+
+    `checkers.linear.tied` decides the histories that lie between the bounds.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from itertools import groupby, pairwise
+from collections.abc import Callable, Iterable, Iterator
+from itertools import groupby, islice
+from operator import attrgetter, eq, gt
+from typing import TypeVar
 
-import msgspec
-
+from splitbrain.checkers.compiled.arrays import is_rising
 from splitbrain.checkers.events import Events
 from splitbrain.checkers.history import History, Op
 
-
-def apart(history: History) -> History:
-    """The same history where no operation begins at the very time at which the last one of its process has ended."""
-    if not history.timed or not _may_touch(history.lines):
-        return history
-    groups = [list(group) for _, group in groupby(history.lines, key=lambda op: op.time_ns)]
-    clients = [_touching(group) for group in groups]
-    if not any(len(some) == 1 for some in clients):
-        return history
-    moments = max(len(group) for group in groups)
-    least_ns = min((b[0].time_ns - a[0].time_ns for a, b in pairwise(groups)), default=moments + 1)
-    if least_ns < 0:  # they run backwards, which the checkers refuse
-        return history
-    factor = 1 if least_ns > moments else moments + 1  # times without a unit
-    lines: list[Op] = []
-    for group, some in zip(groups, clients, strict=True):
-        later = _moments(group, next(iter(some))) if len(some) == 1 else [0] * len(group)
-        for at, op in sorted(zip(later, group, strict=True), key=lambda one: one[0]):
-            time_ns = op.time_ns * factor + at
-            lines.append(op if time_ns == op.time_ns else msgspec.structs.replace(op, time_ns=time_ns))
-    return history.with_lines(lines)
+_Result = TypeVar("_Result")
+_time_of = attrgetter("time_ns")
 
 
-def _may_touch(lines: Sequence[Op]) -> bool:
-    """A quick test that most histories fail."""
+def has_ties(history: History) -> bool:
+    """Whether the intervals of the history lose some of a client's own order; False if its times decrease."""
+    lines = history.lines
+    if not history.timed or history.is_line_order or history.ordered_clients:
+        return False
     if isinstance(lines, Events):
-        return lines.table.has_touching_operations()
-    before = None
-    for op in lines:
-        if op.time_ns == before:
-            return True
-        before = op.time_ns
-    return False
+        return lines.table.has_touching_operations() and is_rising(lines.table.time.column(), 0)
+    times = list(map(_time_of, lines))
+    if not any(map(eq, times, islice(times, 1, None))) or any(map(gt, times, islice(times, 1, None))):
+        return False
+    return any(_tied_clients(events) for _, events in groupby(lines, _time_of))
 
 
-def _touching(group: Sequence[Op]) -> set[int]:
-    """The processes that are answered and ask again, of lines of one time."""
-    found: set[int] = set()
-    answered: set[int] = set()
-    for op in group if len(group) > 1 else ():
+def in_line_order(history: History) -> History:
+    """Return the history with events of equal times ordered as they are listed."""
+    ordered = history.with_lines(history.lines)
+    ordered.is_line_order = True
+    return ordered
+
+
+class Ties:
+    """The ties of a history that has some.
+
+    Attributes:
+        width: the largest number of clients with a tie at one time. If it is 1, the only relaxation is exact.
+    """
+
+    def __init__(self, history: History) -> None:
+        self._history = history
+        ticks = ((time_ns, _tied_clients(events)) for time_ns, events in groupby(history.lines, _time_of))
+        self._clients = {time_ns: clients for time_ns, clients in ticks if clients}
+        self.width = max(map(len, self._clients.values()))
+
+    def relaxation(self, turn: int = 0, preferred: int | None = None) -> History:
+        """Keep the order of the `preferred` client, and at other times that of the client whose turn it is."""
+        relaxed = self._history.with_lines(self._history.lines)
+        relaxed.ordered_clients = {
+            time_ns: clients[clients.index(preferred) if preferred in clients else turn % len(clients)]
+            for time_ns, clients in self._clients.items()
+        }
+        return relaxed
+
+    def relaxations(self, preferred: int | None = None) -> Iterator[History]:
+        """Yield relaxations that together keep every tie, starting with all those of the `preferred` client."""
+        if preferred is not None:
+            yield self.relaxation(0, preferred)
+        yield from map(self.relaxation, range(self.width))
+
+
+def with_client_order(
+    history: History, check: Callable[[History], _Result], is_violation: Callable[[_Result], bool]
+) -> _Result:
+    """Run a check that compares intervals, so that it also finds the violations of a client's own order."""
+    result = check(history)
+    if is_violation(result) or not has_ties(history) or not is_violation(check(in_line_order(history))):
+        return result
+    return next(filter(is_violation, map(check, Ties(history).relaxations())), result)
+
+
+def _tied_clients(events: Iterable[Op]) -> list[int]:
+    """Return the clients that have a completion and then an invocation among the events of one time."""
+    completed: set[int] = set()
+    tied: set[int] = set()
+    for op in events:
         if type(op.process) is not int:
             continue
         if op.type != "invoke":
-            answered.add(op.process)
-        elif op.process in answered:
-            found.add(op.process)
-    return found
-
-
-def _moments(group: Sequence[Op], client: int) -> Iterator[int]:
-    """How much later each line of one time came: of this client in its order, of others so that they are concurrent."""
-    steps = [0]
-    before = "invoke"
-    for op in group:
-        if op.process == client:
-            steps.append(steps[-1] + (op.type == "invoke" and before != "invoke"))
-            before = op.type
-    mine = iter(steps[1:])
-    for op in group:
-        yield next(mine) if op.process == client else 0 if op.type == "invoke" else steps[-1]
+            completed.add(op.process)
+        elif op.process in completed:
+            tied.add(op.process)
+    return sorted(tied)

@@ -19,8 +19,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 import msgspec
 
 from splitbrain.checkers.events import Events, pairs_of
-from splitbrain.checkers.history import History, HistoryError, Op, Unused
-from splitbrain.checkers.values import freeze, show
+from splitbrain.checkers.history import READS, History, HistoryError, Op, Unused, is_transaction
+from splitbrain.checkers.values import freeze, same, show
 
 #: Combinations of readings that are tried for one history.
 READINGS_MAX = 32
@@ -30,6 +30,7 @@ VALID, EITHER = ("valid",), ("valid", "invalid")
 NOTHING_ANSWERED = "no operation succeeded: there is nothing to check"
 
 _NAMED = 6
+_OBSERVERS = READS | {"final-read", "read-init", "contains", "contains?", "dequeue", "pop", "drain"}
 
 
 class Use(enum.Flag):
@@ -84,7 +85,7 @@ def unused_parts(history: History, uses: Mapping[str, Use]) -> list[UnusedPart]:
         invocation = invocations.get(op.process)
         if op.type != "ok" or invocation is None:
             continue
-        argument, is_echo = invocation.value, invocation.value == op.value
+        argument, is_echo = invocation.value, same(invocation.value, op.value)
         has_argument = (
             op.f in without_argument and argument is not None and (op.f in without_result or not is_echo)
         )
@@ -92,7 +93,9 @@ def unused_parts(history: History, uses: Mapping[str, Use]) -> list[UnusedPart]:
             parts.setdefault("arguments", UnusedPart("arguments", invocation))
         if op.f in without_result and op.value is not None:
             result = _ECHO if is_echo else op.value
-            if first_values.setdefault(("results", op.f), result) != result or _is_substantial(op.f, result):
+            if first_values.setdefault(("results", op.f), result) != result or _is_substantial(
+                invocation, result
+            ):
                 parts.setdefault("results", UnusedPart("results", op))
     return [part for name, part in parts.items() if name not in history.ignored]
 
@@ -112,11 +115,58 @@ def _columns_show_none(history: History, without_argument: set[str], without_res
     )
 
 
-def _is_substantial(f: str, result: object) -> bool:
+def _is_substantial(invocation: Op, result: object) -> bool:
     """Whether a result is more than an acknowledgment, even if it is the only one."""
     if isinstance(result, str):
-        return f == "append" and result.lower().lstrip(":") not in {"", "ok"}
-    return type(result) is int and result > 1
+        return invocation.f == "append" and result.lower().lstrip(":") not in {"", "ok"}
+    is_increment = invocation.f in {"add", "subtract"} and invocation.value is None
+    return result is False or (type(result) is int and (result > 1 or is_increment))
+
+
+def why_unobserved(history: History, *, by_names: bool = True) -> str:
+    """Explain that clients tried to read and never succeeded, so that any state would pass; "" if that is not so.
+
+    Without `by_names`, as for a user-defined model, a read is an operation with no argument or with its own result.
+    """
+    failed = _failed_read(history) if by_names else _failed_query(history)
+    return failed and no_read_succeeded(failed)
+
+
+def no_read_succeeded(f: str) -> str:
+    """Return the cause of the verdict ``unknown`` for a history whose reads have this name and never succeeded."""
+    return f"no {f} ever succeeded, so wrong values could go unnoticed; check the clients' errors, or run for longer"
+
+
+def _failed_read(history: History) -> str:
+    has_transactions = any(is_transaction(op.value) for op in history.samples)
+    events = history.lines if has_transactions else history.samples
+    failed = ""
+    for op in map(events.__getitem__, range(len(events))):  # iterating would decode all events first
+        reads = (
+            [step[0].lstrip(":")[0] == "r" for step in op.value]
+            if is_transaction(op.value)
+            else [op.f in _OBSERVERS]
+        )
+        if any(reads) and type(op.process) is int:
+            if op.type == "ok":
+                return ""
+            if all(reads):
+                failed = op.f if op.f in _OBSERVERS else "transaction with a read"
+    return failed
+
+
+def _failed_query(history: History) -> str:
+    arguments: dict[int | str, object] = {}
+    queries, succeeded = set(), set()
+    for op in history.lines:
+        if op.type == "invoke" and type(op.process) is int:
+            arguments[op.process] = op.value
+            queries |= {op.f} if op.value is None else set()
+        elif op.type == "ok":
+            if op.value is not None and not same(op.value, arguments.get(op.process)):
+                return ""
+            succeeded.add(op.f)
+    return min(queries, default="") if queries.isdisjoint(succeeded) else ""
 
 
 #: Stands for a result that repeats its argument.

@@ -72,9 +72,34 @@ class _Tagged(tuple[Any, ...]):
 
 
 class Map(_Tagged):
-    """A JSON object: a tuple of (key, value) pairs in the order of `show` of the keys."""
+    """A JSON object: a tuple of (key, value) pairs in the order of `show` of the keys.
+
+    A string as a subscript is a key, and also matches an EDN keyword; an integer is a position.
+
+    >>> point = freeze({"x": 1, ":y": 2})
+    >>> point["x"], point["y"], point.get("z"), "x" in point, point[0]
+    (1, 2, None, True, (':y', 2))
+    """
 
     __slots__ = ()
+
+    def get(self, key: Hashable, default: Any = None) -> Any:
+        """Return the value of a key, or `default`."""
+        values = dict(self)
+        return values[key] if key in values else values.get(f":{key}", default)
+
+    def items(self) -> tuple[tuple[Any, Any], ...]:
+        """Return the (key, value) pairs."""
+        return tuple(self)
+
+    def __getitem__(self, key: Any) -> Any:
+        value = self.get(key, self) if isinstance(key, str) else tuple.__getitem__(self, key)
+        if value is self:
+            raise KeyError(key)
+        return value
+
+    def __contains__(self, key: object) -> bool:
+        return self.get(key, self) is not self if isinstance(key, str) else tuple.__contains__(self, key)
 
 
 class Set(_Tagged):
@@ -135,6 +160,15 @@ def freeze(value: Any) -> Hashable:
     raise TypeError(
         f"a value of type {kind.__name__} is not a JSON value: use numbers, strings, lists, objects"
     )
+
+
+def same(one: Any, other: Any) -> bool:
+    """Whether two JSON values are equal by rule 1.
+
+    >>> same([1], [1.0]), same([1], [True])
+    (True, False)
+    """
+    return bool(one == other) and (one is other or freeze(one) == freeze(other))
 
 
 def _freeze_map(value: dict[Any, Any]) -> Map:

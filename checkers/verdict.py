@@ -185,8 +185,8 @@ class Verdict:
         found = f" ({', '.join(names[:_ANOMALIES_SHOWN])}{more})" if names else ""
         if self._is_isolation_violation:
             return f"violates {self.model}{found}"
-        if self.model and self.checker.startswith("linearizable"):
-            return f"not {self.checker}{found}"
+        if self.model and self.checker.startswith(("linearizable", "sequential")):
+            return f"not {self.checker.replace('sequential', 'sequentially consistent')}{found}"
         if self.checker == "multi-register" and self.model and self._has_reason:
             return f"not linearizable{found}"
         return f"{self.checker} check failed{found}" if self._has_reason else self.checker
@@ -226,7 +226,11 @@ class Verdict:
             # A verdict that the run reported, or of a history that could not be read, counts none.
             return f"{subject}, {operations}{checked}" if self.operations or not self.cause else subject
         means = f"checker {self.checker}" if self._is_isolation_violation else f"model {self.model}"
-        if self.valid != "invalid" and self.algorithm == "dependency graph":
+        if self.valid == "valid" and self.checker == "sequential":
+            subject = "sequentially consistent"
+        if self.valid != "invalid" and (
+            self.algorithm == "dependency graph" or (self.valid, self.checker) == ("valid", "rw-register")
+        ):
             subject, means = f"satisfies {self.model}", f"checker {self.checker}"
         if self.valid == "unknown":
             name = self.model if self.algorithm == "dependency graph" else self.checker

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.history import History, HistoryError, Op, Operation
     from splitbrain.checkers.linear import Budget
     from splitbrain.checkers.models import Model
-    from splitbrain.checkers.models.effects import Effect, Inconsistent
+    from splitbrain.checkers.models.effects import AnyOf, Effect, Inconsistent
     from splitbrain.checkers.verdict import Verdict
     from splitbrain.harness.config import Config
     from splitbrain.harness.errors import ConfigError, SetupError, SplitbrainError
@@ -55,6 +55,7 @@ if TYPE_CHECKING:
 __version__ = "0.4.0.dev0"
 
 __all__ = [
+    "AnyOf",
     "Budget",
     "CheckResult",
     "Config",
@@ -103,6 +104,7 @@ if not os.path.isdir(os.path.join(__path__[0], "raft")):  # noqa: PTH112, PTH118
 #: Where each name is: the module, and its name there where that is another one. The imports above say the same to
 #: type checkers; a test compares them.
 _PLACES = {
+    "AnyOf": "checkers.models.effects",
     "Budget": "checkers.linear",
     "CheckResult": "harness.record.results",
     "Config": "harness.config",

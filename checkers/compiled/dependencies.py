@@ -232,7 +232,7 @@ class VersionOrder:
         return column_of(self._spot)
 
     def graph(self, kind: int, extra: int) -> Digraph:
-        """Draw the dependencies of a kind, with the order of processes if `extra` is 1, and of real time if it is 2."""
+        """Draw the dependencies of a kind, with process order if `extra` is 1, and also real time if it is 2."""
         graph: Digraph = Digraph()
         size = 2 if kind == SPLIT else 1  # nodes for each transaction; the last one is its commit
         for key in range(len(self._start) - 1):
@@ -254,7 +254,7 @@ class VersionOrder:
                     graph.add_edge(size * t, size * self._by[self._sequence[at]] + size - 1)
         for t in range(len(self._there) if kind == SPLIT else 0):
             graph.add_edge(2 * t, 2 * t + 1)
-        if extra == 1:
+        if extra > 0:
             self._add_process_order(graph, size)
         graph.close(size * len(self._there) + (self._add_real_time(graph, size) if extra == 2 else 0))
         return graph
@@ -387,9 +387,7 @@ class VersionOrder:
                     other = self._missed_writer(
                         t, had, n if anomaly == VANISHED_TRANSACTION else self._read_start[t + 1]
                     )
-                    own = (
-                        written.find(self._process[t], 4 * self._of[had]) if other < 0 and extra == 1 else -1
-                    )
+                    own = written.find(self._process[t], 4 * self._of[had]) if other < 0 and extra > 0 else -1
                     if own >= 0 and latest.items[own] > self._spot[had]:
                         other = self._by[self._sequence[latest.items[own]]]
                     first = first_ended[self._spot[had] + 1] if other < 0 and extra == 2 else -1
@@ -399,7 +397,7 @@ class VersionOrder:
                     found.append(t)
                     found.append(other)
                     found.append(self._by[had])
-            if extra == 1 and self._status[t] == OK:
+            if extra > 0 and self._status[t] == OK:
                 for n in range(self._write_start[t], self._write_start[t + 1]):
                     own = written.number(self._process[t], 4 * self._of[self._writes[n]])
                     latest.reserve(own + 1)

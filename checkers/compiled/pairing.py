@@ -206,6 +206,8 @@ class OperationColumns:
     def fill(self, pairs: Pairs, forms: Ints, initial: int, mismatches: int, is_nil_silent: bool) -> bool:
         """Add all operations; `forms` has the form of each word, -1 if the model does not know it."""
         table: EventTable = self._table
+        # A counter's columns have 0 for nil, which is exact if no update can lead back to 0.
+        reads_nil, only_grows = False, initial == NIL
         for operation in range(pairs.invocation.size):
             first, last = pairs.invocation.items[operation], pairs.completion.items[operation]
             form = forms[(table.label.items[first] >> F_SHIFT) & WORD_MASK]
@@ -232,11 +234,13 @@ class OperationColumns:
                 if (code != NIL and code & 3 != INTEGER) or self._total >= _AMOUNTS_MAX:
                     return False
                 form, a = ADD, a if form == ADD else -a
+                only_grows = only_grows and a > 0
             elif form != READ or (outcome == OK and not (is_nil_silent and code == NIL)):
                 a = self._state(key, NIL if form == DELETE else code)
                 if a < 0 or (self._kind == STRINGS and form != READ and code == NIL):
                     return False
                 form = WRITE if form == DELETE else form
+                reads_nil = reads_nil or code == NIL
             self.form.append(form)
             self.a.append(a)
             self.b.append(b)
@@ -244,6 +248,8 @@ class OperationColumns:
             self.ret.append(NEVER if outcome == INFO else pairs.rank(last))
             self.key.append(key)
             self.origin.append(operation)
+        if self._kind == COUNTERS and reads_nil and not only_grows:
+            return False
         return self.initial.size == 0 or self.initial.items[0] >= 0
 
     def _is_mismatch(self, place: int, mismatches: int) -> bool:
@@ -258,6 +264,8 @@ class OperationColumns:
             return self.values.number(key, code) if is_scalar(code) else -1
         if self._kind == STRINGS:
             return EMPTY_TEXT if code == NIL else code >> 2 if code & 3 == TEXT else -1
+        if code == NIL:
+            return COUNTER_ZERO
         return COUNTER_ZERO + (code >> 2) if code & 3 == INTEGER and abs(code >> 2) < _AMOUNTS_MAX else -1
 
 

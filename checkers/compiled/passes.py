@@ -26,7 +26,6 @@ OK, INFO, FAIL = 0, 1, 2
 READ, WRITE = 0, 1
 INITIAL, NO_WRITER, ABSENT = -1, -2, -3
 NOBODY = NO_WRITER  # its released name
-NO_LIST = -4  # the one element of what was read in the place of a list
 NEVER = 1 << 60
 FREE = 1 << 40
 STUCK_MAX = 4000  # steps taken back before `serial` gives up a place
@@ -139,8 +138,6 @@ def look_at_lists(
             length, good = 0, True
             for at in range(op_at[op], op_at[op] + op_size[op]):
                 version = elements[at]
-                if version == NO_LIST:
-                    good = False
                 if version < 0 or status[by[version]] == FAIL:
                     odd[t] = 1
                     continue
@@ -355,7 +352,18 @@ def loosen(
     return 0
 
 
+def link_sessions(status: Ints, process: Ints, there: Ints, previous: Ints) -> int:
+    """Set ``previous`` to the last committed transaction of the same process, or -1; intervals lose that in a tie."""
+    last: Ints = full(len(there), -1)
+    for t in range(len(there)):
+        previous[t] = last[process[t]]
+        if there[t] == 1 and status[t] == OK:
+            last[process[t]] = t
+    return 0
+
+
 def serial(
+    previous: Ints,
     urgent: Ints,
     begins: Ints,
     ends: Ints,
@@ -381,6 +389,7 @@ def serial(
     """Puts all transactions into an order in which, if possible, each reads what is there; see the module.
 
     Args:
+        previous: see `link_sessions`.
         urgent: the transactions by when they must be done.
         begins, ends: by when they began and ended.
         there: which of them happened.
@@ -440,7 +449,8 @@ def serial(
             while t != txns and call[t] < end:
                 mine = room[rank + t]
                 if last < mine < best_rank:
-                    good = True
+                    own = previous[t]
+                    good = own < 0 or room[next_call + room[last_call + own]] != own  # it has left the ring
                     for n in range(read_start[t], read_start[t + 1]):
                         version = reads[n]
                         now = current[of[version]]
@@ -538,6 +548,7 @@ def serial(
 
 
 def replay(
+    previous: Ints,
     done: Ints,
     call: Ints,
     ret: Ints,
@@ -561,9 +572,10 @@ def replay(
     misplaced = late = 0
     latest = -1
     for n in range(len(done)):
+        rank[done[n]] = n
+    for n in range(len(done)):
         t = done[n]
-        rank[t] = n
-        if ret[t] < latest:
+        if ret[t] < latest or (previous[t] >= 0 and rank[previous[t]] > n):
             late += 1
             wrong[n] = 1
         latest = max(latest, call[t])

@@ -11,7 +11,7 @@ from splitbrain.checkers.compiled.arrays import Column, Ints, Numbering, Vector,
 from splitbrain.checkers.compiled.events import (
     INFO as INFO_EVENT,
 )
-from splitbrain.checkers.compiled.events import INTEGER, NIL, STEP_APPEND, STEP_READ, TEXT, EventTable
+from splitbrain.checkers.compiled.events import INTEGER, NIL, OPAQUE, STEP_APPEND, STEP_READ, TEXT, EventTable
 from splitbrain.checkers.compiled.events import (
     OK as OK_EVENT,
 )
@@ -60,6 +60,8 @@ class TransactionColumns:
             steps = table.value.items[last if outcome == OK_EVENT else first]
             if table.key.items[first] != NIL or table.length(steps) < 0:
                 return False
+            if not self._repeats_writes(table.value.items[first], steps):
+                return False
             first_version = self.by.size
             for n in range(table.length(steps)):
                 if not self._add_step(t, table.element(steps, n), outcome == OK_EVENT, first_version):
@@ -73,6 +75,20 @@ class TransactionColumns:
             if self.op_kind.items[op] == READ and not self._resolve_read(op):
                 return False
         return True
+
+    def _repeats_writes(self, invoked: int, steps: int) -> bool:
+        """Whether a completion has each write of its invocation, at the same position."""
+        table: EventTable = self._table
+        for n in range(table.length(invoked) if invoked != steps else 0):
+            step = table.element(invoked, n)
+            if table.length(step) != 3 or table.step_kind(table.element(step, 0)) == STEP_READ:
+                continue
+            if n >= table.length(steps) or table.length(table.element(steps, n)) != 3:
+                return False
+            for part in range(3):
+                if table.element(step, part) != table.element(table.element(steps, n), part):
+                    return False
+        return invoked != OPAQUE
 
     def _allocate(self, pairs: Pairs) -> None:
         count, steps = pairs.invocation.size, 0

@@ -14,16 +14,17 @@ import io
 import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import IO, Any
 
 import msgspec
 
 from splitbrain.checkers.formats import etcd, plume, scanning, stores, table, unpack
-from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
+from splitbrain.checkers.formats.fields import FieldMapping, Fields, mapping_of
 from splitbrain.checkers.formats.jepsen import is_log, is_old_edn, read_edn, read_jepsen_log
 from splitbrain.checkers.formats.jsonl import Header, decode_line, is_cut, read_json, read_jsonl, split_header
+from splitbrain.checkers.formats.keyed_values import KEYED
 from splitbrain.checkers.formats.order import ORDERS
 from splitbrain.checkers.formats.reading import Reading
 from splitbrain.checkers.formats.records import TAKE_VALUES, field_of
@@ -32,6 +33,7 @@ from splitbrain.checkers.history import (
     CheckerCall,
     History,
     HistoryError,
+    ModelTerms,
     NoHistoryError,
     Op,
     Unused,
@@ -102,7 +104,7 @@ def read_history(
     format: str = "auto",  # noqa: A002  (the word of the documentation)
     *,
     order: str = "auto",
-    fields: Sequence[str] = (),
+    fields: Fields = (),
 ) -> History:
     """Read a history from a file.
 
@@ -134,11 +136,11 @@ def read_files(
     format: str = "auto",  # noqa: A002
     *,
     order: str = "auto",
-    fields: Sequence[str] = (),
+    fields: Fields = (),
 ) -> History:
     """The history that is stored in one file, or in several together (`checkers.formats.stores`)."""
     source, unread = str(stores.run_of(files)), stores.unread_files(files)
-    mapping = NO_MAPPING.extended([fields] if isinstance(fields, str) else fields)
+    mapping = mapping_of(fields)
     history, is_scanned = (
         _stream(files[0], format, source, order, mapping) if len(files) == 1 else (None, False)
     )
@@ -193,7 +195,27 @@ def _scan(
     with collector_paused():
         is_usual = order in {"auto", "lines"} and not mapping.needs_records
         reading = scanning.scan(file, form, where) if is_usual else None
-        return None if reading is None else _history_of(reading, source, order, mapping)
+        is_as_recorded = reading is not None and reading.regular and KEYED not in reading.notes
+        if reading is None or (mapping.terms is not None and not is_as_recorded):
+            return None
+        history = _history_of(reading, source, order, mapping)
+    if not is_as_recorded:
+        history.reread = partial(_reread, lambda: unpack.Text(text(), False), form, source, order, mapping)
+    return history
+
+
+def _reread(
+    text: Callable[[], unpack.Text],
+    form: str,
+    source: str,
+    order: str,
+    mapping: FieldMapping,
+    terms: ModelTerms,
+) -> History:
+    try:
+        return _parse(text(), form, source, order, mapping_of(mapping, terms), scans=False)
+    except OSError as error:
+        raise _unreadable(source, error) from None
 
 
 def _short_name(file: unpack.Place) -> str:
@@ -252,16 +274,16 @@ def parse_history(
     source: str = "history",
     *,
     order: str = "auto",
-    fields: Sequence[str] = (),
+    fields: Fields = (),
 ) -> History:
     """The history in the bytes of a file; see `read_history`. ``source`` is its name in messages."""
     return _parse(unpack.decode(data), format, source, order, fields)
 
 
 def _parse(
-    text: unpack.Text, form: str, source: str, order: str, fields: Sequence[str], *, scans: bool = True
+    text: unpack.Text, form: str, source: str, order: str, fields: Fields, *, scans: bool = True
 ) -> History:
-    mapping = NO_MAPPING.extended([fields] if isinstance(fields, str) else fields)
+    mapping = mapping_of(fields)
     data = text.data
     if not data or data.isspace():
         raise NoHistoryError(f"{source}: the input is empty; check that the run recorded any operations")
@@ -275,6 +297,8 @@ def _parse(
             history = _scan(io.BytesIO(data), form, source, order, mapping, lambda: data) if scans else None
             if history is None:
                 history = _history_of(reader(data, source, mapping), source, order, mapping)
+                if mapping.terms is None:
+                    history.reread = partial(_reread, lambda: text, form, source, order, mapping)
     except ValueError as error:
         # Processes, indexes and times become integers in many places, and Python rejects the longest ones.
         digits = None if isinstance(error, HistoryError) else _TOO_MANY_DIGITS.search(data)
@@ -297,7 +321,8 @@ def _history_of(reading: Reading, source: str, order: str, mapping: FieldMapping
     """Build the history. If it lacks its processes or values, the error suggests the fields that may hold them."""
     try:
         history = reading.history(source, order, mapping)
-        _expect_values(history, source)
+        if mapping.terms is None or history.unused:
+            _expect_values(history, source)
     except HistoryError as error:
         suggested = [] if reading.regular else suggest_missing(reading.lines, reading.extras)
         if not suggested:

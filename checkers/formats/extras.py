@@ -6,6 +6,7 @@ Rules of this module
        ``rc: "timeout"``, ``found: false``, ``:final? true``, the version in the input of a put. A note says so.
     3. Every other field is unused (`checkers.formats.unused_fields`).
     4. An outcome field only changes completions that are ``ok`` so far.
+    5. For a user-defined model, the arguments and results are already in place (`checkers.formats.recorded`).
 """
 
 from __future__ import annotations
@@ -39,9 +40,9 @@ from splitbrain.checkers.formats.vocabulary import (
     leaf,
     outcome_of,
 )
-from splitbrain.checkers.history import READS, WRITES, HistoryError, Op, Unused
+from splitbrain.checkers.history import READS, WRITES, HistoryError, ModelTerms, Op, Unused
 from splitbrain.checkers.usage import EITHER, VALID, field_options
-from splitbrain.checkers.values import freeze, show
+from splitbrain.checkers.values import freeze, same, show
 
 EXTRA_FIELDS_MAX = 256
 _ROLE_NAMES = {
@@ -95,7 +96,7 @@ def interpret(
     """
     if not columns and not needs_interpretation(lines):
         return Interpretation(lines)
-    fields = _Fields(lines, columns, source, where, is_whole=is_whole)
+    fields = _Fields(lines, columns, source, where, mapping.terms, is_whole=is_whole)
     fields.apply_mapping(mapping)
     fields.apply_certain()
     rest = UnusedFields(fields.lines, fields.columns, where, is_whole=is_whole)
@@ -114,8 +115,16 @@ def needs_interpretation(lines: Sequence[Op]) -> bool:
 
 class _Fields(FieldTable):
     def __init__(
-        self, lines: Sequence[Op], columns: Columns, source: str, where: Where, *, is_whole: bool
+        self,
+        lines: Sequence[Op],
+        columns: Columns,
+        source: str,
+        where: Where,
+        terms: ModelTerms | None,
+        *,
+        is_whole: bool,
     ) -> None:
+        self.terms = terms
         flagged = {
             name.removeprefix(RESERVED): _with_booleans(name, column) for name, column in columns.items()
         }
@@ -236,7 +245,7 @@ class _Fields(FieldTable):
     def _set_argument(self, column: Sequence[Any]) -> None:
         for place in self.clients:
             op = self.lines[place]
-            if op.type == "invoke" and op.f not in READS and column[place] is not None:
+            if op.type == "invoke" and (self.terms or op.f not in READS) and column[place] is not None:
                 self.lines[place] = replace(op, value=column[place])
 
     def _set_old(self, column: Sequence[Any]) -> None:
@@ -256,7 +265,9 @@ class _Fields(FieldTable):
 
     def _set_result(self, column: Sequence[Any]) -> None:
         for place in self.answered():
-            if column[place] is not None or self.lines[place].f in READS:
+            if self.terms is not None:
+                self.lines[place] = replace(self.lines[place], value=column[place])
+            elif column[place] is not None or self.lines[place].f in READS:
                 self.lines[place] = _with_result(self.lines[place], column[place])
 
     def _set_error(self, column: Sequence[Any]) -> None:
@@ -276,7 +287,10 @@ class _Fields(FieldTable):
             op = self.lines[place]
             if op.f == "contains" and isinstance(column[place], bool):
                 self.lines[place] = replace(op, value=column[place])
-            elif op.f in TAKERS and word(column[place]) in {"false", "0"}:
+            elif (op.f in TAKERS or (self.terms and op.value in EMPTY)) and word(column[place]) in {
+                "false",
+                "0",
+            }:
                 self.lines[place] = _with_result(op, None)
 
     def _set_final(self, column: Sequence[Any]) -> None:
@@ -296,9 +310,10 @@ class _Fields(FieldTable):
             for p in self.clients
         ):
             self._take("old", lambda name: name in {"old", "from", "expected"}, self._set_old)
-        self._doubt_late_values()
         self._take_errors()
-        self._take_results()
+        if self.terms is None:
+            self._doubt_late_values()
+            self._take_results()
         found = {
             name: self.columns.pop(name) for name in list(self.columns) if vocabulary.is_found_flag(name)
         }
@@ -313,8 +328,9 @@ class _Fields(FieldTable):
             for p in self.answered()
             if self.lines[p].f in CONDITIONAL and self.lines[p].value is False
         }
-        self._set_outcomes("value", refused)
-        if self.version is None:
+        if self.terms is None:
+            self._set_outcomes("value", refused)
+        if self.version is None and (self.terms is None or self.terms.mentions(VERSIONED_PUT)):
             self._take("version", self._is_expected_version, self._set_version)
         if self.version is not None:
             self._apply_versions(self.version)
@@ -382,11 +398,26 @@ class _Fields(FieldTable):
             if name.startswith("input."):
                 continue
             rest: list[Any] = [None] * len(self.lines)
+            echoes = self._echoed_writes(self.columns[name])
             for place in self.answered():
-                rest[place] = self._take_result(place, self.columns[name][place])
+                rest[place] = None if place in echoes else self._take_result(place, self.columns[name][place])
             self.columns[name] = rest
             if all(value is None for value in rest):
                 del self.columns[name]
+
+    def _echoed_writes(self, column: Sequence[Any]) -> set[int]:
+        """Return the completions of writes if each repeats its argument, so that a boolean there is no outcome."""
+        places = set()
+        for invoked, completed in self._pairs():
+            if (
+                completed is not None
+                and self.lines[completed].type == "ok"
+                and self.lines[invoked].f in WRITES
+            ):
+                if column[completed] is not None and not same(column[completed], self.lines[invoked].value):
+                    return set()
+                places.add(completed)
+        return places
 
     def _take_result(self, place: int, value: Any) -> Any:
         """Make the value the answer of a line, or return it if it may be something else."""
@@ -397,7 +428,7 @@ class _Fields(FieldTable):
             return value
         if isinstance(value, bool) and op.f in REFUSABLE:
             return value
-        if value is None or value == op.value or is_keyed_result(op, value):
+        if value is None or same(value, op.value) or is_keyed_result(op, value):
             return None
         if op.f in ACKNOWLEDGED or (op.f in READS and op.value is not None and not is_keyed_result(op, None)):
             return None if value == "" else value

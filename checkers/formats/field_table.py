@@ -12,7 +12,7 @@ from splitbrain.checkers.formats.vocabulary import (
     outcome_of,
 )
 from splitbrain.checkers.history import READS, Op
-from splitbrain.checkers.values import freeze, show
+from splitbrain.checkers.values import freeze, same, show
 
 #: For each field, its value on each line; None where the line has none.
 Columns = Mapping[str, Sequence[Any]]
@@ -106,4 +106,4 @@ def outcome_of_code(name: str, value: Any) -> str | None:
 
 def is_keyed_result(op: Op, value: Any) -> bool:
     """Whether the line holds ``[key, value]``."""
-    return isinstance(op.value, list) and len(op.value) == 2 and op.value[1] == value
+    return isinstance(op.value, list) and len(op.value) == 2 and same(op.value[1], value)

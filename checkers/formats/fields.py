@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.formats.records import FIELDS, Record, field_of
-from splitbrain.checkers.history import HistoryError
+from splitbrain.checkers.history import HistoryError, ModelTerms
 
 LAYOUT_ROLES = (
     "process",
@@ -71,10 +71,11 @@ class Source(msgspec.Struct, frozen=True):
 
 
 class FieldMapping(msgspec.Struct, frozen=True):
-    """The user's mapping of the fields of a file."""
+    """The user's mapping of the fields of a file; with `terms`, the file is read for a user-defined model."""
 
     sources: tuple[Source, ...] = ()
     ignored: frozenset[str] = frozenset()
+    terms: ModelTerms | None = None
 
     def extended(self, texts: Iterable[str]) -> FieldMapping:
         """Return the mapping with these options added.
@@ -92,7 +93,7 @@ class FieldMapping(msgspec.Struct, frozen=True):
                 ignored.update(map(_path, rest.split(",")))
             else:
                 sources.append(_source(text, role, rest))
-        return FieldMapping(tuple(sources), frozenset(ignored))
+        return FieldMapping(tuple(sources), frozenset(ignored), self.terms)
 
     @property
     def needs_records(self) -> bool:
@@ -143,6 +144,15 @@ class FieldMapping(msgspec.Struct, frozen=True):
 
 
 NO_MAPPING = FieldMapping()
+#: Values of ``--field``, or the mapping that was made of them.
+Fields = Sequence[str] | FieldMapping
+
+
+def mapping_of(fields: Fields, terms: ModelTerms | None = None) -> FieldMapping:
+    """Return the mapping, for the user-defined model with these terms if they are given."""
+    if not isinstance(fields, FieldMapping):
+        fields = NO_MAPPING.extended([fields] if isinstance(fields, str) else fields)
+    return fields if terms is None else msgspec.structs.replace(fields, terms=terms)
 
 
 def _path(text: str) -> str:

@@ -137,7 +137,7 @@ def _read_lines(body: bytes, first_line: int, source: str, mapping: FieldMapping
     reading = _read_at_once(body, first_line, source) if is_usual else None
     if reading is not None:
         extras = _extras(body, len(reading.lines))
-        reading = None if extras is None else replace(reading, extras=extras)
+        reading = None if extras is None or (extras and mapping.terms) else replace(reading, extras=extras)
     return reading or _read_one_by_one(body, first_line, source, mapping)
 
 

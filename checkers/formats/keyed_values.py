@@ -3,7 +3,7 @@
 Theory of operation
     A register may well hold pairs, so pairs are taken apart only where nothing else makes sense: every invocation has
     one, and a read or a cas tells that it is one of a key: ``[key, null]``, ``[key, [old, new]]``, ``[key, old, new]``.
-    A completion may have something else in the place of the pair (``:timed-out``).
+    So does ``[key, transaction]``. A completion may have something else in the place of the pair (``:timed-out``).
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.history import READS, Op
+from splitbrain.checkers.history import READS, Op, is_transaction
 
 KEYED = (
     "every value is a [key, value] pair, as in Jepsen's independent tests, so each key is checked separately"
@@ -45,6 +45,8 @@ def _tells(op: Op) -> bool | None:
         return True
     if not _is_list(value, 2):
         return None
+    if is_transaction(value[1]):
+        return True
     if op.f in READS:
         return True if value[1] is None else None
     if op.f == "cas":

@@ -10,6 +10,7 @@ from splitbrain.checkers.formats.extras import column_for
 from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping, leaves
 from splitbrain.checkers.formats.positions import Position, Where
 from splitbrain.checkers.formats.reading import Reading
+from splitbrain.checkers.formats.recorded import move_to_values
 from splitbrain.checkers.formats.records import FIELDS, Record, field_of, operation, plain, says_nothing
 from splitbrain.checkers.formats.spans import is_span, read_spans
 from splitbrain.checkers.formats.suggestions import suggest_layout
@@ -49,8 +50,11 @@ def read_maps(
     records = mapping.apply(records, source)
     try:
         if records and is_span(records[0]):
-            return read_spans(records, form, source, where)
-        return _read_events(records, form, source, where, fault)
+            return read_spans(records, form, source, where, mapping.terms)
+        fields = [plain(record) for record in records]
+        if mapping.terms is not None:
+            move_to_values(fields, mapping.terms, form)
+        return _read_events(fields, form, source, where, fault)
     except HistoryError as error:
         suggested = suggest_layout(records)
         if not suggested:
@@ -60,13 +64,12 @@ def read_maps(
 
 
 def _read_events(
-    records: Sequence[Record],
+    fields: Sequence[dict[str, Any]],
     form: str,
     source: str,
     where: Where,
     fault: Callable[[int, HistoryError], HistoryError],
 ) -> Reading:
-    fields = [plain(record) for record in records]
     lines: list[Op] = []
     for place, one in enumerate(fields):
         try:

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
+
+import msgspec
 
 from splitbrain.checkers.formats.clients import number_clients
 from splitbrain.checkers.formats.extras import interpret
@@ -14,9 +17,10 @@ from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
 from splitbrain.checkers.formats.keyed_values import KEYED, by_key
 from splitbrain.checkers.formats.order import Ordered, in_order
 from splitbrain.checkers.formats.positions import Where, locate
+from splitbrain.checkers.formats.recorded import with_keys
 from splitbrain.checkers.formats.records import complete, named_txn
 from splitbrain.checkers.formats.times import NoTimeError, moments
-from splitbrain.checkers.history import CheckerCall, History, HistoryError, Op, Unused
+from splitbrain.checkers.history import CheckerCall, History, HistoryError, ModelTerms, Op, Unused
 
 #: Processes are left out on all lines of clients or on none, so the first lines tell.
 _SAMPLE = 100
@@ -87,13 +91,24 @@ class Reading:
                 notes=(*self.notes, *clients.notes, *extras.notes),
                 unused=(*self.unused, *clients.unused, *extras.unused),
             )
-            history = interpreted.ordered(source, order)
+            if mapping.terms is not None:
+                interpreted = interpreted.with_times()
+            history = interpreted.ordered(source, order, mapping.terms)
         history.ignored = mapping.ignored
         if any(unused.mappings for unused in history.unused):
             history.reinterpret = lambda more: self.history(source, order, mapping.extended(more))
         return history
 
-    def ordered(self, source: str, order: str) -> History:
+    def with_times(self) -> Reading:
+        """Return the reading with its `times` in the lines, if every line has one."""
+        with suppress(NoTimeError):
+            times = moments(self.times, self.unit) if self.times and not self.timed else [None]
+            if None not in times:
+                pairs = zip(self.lines, times, strict=True)
+                return replace(self, lines=[msgspec.structs.replace(op, time_ns=time) for op, time in pairs])
+        return self
+
+    def ordered(self, source: str, order: str, terms: ModelTerms | None = None) -> History:
         """The history of the lines as they are, without regard to extra fields."""
         found = Ordered(self.lines)
         notes: tuple[str, ...] = ()
@@ -107,9 +122,11 @@ class Reading:
                 source=source,
                 where=self.where,
             )
-            whole, notes = complete(History(found.lines, source=source, locate=locator))
-            apart = by_key(whole)
-            found = found._replace(lines=named_txn(whole) if apart is None else apart)
+            is_timed = self.timed or found.by_time
+            whole, notes = complete(History(found.lines, source=source, timed=is_timed, locate=locator))
+            apart = by_key(whole) if terms is None else with_keys(whole) if terms.uses_keys else None
+            is_renamed = terms is None or (terms.mentions("txn") and terms.allows_shorthand_for("read"))
+            found = found._replace(lines=named_txn(apart or whole) if is_renamed else apart or whole)
             notes = notes if apart is None else (*notes, KEYED)
         history = History(
             found.lines,

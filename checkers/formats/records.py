@@ -256,12 +256,10 @@ def named_txn(lines: Sequence[Op]) -> Sequence[Op]:
     Some tests call a transaction that only reads ``read``, which elsewhere is the read of one key.
     """
     for op in lines:
-        if (
-            op.type == "invoke"
-            and type(op.process) is int
-            and (op.key is not None or not is_transaction(op.value))
-        ):
+        if op.type == "invoke" and type(op.process) is int and not is_transaction(op.value):
             return lines
+    if not any(op.type == "invoke" and op.f in _SINGLE for op in lines):
+        return lines
     return [
         msgspec.structs.replace(op, f="txn") if op.f in _SINGLE and type(op.process) is int else op
         for op in lines
@@ -312,11 +310,16 @@ def _matched(history: History) -> list[Op]:
     made: list[Op] = []
     open_: dict[int, Op] = {}
     free: list[int] = []
+    just_freed: list[int] = []  # reusing one at the same time would invent an order between two clients
+    time_ns = 0
     count = 0
     for op in history.lines:
         if op.process != _NOBODY:
             made.append(op)
             continue
+        if op.time_ns != time_ns or not history.timed:
+            free += just_freed
+            just_freed, time_ns = [], op.time_ns
         if op.type == "invoke":
             process = free.pop() if free else count
             count = max(count, process + 1)
@@ -337,6 +340,6 @@ def _matched(history: History) -> list[Op]:
             process = fits[0]
             del open_[process]
             if op.type != "info":
-                free.append(process)
+                just_freed.append(process)
         made.append(msgspec.structs.replace(op, process=process))
     return made

@@ -147,8 +147,11 @@ class _MapReader(_Reader):
             or needs_interpretation(samples)
         ):
             return None
-        if keyed_values.by_key(samples) is None:
-            return replace(reading, regular=True) if list(named_txn(samples)) == samples else None
+        split = keyed_values.by_key(samples)
+        if list(named_txn(split or samples)) != (split or samples):
+            return None
+        if split is None:
+            return replace(reading, regular=True)
         table.split_keys()
         encoded = {
             place: keyed_values.apart(op) if is_client(op) else op for place, op in self.encoded.items()

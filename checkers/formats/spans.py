@@ -5,64 +5,64 @@ Rules of this module
        what was asked and answered: ``f``, ``key``, ``value``, ``result``, or Porcupine's ``Input`` and ``Output``.
     2. Equal times are concurrent, as in Porcupine. An operation that has no return, or whose output is an error, may
        have happened or not.
-    3. Operations of one client that overlap are of as many processes.
-    4. ``Input.Op`` as a number means what it means in Porcupine's key-value model: 0 get, 1 put, 2 append.
+    3. A client is a process, unless its operations overlap (`checkers.formats.span_order`).
+    4. A numeric ``Input.Op`` has a meaning only in records like those of Porcupine's key-value model.
     5. Fields that say nothing of the above are left for `checkers.formats.extras`.
     6. Evidence names an operation by its place in the file, from 0.
 """
 
 from __future__ import annotations
 
-import heapq
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from splitbrain.checkers.formats import etcd
+from splitbrain.checkers.formats import etcd, recorded
 from splitbrain.checkers.formats.extras import column_for
 from splitbrain.checkers.formats.field_table import RESULT_NAMES, Columns
 from splitbrain.checkers.formats.fields import RESERVED, leaves
 from splitbrain.checkers.formats.positions import Position, Where
 from splitbrain.checkers.formats.reading import Reading
 from splitbrain.checkers.formats.records import FIELDS, OUTCOMES, TYPES, Record, field_of, process_of
+from splitbrain.checkers.formats.span_fields import (
+    ANSWERS,
+    ARGUMENTS,
+    CODES,
+    ERRORS,
+    NAMES,
+    NEW,
+    NUMBERED,
+    OLD,
+    REQUESTS,
+    RESPONSES,
+    expect_usual_codes,
+    usual_name,
+)
+from splitbrain.checkers.formats.span_order import Interval, schedule
 from splitbrain.checkers.formats.times import NoTimeError, column_of, end_of, moments
 from splitbrain.checkers.formats.vocabulary import ACKNOWLEDGED, leaf, outcome_of
-from splitbrain.checkers.history import READS, HistoryError, Op, OpType
+from splitbrain.checkers.history import READS, HistoryError, ModelTerms, Op, OpType
 from splitbrain.checkers.usage import field_options
 from splitbrain.checkers.values import freeze, show
 
 _CLIENTS = ("process", "clientid", "client_id", "client", "thread", "worker")
-_ASKED = ("f", "op", "operation", "method", "kind")
-_WRITTEN = ("value", "val", "arg", "argument")
-_ANSWERED = ("result", "output", "response", "answer", "value", "val")
-_ERRORS = ("error", "err", "unknown", "timeout")
 _STATES = ("status", "outcome", "success", "type")
-_WORDS = {"set": "write"}
-_NUMBERS = ("get", "put", "append")
-_KNOWN = FIELDS.union(
-    ("input", "result"), _CLIENTS, _ASKED, _WRITTEN, _ANSWERED, _ERRORS, _STATES,
-    ("old", "from", "expected", "new", "to"),
-)  # fmt: skip
-_REQUESTS, _RESPONSES = ("input", "request", "args"), ("output", "response", "result", "reply")
-_GROUPS = (*_REQUESTS, *_RESPONSES)
+_KNOWN = FIELDS.union(("input", "result"), _CLIENTS, NAMES, ARGUMENTS, ANSWERS, ERRORS, _STATES, OLD, NEW)
+_GROUPS = (*REQUESTS, *RESPONSES)
 
 
 def _paths(groups: Sequence[str], names: Sequence[str]) -> tuple[str, ...]:
     return (*(f"{group}.{name}" for group in groups for name in names), *names)
 
 
-_ASKED_PATHS = ("f", *_paths(_REQUESTS, _ASKED))
-_KEY_PATHS = _paths(_REQUESTS, ("key",))
-_WRITTEN_PATHS = _paths(_REQUESTS, _WRITTEN)
-_OLD_PATHS, _NEW_PATHS = _paths(_REQUESTS, ("old", "from", "expected")), _paths(_REQUESTS, ("new", "to"))
-_ANSWER_PATHS = _paths(_RESPONSES, _ANSWERED)
-_ERROR_PATHS = _paths(_RESPONSES, _ERRORS)
+_ASKED_PATHS = ("f", *_paths(REQUESTS, NAMES))
+_KEY_PATHS = _paths(REQUESTS, ("key",))
+_WRITTEN_PATHS = _paths(REQUESTS, ARGUMENTS)
+_OLD_PATHS, _NEW_PATHS = _paths(REQUESTS, OLD), _paths(REQUESTS, NEW)
+_ANSWER_PATHS = _paths(RESPONSES, ANSWERS)
+_ERROR_PATHS = _paths(RESPONSES, ERRORS)
 _ENDS = (True, False)  # whether it is the call
 #: A return from that time on (the largest number of 64 bits) never came.
 _NEVER = (1 << 63) - 1
-NUMBERED = (
-    "the numeric Op codes 0, 1 and 2 were read as get, put and append, as in Porcupine's key-value model; "
-    "if they mean something else, put operation names in the file in place of the codes"
-)
 
 
 class Span(NamedTuple):
@@ -103,18 +103,22 @@ def _first(fields: Mapping[str, Any], names: Sequence[str]) -> Any:
     return next((fields[name] for name in names if fields.get(name) is not None), None)
 
 
-def read_spans(records: Sequence[Record], form: str, source: str, where: Where) -> Reading:
+def read_spans(
+    records: Sequence[Record], form: str, source: str, where: Where, terms: ModelTerms | None = None
+) -> Reading:
     """The history that whole operations tell; ``where`` is what to call the record of a place in messages.
 
     Raises:
         HistoryError: a record is no operation; with its place.
     """
     rows = [{field_of(name): value for name, value in record.items()} for record in records]
-    if etcd.is_request(rows[0].get("input")):
+    if terms is None and etcd.is_request(rows[0].get("input")):
         located = (etcd.Located(record, where(place)) for place, record in enumerate(records))
         return etcd.read_report(located, (), source)
     calls, returns = _times(rows, source, where)
     notes: dict[str, None] = {}
+    clients = [freeze(_client(row)) for row in rows]
+    values = None if terms is None else recorded.take_from_spans(rows, terms, form, source)
     rests = [_flattened(row) for row in rows]
     written = {
         value
@@ -122,8 +126,15 @@ def read_spans(records: Sequence[Record], form: str, source: str, where: Where) 
         for name in _WRITTEN_PATHS
         if isinstance(value := rest.get(name), str) and not _is_read(rest)
     }
-    spans = [_span(rest, written, Position(source, where, place), notes) for place, rest in enumerate(rests)]
-    lines = _lines(rows, spans, calls, returns)
+    spans = [
+        _recorded_span(values[place], rest, Position(source, where, place))
+        if values
+        else _span(rest, written, Position(source, where, place), notes)
+        for place, rest in enumerate(rests)
+    ]
+    if NUMBERED in notes:
+        expect_usual_codes(rows, source)
+    lines = _lines(clients, spans, calls, returns)
     return Reading(
         lines,
         form,
@@ -132,7 +143,7 @@ def read_spans(records: Sequence[Record], form: str, source: str, where: Where) 
         notes=tuple(notes),
         extras=_extras(rests, lines),
         is_whole=True,
-        names_processes=any(_client(row) is not None for row in rows),
+        names_processes=any(client is not None for client in clients),
     )
 
 
@@ -143,7 +154,7 @@ def _flattened(row: Mapping[str, Any]) -> dict[str, Any]:
     for name, value in row.items():
         if value is None or name == client or end_of(name) is not None:
             continue
-        if not isinstance(value, dict) or name in _WRITTEN or name in _ERRORS or name.startswith(RESERVED):
+        if not isinstance(value, dict) or name in ARGUMENTS or name in ERRORS or name.startswith(RESERVED):
             fields[name] = value
         elif name in _GROUPS and (
             name in {"input", "output"} or any(is_known(field_of(inner)) for inner in value)
@@ -162,10 +173,10 @@ def _extras(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Columns:
     """The fields that `_span` left: those of a request on the invocation, those of a response on the completion."""
     columns: dict[str, list[Any]] = {}
     for place, op in enumerate(lines if any(rests) else ()):
-        others = _RESPONSES if op.type == "invoke" else _REQUESTS
+        others = RESPONSES if op.type == "invoke" else REQUESTS
         for name, value in rests[op.index].items():
             group, _, inner = name.partition(".")
-            is_answer = group in _RESPONSES and op.f not in ACKNOWLEDGED and op.f not in READS
+            is_answer = group in RESPONSES and op.f not in ACKNOWLEDGED and op.f not in READS
             is_zero = value == "" or (type(value) is int and value == 0 and not is_answer)
             is_filler = is_zero and (inner or group) in _KNOWN  # Go writes every field of a struct
             if not (inner and group in others) and not is_filler:
@@ -258,13 +269,25 @@ def _span(fields: dict[str, Any], written: set[str], where: Position, notes: dic
     return Span(f, key, argument, argument, kind, error, revision)
 
 
+def _recorded_span(values: recorded.Values, fields: dict[str, Any], where: Position) -> Span:
+    """Add the outcome to an operation for a user-defined model. The fields that it uses are removed."""
+    revision = fields.pop("revision") if type(fields.get("revision")) is int else None
+    is_refused = fields.get("success") is False
+    kind, error = _ending(fields, where)
+    if outcome_of(error) == "absent" and values.argument in (None, ""):
+        return Span(values.f, values.key, values.argument, revision=revision)
+    if (error is None and is_refused) or (kind == "info" and outcome_of(error) == "mismatch"):
+        kind, error = "fail", "mismatch"
+    return Span(*values, kind, error, revision)
+
+
 def _operation(fields: dict[str, Any], where: Position, notes: dict[str, None]) -> str:
     f = _take(fields, _ASKED_PATHS)
     if f is None and field_of(fields.get("type")) not in OUTCOMES:
         f = fields.pop("type", None)
-    if type(f) is int and 0 <= f < len(_NUMBERS):
+    if type(f) is int and 0 <= f < len(CODES):
         notes.setdefault(NUMBERED)
-        f = _NUMBERS[f]
+        f = CODES[f]
     if not isinstance(f, str):
         given = (
             ""
@@ -275,8 +298,7 @@ def _operation(fields: dict[str, Any], where: Position, notes: dict[str, None]) 
             f"{where} does not name its operation{given}: give f, or Input with Op, Key and Value "
             "(Go writes only fields whose names begin with a capital)"
         )
-    f = f.strip().removeprefix(":").lower()
-    return _WORDS.get(f, f)
+    return usual_name(f)
 
 
 def _is_outcome(path: str, value: Any, written: set[str]) -> bool:
@@ -331,23 +353,22 @@ def _state(fields: dict[str, Any], where: Position) -> str:
 
 
 def _lines(
-    rows: Sequence[Mapping[str, Any]],
+    clients: Sequence[Any],
     spans: Sequence[Span],
     calls: Sequence[int],
     returns: Sequence[int | None],
 ) -> list[Op]:
     """Invocations and completions in the order of their times."""
-    order = sorted(
-        range(len(spans)),
-        key=lambda place: (calls[place], _NEVER if returns[place] is None else returns[place]),
-    )
+    intervals = [
+        Interval(place, client, call, None if span.kind == "info" else ret)
+        for place, (client, span, call, ret) in enumerate(zip(clients, spans, calls, returns, strict=True))
+    ]
     events: list[tuple[int, int, Op]] = []
-    clients = [_client(row) for row in rows]
-    processes = _Processes(clients)
-    for place in order:
+    for place, process, next_call in schedule(intervals):
         span, call, ret = spans[place], calls[place], returns[place]
         kind = span.kind if ret is not None else "info"
-        process = processes.take(clients[place], call, None if kind == "info" else ret)
+        if next_call is not None:  # the client gave up an indeterminate operation by then
+            ret = next_call if ret is None else min(ret, next_call)
         events.append(
             (call, len(events), Op(place, call, process, "invoke", span.f, span.key, span.argument))
         )
@@ -362,25 +383,3 @@ def _lines(
 def _client(row: Mapping[str, Any]) -> Any:
     client = _first(row, _CLIENTS)
     return process_of(client) if isinstance(client, float | str) else client
-
-
-class _Processes:
-    """Numbers for clients, by rule 3: one that is free, else another one."""
-
-    def __init__(self, clients: Iterable[Any]) -> None:
-        numbers = [client for client in clients if type(client) is int]
-        self._next = max((0, *(number + 1 for number in numbers)))
-        self._free: dict[Any, list[tuple[int, int]]] = {}  # by client: when it is free again, and its number
-
-    def take(self, client: Any, call: int, ret: int | None) -> int:
-        """The process of an operation that the client calls and that returns then, or never."""
-        known = self._free.setdefault(freeze(client), [])
-        if known and known[0][0] <= call:
-            process = heapq.heappop(known)[1]
-        elif not known and type(client) is int and client >= 0:
-            process = client
-        else:
-            process = self._next
-            self._next += 1
-        heapq.heappush(known, (_NEVER if ret is None else ret, process))
-        return process

@@ -29,8 +29,11 @@ from splitbrain.checkers.formats.vocabulary import (
 )
 from splitbrain.checkers.history import READS, WRITES, Op, Unused
 from splitbrain.checkers.usage import EITHER, field_options
+from splitbrain.checkers.values import same
 
 _CODES = 8
+#: A flag that is false on so many operations, and on all of their kind, does not report failures.
+_CONSTANT_FROM = 3
 _LOCKING = frozenset({"acquire", "release", "lock", "unlock"})
 _COUNTING = frozenset({"add", "subtract", "increment", "decrement"})
 _CODE_NAMES = frozenset({*RESULT_NAMES, "status", "state", "outcome", "code", "rc", "ret", "res"})
@@ -140,7 +143,8 @@ class UnusedFields(FieldTable):
         if len(good - {"null", ""}) > 1 or not counts:
             return []
         if counts.keys() <= {"true", "false"}:
-            is_constant = counts.keys() == {"true"} and not has_success_word and self._is_uniform(words)
+            is_usual = "false" not in counts or counts.total() >= min(len(words), _CONSTANT_FROM)
+            is_constant = len(counts) == 1 and is_usual and not has_success_word and self._is_uniform(words)
             return [] if is_constant else [[one] for one in ("false", "true") if one in counts]
         is_suspect = any(known[one] or suggests_failure(one) for one in counts)
         if self._is_uniform(words) and not is_suspect and not is_status_name(name):
@@ -231,7 +235,12 @@ def could_matter(name: str, value: Any, op: Op) -> bool:
             or (op.key is None and vocabulary.is_key_name(name))
             or (op.f in WRITES and op.value is None)
         )
-    return op.type == "ok" and value not in (op.value, "") and _could_change_answer(name, value, op)
+    return (
+        op.type == "ok"
+        and value != ""
+        and not same(value, op.value)
+        and _could_change_answer(name, value, op)
+    )
 
 
 def _could_change_answer(name: str, value: Any, op: Op) -> bool:

@@ -2,7 +2,7 @@
 
 Rules of this module
     1. Objects that are independent by the model (keys) are checked apart: a history is linearizable iff
-       each of its objects is (Herlihy and Wing 1990, locality).
+       each of its objects is (Herlihy and Wing 1990, locality). Ties are the exception (`checkers.linear.tied`).
     2. Every yes of a search and of the zones is verified (`checkers.linear.witness`), every no is explained
        (`checkers.linear.explain`), and what runs out of its budget is ``unknown`` and says how far it got. Of
        transactions both may rest on their dependencies instead (`checkers.linear.transactions`).
@@ -22,6 +22,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, OverBudget, guarded
@@ -31,7 +32,15 @@ from splitbrain.checkers.linear import transactions
 from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.models import Model, MultiRegister, Register, StringKv, model_by_name
 from splitbrain.checkers.models.objects import Counter
-from splitbrain.checkers.models.validation import ModelError, ProcessUsedError, returning, validate_model
+from splitbrain.checkers.models.validation import (
+    ModelError,
+    NewTraitError,
+    as_recorded,
+    returning,
+    validate_model,
+)
+from splitbrain.checkers.synonyms import with_invoked_writes
+from splitbrain.checkers.ties import has_ties, in_line_order
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 
 #: Configurations of transactions that are searched before their dependencies are looked at.
@@ -78,6 +87,7 @@ def check_linearizable(
     if not isinstance(history, History):
         history = _history_of(history)
     model = _model_of(model, history)
+    history = with_invoked_writes(history) if type(model) is MultiRegister else as_recorded(history, model)
     budget = (budget or Budget()).started()
     if etcd.stands_for_checker(model.name, history):
         return _check_etcd_report(history, budget)
@@ -91,7 +101,9 @@ def check_linearizable(
         is_wanted = verdict.valid == "invalid" or (
             confirm == "all" and verdict.keys > len(verdict.unknown_keys)
         )
-        if confirm == "none" or algorithm == "graph" or not is_wanted:
+        # The graph checker takes one key at a time, so it cannot see a cycle through several.
+        spans_keys = verdict.algorithm == "process-order" and len(verdict.failing_keys) > 1
+        if confirm == "none" or algorithm == "graph" or not is_wanted or spans_keys:
             return verdict
         from splitbrain.checkers.linear.confirmation import confirmed  # noqa: PLC0415 - imports networkx
 
@@ -99,7 +111,7 @@ def check_linearizable(
             return confirmed(verdict, history, model, confirm)
     except HistoryError:
         raise
-    except ProcessUsedError:  # at most once: the model remembers it
+    except NewTraitError:  # at most once for each trait: the model remembers it
         return check_linearizable(
             history, model, budget=budget, algorithm=algorithm, explain=explain, confirm=confirm
         )
@@ -124,12 +136,32 @@ def _model_of(model: Model | str, history: History) -> Model:
 
 
 def _decide(history: History, model: Model, budget: Budget, algorithm: str, *, explain: bool) -> Verdict:
+    by_intervals = partial(_by_intervals, model=model, budget=budget, algorithm=algorithm, explain=explain)
+    with collector_paused(), returning(model, budget.seconds):
+        if not has_ties(history):
+            return by_intervals(history)
+        # Lines may be in any order within one time, so this attempt must leave enough for the others.
+        share = replace(budget, seconds=budget.seconds - max(0.0, budget.seconds_left()) / 2)
+        strict = by_intervals(in_line_order(history), budget=share, explain=False)
+        if strict.valid == "valid":
+            return strict
+        from splitbrain.checkers.linear import tied  # noqa: PLC0415 - few histories need it
+
+        verdict = tied.decide(history, model, budget, by_intervals, explain=explain)
+    if verdict.valid == "valid":
+        return verdict
+    unproved = dict.fromkeys((*verdict.unknown_keys, *strict.unknown_keys, *strict.failing_keys))
+    return replace(verdict, unknown_keys=tuple(key for key in unproved if key not in verdict.failing_keys))
+
+
+def _by_intervals(
+    history: History, model: Model, budget: Budget, algorithm: str, *, explain: bool
+) -> Verdict:
     if algorithm == "auto" and type(model) is MultiRegister:
         found = _of_transactions(history, model, budget, explain=explain)
         if found is not None:
             return found
-    with collector_paused(), returning(model, budget.seconds):
-        return Check(history, model, budget, algorithm, explain=explain).run()
+    return Check(history, model, budget, algorithm, explain=explain).run()
 
 
 def _of_transactions(

@@ -28,10 +28,11 @@ from splitbrain.checkers.linear.registers import OrderError, solve
 from splitbrain.checkers.linear.search import Outcome, search
 from splitbrain.checkers.linear.witness import WitnessError, replay, verify
 from splitbrain.checkers.models import Model, Register, by_key, reaches_of, uses_revisions
+from splitbrain.checkers.models.descriptions import described
 from splitbrain.checkers.models.validation import (
     ImpureError,
     ModelTimeout,
-    ProcessUsedError,
+    NewTraitError,
     UserModel,
     look_back,
     remarks_of,
@@ -375,25 +376,26 @@ class Check:
         from splitbrain.checkers.linear.explain import Explanation  # noqa: PLC0415  (rule 2)
 
         key, outcome = next(iter(self.failing.items()))
-        name = key if by_key(self.model) else None
         try:
+            if isinstance(self.model, UserModel):
+                self.groups[key] = [described(operation, self.model) for operation in self.operations(key)]
             if key in self.blocked:
-                return self._blocked(key, name)
+                return self._blocked(key)
             if key in self.misordered:
-                return self._misordered(key, name)
+                return self._misordered(key)
             if key in self.stale:
-                return self._stale(key, name)
+                return self._stale(key)
             if key in self.found:
-                return self._wrong_values(key, name)
+                return self._wrong_values(key)
             if outcome is None:
-                return self._clash(key, name)
-            return self._searched(key, name, outcome)
-        except (ImpureError, ProcessUsedError, OrderError):  # then the verdict does not stand either
+                return self._clash(key)
+            return self._searched(key, outcome)
+        except (ImpureError, NewTraitError, OrderError):  # then the verdict does not stand either
             raise
         except (Exception, ModelTimeout) as error:  # noqa: BLE001  (the verdict stands, even if it cannot be explained)
             return Explanation((f"the counterexample could not be built: {type(error).__name__}: {error}",))
 
-    def _searched(self, key: Hashable, name: Hashable, outcome: Outcome) -> Explanation:
+    def _searched(self, key: Hashable, outcome: Outcome) -> Explanation:
         """Explain the verdict of a search. The quick one does not say where the key fails, so it is searched again."""
         from splitbrain.checkers.linear.explain import Explanation, explain  # noqa: PLC0415  (rule 2)
 
@@ -411,34 +413,34 @@ class Check:
                     "the operations have no linearization, but the budget ran out before a counterexample was built",
                 )
             )
-        return explain(operations, self.model, name, outcome)
+        return explain(operations, self.model, key, outcome)
 
-    def _blocked(self, key: Hashable, name: Hashable) -> Explanation:
+    def _blocked(self, key: Hashable) -> Explanation:
         """Explain a verdict of the graph checker: by a minimal counterexample, else by the completion that fails."""
         from splitbrain.checkers.linear.explain import explain, explain_told, failed_search  # noqa: PLC0415  (rule 2)
 
         operations, blocked = self.operations(key), self.blocked[key]
         outcome = failed_search(operations, self.model)
         if outcome is not None:
-            return explain(operations, self.model, name, outcome)
+            return explain(operations, self.model, key, outcome)
         why = (
             f"no order of the operations up to index {blocked.complete_index} explains the result of "
             f"operation [{blocked.invoke_index}]"
         )
-        return explain_told([blocked], self.model, name, len(operations), [why], summary=why)
+        return explain_told([blocked], self.model, key, len(operations), [why], summary=why)
 
-    def _clash(self, key: Hashable, name: Hashable) -> Explanation:
+    def _clash(self, key: Hashable) -> Explanation:
         """Of a long history only the operations that clash are made."""
         from splitbrain.checkers.linear.explain import explain_clash, explain_part  # noqa: PLC0415  (rule 2)
 
         columns = self.columns
         assert columns is not None, "found in columns"
         if columns.size(key) <= _EXPLAINED_WHOLE_MAX:
-            return explain_clash(self.operations(key), self.model, name)
+            return explain_clash(self.operations(key), self.model, key)
         operations = self._operations_at(columns.operations_on(self.clashes[key]))
-        return explain_part(operations, self.model, name, columns.size(key))
+        return explain_part(operations, self.model, key, columns.size(key))
 
-    def _stale(self, key: Hashable, name: Hashable) -> Explanation:
+    def _stale(self, key: Hashable) -> Explanation:
         """A short history is searched, which tells more."""
         from splitbrain.checkers.linear.explain import (  # noqa: PLC0415  (rule 2)
             explain,
@@ -456,7 +458,7 @@ class Check:
             operations = self.operations(key)
             outcome = failed_search(operations, self.model)
             if outcome is not None:
-                return explain(operations, self.model, name, outcome)
+                return explain(operations, self.model, key, outcome)
         places = sorted({place for place in stale if place >= 0})
         part, count = self._operations_at(array("q", places)), columns.size(key)
         seen, writer, shown = (part[places.index(place)] if place >= 0 else None for place in stale)
@@ -465,10 +467,10 @@ class Check:
             part, shown = [seen], None  # nobody wrote it, whatever was there
         why = stale_words(seen, writer, shown)
         summary, arrows = stale_summary(seen, shown), stale_arrows(seen, writer, shown)
-        explanation = explain_told(part, self.model, name, count, why, summary=summary, arrows=arrows)
+        explanation = explain_told(part, self.model, key, count, why, summary=summary, arrows=arrows)
         return replace(explanation, failing_index=seen.invoke_index)
 
-    def _wrong_values(self, key: Hashable, name: Hashable) -> Explanation:
+    def _wrong_values(self, key: Hashable) -> Explanation:
         from splitbrain.checkers.linear import containers  # noqa: PLC0415  (rule 2)
         from splitbrain.checkers.linear.explain import explain_part, failed_search  # noqa: PLC0415  (rule 2)
 
@@ -479,14 +481,14 @@ class Check:
         if len(wider) > len(part) and failed_search(wider, self.model) is not None:
             part = wider
         told = values if any(operation.f == "read" for operation in part) else ()
-        return explain_part(part, self.model, name, len(operations), values=told, recorded=operations)
+        return explain_part(part, self.model, key, len(operations), values=told, recorded=operations)
 
-    def _misordered(self, key: Hashable, name: Hashable) -> Explanation:
+    def _misordered(self, key: Hashable) -> Explanation:
         from splitbrain.checkers.linear.explain import explain_told  # noqa: PLC0415  (rule 2)
 
         found = self.misordered[key]
         return explain_told(
-            found.clash, self.model, name, len(self.operations(key)), [found.why], summary=found.why
+            found.clash, self.model, key, len(self.operations(key)), [found.why], summary=found.why
         )
 
     def _cause(self) -> str:
@@ -495,7 +497,7 @@ class Check:
         if outcome.cause == NOT_THIS:
             return f"the algorithm {self.algorithm} cannot decide this history: use --algorithm auto"
         problem = compile_problem(self.operations(key), self.model)
-        return _how_far(problem, outcome, key if by_key(self.model) else None, self.budget)
+        return _how_far(problem, outcome, key, self.budget)
 
 
 def _how_far(problem: Problem, outcome: Outcome, key: Hashable, budget: Budget) -> str:

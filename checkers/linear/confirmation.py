@@ -28,9 +28,9 @@ from dataclasses import replace
 from splitbrain.checkers.events import PART_FROM, part_before, part_with_keys
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.linear.graph import Window, search
-from splitbrain.checkers.models import Model, by_key, effect_of, uses_mismatch
+from splitbrain.checkers.models import Model, by_key, effect_of, partition_of, uses_mismatch
 from splitbrain.checkers.models.effects import Effect, Inconsistent
-from splitbrain.checkers.models.validation import ImpureError, UserModel
+from splitbrain.checkers.models.validation import ImpureError, NewTraitError, UserModel
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import KEY_CHARS, Confirmation, ConfirmationScope, Verdict
 
@@ -68,7 +68,7 @@ def confirmed(verdict: Verdict, history: History, model: Model, scope: Confirmat
     example_keys = [key for key in objects if any(op.invoke_index in shown for op in objects[key])]
     try:
         results = _decide(objects, model, example_keys[:1], shown)
-    except ImpureError:
+    except (ImpureError, NewTraitError):
         raise
     except Exception as error:  # noqa: BLE001 - as where a bound is reached
         reason = f"it failed with {type(error).__name__}: {error}"
@@ -93,11 +93,11 @@ def confirmed(verdict: Verdict, history: History, model: Model, scope: Confirmat
 
 def operations_by_object(history: History, model: Model) -> dict[Hashable, list[Operation]]:
     """The operations that the model constrains, for each object that is checked separately."""
-    is_split, keeps_mismatches = by_key(model), uses_mismatch(model)
+    object_of, keeps_mismatches = partition_of(model), uses_mismatch(model)
     objects: dict[Hashable, list[Operation]] = {}
     for operation in history.operations:
         if keeps_mismatches or operation.status != "mismatch":
-            objects.setdefault(operation.key if is_split else None, []).append(operation)
+            objects.setdefault(object_of(operation), []).append(operation)
     return objects
 
 

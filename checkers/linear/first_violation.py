@@ -9,6 +9,8 @@ from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.linear.problem import Levels, Meter, compile_problem, groups_of
 from splitbrain.checkers.linear.search import search
 from splitbrain.checkers.models import Model
+from splitbrain.checkers.models.validation import retrying, validate_model
+from splitbrain.checkers.ties import with_client_order
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import KEY_CHARS
 
@@ -24,12 +26,17 @@ def first_violations(
     An object that cannot be decided within so many configurations is left out. With `keys`, written as in
     `Verdict.failing_keys`, only these are searched.
     """
-    found = {
-        key: _fails_at(operations, model, configurations)
-        for key, operations in groups_of(history, model).items()
-        if keys is None or show(key, KEY_CHARS) in keys
-    }
-    return {key: index for key, index in found.items() if index is not None}
+    model = validate_model(model)
+
+    def by_intervals(ordered: History) -> dict[Hashable, int]:
+        found = {
+            key: retrying(_fails_at, operations, model, configurations)
+            for key, operations in groups_of(ordered, model).items()
+            if keys is None or show(key, KEY_CHARS) in keys
+        }
+        return {key: index for key, index in found.items() if index is not None}
+
+    return with_client_order(history, by_intervals, bool)
 
 
 def _fails_at(operations: Sequence[Operation], model: Model, configurations: int) -> int | None:

@@ -7,9 +7,9 @@ Invariants
 
 Theory of operation
     A node is a `Configuration`: which operations have taken effect, and the state that they left. An edge applies one
-    more operation that the model allows and that no remaining operation precedes in real time. The operations are
-    linearizable iff a node is reachable in which every *required* operation has taken effect. *Optional* operations
-    (indeterminate ones) may take effect at any time after their call, or never.
+    more operation that the model allows and that no remaining operation precedes, in real time or in its process. The
+    operations are linearizable iff a node is reachable in which every *required* operation has taken effect. *Optional*
+    operations (indeterminate ones) may take effect at any time after their call, or never.
 
         p0  |-- write 1 --|                      ({}, 0) --write 1--> ({w}, 1) --read 1--> ({w, r}, 1)   linearizable
         p1        |-- read 1 --|                    `-- read 1 is inconsistent with the state 0: no edge
@@ -180,13 +180,17 @@ class _Graph:
 
     def expand(self, node: Configuration) -> None:
         """Add the edges that leave the node."""
-        if node.is_fallback:
-            self._add_optional_edges(node)
-            return
         while len(self._pending) <= node.position:
             self._pending.append(next(self._pending_source))
             self._allocate(_ELEMENT_BYTES * len(self._pending[-1]))
-        remaining = [i for i in self._pending[node.position] if not node.ahead >> (i - node.position) & 1]
+        next_of: dict[int, int] = {}  # by process; its operations overlap if their timestamps are equal
+        for index in self._pending[node.position]:
+            if not node.ahead >> (index - node.position) & 1:
+                next_of.setdefault(self.required[index].process, index)
+        if node.is_fallback:
+            self._add_optional_edges(node, {process: self.required[i].call for process, i in next_of.items()})
+            return
+        remaining = next_of.values()
         for index in remaining:
             if self._is_pure[index] and self._step(node, self.required[index]) is not None:
                 self._add_edge(node, _after_required(node, index, node.state))
@@ -198,12 +202,13 @@ class _Graph:
             self._allocate(_NODE_BYTES)
             self.digraph.add_edge(node, node._replace(is_fallback=True))
 
-    def _add_optional_edges(self, node: Configuration) -> None:
+    def _add_optional_edges(self, node: Configuration, next_calls: dict[int, int]) -> None:
         next_return = _return_of(self.required[node.position])
         for group in self._interchangeable:
             if self.optional[group[0]].call > next_return:
                 break
-            index = next((i for i in group if not node.optional >> i & 1), None)
+            unused = ((i, self.optional[i]) for i in group if not node.optional >> i & 1)
+            index = next((i for i, op in unused if op.call < next_calls.get(op.process, math.inf)), None)
             if index is None or self.optional[index].call > next_return:
                 continue
             state = self._step(node, self.optional[index])

@@ -8,18 +8,21 @@ Rules of this module
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Mapping, Sequence
+from contextlib import suppress
 
-from splitbrain.checkers.budget import Budget
+from splitbrain.checkers.budget import Budget, now_s
 from splitbrain.checkers.compiled.zones import FITS
 from splitbrain.checkers.history import History, Op, Operation, collector_paused
 from splitbrain.checkers.linear import revisions
 from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.linear.columns import columns_of
-from splitbrain.checkers.linear.problem import groups_of
+from splitbrain.checkers.linear.problem import Exhausted, Meter, groups_of
+from splitbrain.checkers.linear.process_order import OrderSearch, queue_hint
 from splitbrain.checkers.linear.registers import solve
 from splitbrain.checkers.linear.witness import WitnessError, verify
 from splitbrain.checkers.models import Model, by_key, model_by_name
-from splitbrain.checkers.models.validation import look_back, returning, validate_model
+from splitbrain.checkers.models.validation import as_recorded, look_back, retrying, returning, validate_model
+from splitbrain.checkers.ties import has_ties, in_line_order
 
 
 def linearizations(
@@ -52,20 +55,50 @@ def linearizations(
     if not isinstance(history, History):
         history = History.of(history)
     model = model_by_name(model, history.initial) if isinstance(model, str) else validate_model(model)
-    budget = budget or Budget()
+    return retrying(_linearizations, as_recorded(history, model), model, (budget or Budget()).started())
+
+
+def _linearizations(history: History, model: Model, budget: Budget) -> dict[Hashable, tuple[Operation, ...]]:
     with collector_paused(), returning(model, budget.seconds):
-        groups = groups_of(history, model)
-        found = _of_registers(groups, model) if by_key(model) else {}
-        for key, operations in groups.items():
-            told = revisions.decide(operations, model) if key not in found else None
-            if told is not None and told.valid and _holds(told.order, operations, model):
-                found[key] = told.order
-        check = Check(history, model, budget, "search", explain=False)
-        check.groups = groups
-        check.search_all(key for key in groups if key not in found)
-        found.update((key, tuple(order)) for key, order in check.proofs.items())
+        is_tied = has_ties(history)
+        groups = groups_of(in_line_order(history) if is_tied else history, model)
+        found = _by_intervals(history, groups, model, budget)
+        left = (
+            {key: ops for key, ops in groups_of(history, model).items() if key not in found}
+            if is_tied
+            else {}
+        )
+        hints = likely_orders(history, left, model, budget) if left else {}
+        meter = Meter(budget.configurations, budget.bytes_max, now_s() + budget.seconds_left())
+        for key, operations in left.items():
+            with suppress(Exhausted):
+                if order := OrderSearch({key: operations}, model, meter, real_time=True, hints=hints).run():
+                    found[key] = tuple(operation for _, operation in order)
         look_back(model)
     return {key: found[key] for key in groups if key in found}
+
+
+def likely_orders(
+    history: History, groups: dict[Hashable, list[Operation]], model: Model, budget: Budget
+) -> dict[Hashable, tuple[Operation, ...]]:
+    """Return orders that may ignore ties (`checkers.ties`), as hints for `OrderSearch`."""
+    if model.name == "fifo-queue":  # too many states for a search without a hint
+        return {key: queue_hint(operations) for key, operations in groups.items()}
+    return _by_intervals(history, groups, model, budget)
+
+
+def _by_intervals(
+    history: History, groups: dict[Hashable, list[Operation]], model: Model, budget: Budget
+) -> dict[Hashable, tuple[Operation, ...]]:
+    found = _of_registers(groups, model) if by_key(model) else {}
+    for key, operations in groups.items():
+        told = revisions.decide(operations, model) if key not in found else None
+        if told is not None and told.valid and _holds(told.order, operations, model):
+            found[key] = told.order
+    check = Check(history, model, budget, "search", explain=False)
+    check.groups = groups
+    check.search_all(key for key in groups if key not in found)
+    return found | {key: tuple(order) for key, order in check.proofs.items()}
 
 
 def _of_registers(

@@ -22,6 +22,10 @@ Theory of operation
 
     Events are numbered by their times so that calls come before returns of the same time (see `checkers.history`).
 
+    *Ties.* If a client's operations on a key touch (`checkers.ties`), the block of the first precedes that of the
+    second. With such edges a cycle may have more than two blocks, so the ancestors of a block are searched. They are
+    also forgotten with it: one more read of any of them would close a cycle. Cycles through several keys are not seen.
+
 >>> from splitbrain.checkers.history import Op
 >>> online = Online()
 >>> for op in (
@@ -61,7 +65,7 @@ from splitbrain.checkers.history import (
 )
 from splitbrain.checkers.linear.problem import NEVER
 from splitbrain.checkers.models import Register, model_by_name
-from splitbrain.checkers.usage import NOTHING_ANSWERED, notes_on
+from splitbrain.checkers.usage import NOTHING_ANSWERED, no_read_succeeded, notes_on
 from splitbrain.checkers.values import freeze, show
 from splitbrain.checkers.verdict import Verdict
 
@@ -78,6 +82,7 @@ class _Block:
     first_ret: int
     last_call: int
     value: Hashable
+    follows: tuple[Hashable, ...] = ()  # the values that precede it by a tie
 
 
 @dataclass(slots=True)
@@ -94,6 +99,7 @@ class _Ended:
     name: Hashable
     call: int
     moment: int
+    follows: tuple[Hashable, ...]
 
 
 @dataclass(slots=True)
@@ -119,9 +125,11 @@ class Online:
     _anomaly: str = field(default="", init=False)
     unfit: str | None = None
     _keys: dict[Hashable, _Key] = field(default_factory=dict)
-    _open: dict[int, tuple[int, Op, Hashable]] = field(default_factory=dict)
+    _open: dict[int, tuple[int, Op, Hashable, tuple[Hashable, ...]]] = field(default_factory=dict)
     _ended: list[_Ended] = field(default_factory=list)
     _lines: int = 0
+    #: For a process and a key, the value that it has last read or written at the current moment.
+    _latest: dict[tuple[int, Hashable], tuple[Hashable]] = field(default_factory=dict, init=False)
 
     def add(self, op: Op) -> None:
         """The next line of the history; nothing is done with it once the answer is known."""
@@ -131,6 +139,7 @@ class Online:
             return
         if self._ended and self._ended[0].moment < moment:
             self._settle()
+            self._latest.clear()
         if op.type == "invoke":
             self._invoke(op, op.process, moment)
         else:
@@ -172,7 +181,8 @@ class Online:
             )
             return
         self.operations += 1
-        self._open[process] = (moment, op, name)
+        follows = self._latest.get((process, name), ())
+        self._open[process] = (moment, op, name, follows)
         if op.f in WRITES:
             value = freeze(op.value)
             blocks = self._key(name).blocks
@@ -182,7 +192,7 @@ class Online:
                     "online checking requires unique values; check the history without --online"
                 )
                 return
-            blocks[value] = _Block(NEVER, moment, value)
+            blocks[value] = _Block(NEVER, moment, value, follows)
 
     def _complete(self, op: Op, process: int, moment: int) -> None:
         if process not in self._open:
@@ -190,11 +200,16 @@ class Online:
                 f"index {op.index}: process {process} completes {op.f!r} but has no pending invocation"
             )
             return
-        call, asked, name = self._open.pop(process)
+        call, asked, name, follows = self._open.pop(process)
         if op.f != asked.f:
             self.unfit = f"index {op.index}: process {process} completes {op.f!r} but had invoked {asked.f!r}"
             return
-        self._ended.append(_Ended(op, asked, name, call, moment))
+        self._ended.append(_Ended(op, asked, name, call, moment, follows))
+        if op.type == "ok" and not self._is_silent(op):
+            self._latest[process, name] = (freeze(op.value if op.f in READS else asked.value),)
+
+    def _is_silent(self, op: Op) -> bool:
+        return op.f in READS and op.value is None and self.silent_nil
 
     def _settle(self) -> None:
         """What the completions of a moment that is over say."""
@@ -204,15 +219,12 @@ class Online:
             self._end(self._ended.pop(0), earliest)
 
     def _end(self, ended: _Ended, earliest: int) -> None:
-        op, asked, call = ended.op, ended.asked, ended.call
+        op, asked = ended.op, ended.asked
         blocks = self._key(ended.name).blocks
         if op.type == "ok":
             self.answers += 1
-            silent = asked.f in READS and op.value is None and self.silent_nil
-            if not silent:
-                self._extend(
-                    op, blocks, freeze(op.value if asked.f in READS else asked.value), call, ended.moment + 1
-                )
+            if not self._is_silent(op):
+                self._extend(ended, blocks, freeze(op.value if asked.f in READS else asked.value))
         elif op.type == "fail" and asked.f in WRITES:
             block = blocks.pop(freeze(asked.value), None)
             if block is not None and block.first_ret < NEVER:
@@ -223,8 +235,8 @@ class Online:
                 self._anomaly = "read of a failed write"
         _forget(blocks, earliest)
 
-    def _extend(self, op: Op, blocks: dict[Hashable, _Block], value: Hashable, call: int, ret: int) -> None:
-        block = blocks.get(value)
+    def _extend(self, ended: _Ended, blocks: dict[Hashable, _Block], value: Hashable) -> None:
+        op, block = ended.op, blocks.get(value)
         if block is None:
             if op.f in READS:
                 self.evidence = (
@@ -233,11 +245,17 @@ class Online:
                 )
                 self._anomaly = "stale read or value never written"  # overwritten values are forgotten
             return  # a write whose block was forgotten: somebody saw its value before it returned
-        block.first_ret = min(block.first_ret, ret)
-        block.last_call = max(block.last_call, call)
-        for other in blocks.values():
-            clash = other.first_ret < block.last_call and block.first_ret < other.last_call
-            if clash and other is not block:
+        block.first_ret = min(block.first_ret, ended.moment + 1)
+        block.last_call = max(block.last_call, ended.call)
+        if ended.follows and ended.follows[0] not in (value, *block.follows):
+            block.follows += ended.follows
+        if value in block.follows:
+            self.evidence = (
+                f"a client read the value {show(value, _SHOWN)} before it wrote it (index {op.index})"
+            )
+            return
+        for other in _ancestors(block, blocks):
+            if other is not block and (block.first_ret < other.last_call or value in other.follows):
                 self.evidence = (
                     f"the history stops being linearizable at index {op.index}: to explain the "
                     f"results, the value {show(value, _SHOWN)} would have to be written both before "
@@ -302,6 +320,7 @@ class _Stream:
     headed: bool = False
     running: dict[int | str, Op] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
+    read_types: set[str] = field(default_factory=set)
 
     def take(self, number: int, line: bytes) -> None:
         """The next line."""
@@ -383,6 +402,8 @@ class _Stream:
         if check.timed and self.before is not None and op.time_ns < self.before.time_ns:
             raise backwards(History((), source=self.source).where(op.index), self.before, op)
         self.before = op
+        if op.f in READS and type(op.process) is int:
+            self.read_types.add(op.type)
         check.add(op)
 
     def verdict(self) -> Verdict:
@@ -397,10 +418,29 @@ class _Stream:
             self.reader.check_violation()
         unused = [Unused(f'the field "{name}"') for name in self.reader.unused]
         verdict = replace(verdict, notes=(*self.notes, *notes_on(unused)))
+        if verdict.valid == "valid" and check.answers and self.read_types and "ok" not in self.read_types:
+            return replace(verdict, valid="unknown", cause=no_read_succeeded("read"))
         if verdict.valid != "valid" or check.answers:
             return verdict
         cause = NOTHING_ANSWERED if check.operations else why_empty(History([]))
         return replace(verdict, valid="unknown", cause=cause)
+
+
+def _ancestors(block: _Block, blocks: dict[Hashable, _Block]) -> list[_Block]:
+    """Return the blocks that must precede this one, which may be among them."""
+    if not any(one.follows for one in blocks.values()):
+        return [one for one in blocks.values() if one.first_ret < block.last_call]
+    by_return = sorted(blocks.values(), key=lambda one: one.first_ret, reverse=True)
+    found: dict[Hashable, _Block] = {}
+    todo = [block]
+    while todo:
+        one = todo.pop()
+        if one.value not in found:
+            found[one.value] = one
+            todo += (blocks[value] for value in one.follows if value in blocks)
+            while by_return and by_return[-1].first_ret < one.last_call:
+                todo.append(by_return.pop())
+    return list(found.values())
 
 
 def _forget(blocks: dict[Hashable, _Block], earliest: int) -> None:
@@ -412,4 +452,5 @@ def _forget(blocks: dict[Hashable, _Block], earliest: int) -> None:
     for block in settled:
         closer = second if block is latest else latest
         if block.last_call < earliest and block.first_ret < closer.last_call:
-            del blocks[block.value]
+            for one in _ancestors(block, blocks) if block.follows else (block,):
+                blocks.pop(one.value, None)

@@ -12,14 +12,14 @@ from collections.abc import Hashable, Sequence
 
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.linear.graph import Window, search
-from splitbrain.checkers.models import Model, by_key, uses_mismatch
+from splitbrain.checkers.models import Model, partition_of, uses_mismatch
 from splitbrain.checkers.models.effects import Inconsistent
 
 OPERATIONS_MAX = 24
 
 
 def is_linearizable(operations: Sequence[Operation], model: Model) -> bool:
-    """Whether some order of the operations is allowed by the model and keeps real-time order.
+    """Whether some order of the operations is allowed by the model and keeps real-time and process order.
 
     Every ``ok`` (and ``mismatch``) operation must be in the order, an ``info`` operation may be; one that
     returned before another was called comes before it. (Herlihy and Wing 1990; the search is Wing and
@@ -35,7 +35,7 @@ def _by_object(operations: Sequence[Operation], model: Model) -> list[list[Opera
     groups: dict[Hashable, list[Operation]] = {}
     for operation in operations:
         if operation.status != "mismatch" or uses_mismatch(model):
-            groups.setdefault(operation.key if by_key(model) else None, []).append(operation)
+            groups.setdefault(partition_of(model)(operation), []).append(operation)
     return list(groups.values())
 
 
@@ -58,7 +58,9 @@ def _one_object(operations: Sequence[Operation], model: Model) -> bool:
         returns = [ret for ret in (operations[place].ret for place in waiting) if ret is not None]
         first_return = min(returns)
         for place in waiting:
-            if operations[place].call < first_return:
+            one = operations[place]
+            own = (operations[other] for other in waiting if operations[other].process == one.process)
+            if one.call < first_return and not any(o.ret is not None and o.call < one.call for o in own):
                 after = model.step(state, operations[place])
                 if not isinstance(after, Inconsistent):
                     todo.append((done | 1 << place, after))

@@ -2,7 +2,7 @@
 
 Rules of this module
     1. A *kind* is a transition: operations with equal f, argument, result and status have one kind, unless
-       the model uses their process.
+       the model looks at more, such as their process or times.
        States and kinds are interned, and ``step`` of the model is asked once for each pair of them.
     2. What is left out here is left out soundly: `compile_problem` never changes the verdict.
 
@@ -24,6 +24,7 @@ Theory of operation
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
+from operator import attrgetter
 from typing import Any
 
 from splitbrain.checkers.budget import now_s
@@ -31,14 +32,13 @@ from splitbrain.checkers.history import History, HistoryError, Operation
 from splitbrain.checkers.models import (
     Model,
     RegisterCode,
-    by_key,
+    details_of,
     effect_of,
     misfit,
+    partition_of,
     reaches_of,
     register_code,
     uses_mismatch,
-    uses_process,
-    uses_revisions,
 )
 from splitbrain.checkers.models.effects import Effect, Inconsistent
 from splitbrain.checkers.values import Words
@@ -157,20 +157,7 @@ def _without_pure_infos(operations: Sequence[Operation], model: Model) -> tuple[
 
 
 def _compile_any(kept: Sequence[Operation], effects: Sequence[int], model: Model) -> Problem:
-    told = uses_revisions(model)
-    apart, is_owned = by_key(model), uses_process(model)
-    keys = [
-        (
-            o.f,
-            o.argument,
-            o.result,
-            o.status,
-            o.revision if told else None,
-            None if apart else o.key,
-            is_owned and o.process,
-        )
-        for o in kept
-    ]
+    keys = list(map(attrgetter("f", "argument", "result", "status", *details_of(model)), kept))
     return Problem(kept, keys, effects, model.initial(), lambda state, at: model.step(state, kept[at]))
 
 
@@ -237,7 +224,7 @@ _NO = Inconsistent("see the model")
 
 def groups_of(history: History, model: Model) -> dict[Hashable, list[Operation]]:
     """Operations that count for the model, by object, in the order of first calls."""
-    split, keep_mismatch = by_key(model), uses_mismatch(model)
+    object_of, keep_mismatch = partition_of(model), uses_mismatch(model)
     groups: dict[Hashable, list[Operation]] = {}
     for operation in history.operations:
         if operation.status == "mismatch" and not keep_mismatch:
@@ -245,7 +232,7 @@ def groups_of(history: History, model: Model) -> dict[Hashable, list[Operation]]
         problem = misfit(model, operation)
         if problem is not None:
             raise HistoryError(f"{history.where(operation.invoke_index)}: {problem}; choose another model")
-        groups.setdefault(operation.key if split else None, []).append(operation)
+        groups.setdefault(object_of(operation), []).append(operation)
     return groups
 
 

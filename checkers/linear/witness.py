@@ -8,7 +8,7 @@ Rules of this module
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Mapping, Sequence
 
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.linear.problem import ILLEGAL, OVERWRITE, PURE, Levels, Problem
@@ -100,6 +100,41 @@ def verify(order: Sequence[Operation], operations: Sequence[Operation], model: M
         WitnessError: where an operation is missing, doubled, out of real-time order or impossible.
         ModelError: a user's model took a wrong answer, and returned the reason as if it were a state.
     """
+    _verify_real_time(order)
+    _verify_steps(order, operations, model)
+
+
+def verify_interleaving(
+    order: Sequence[tuple[Hashable, Operation]],
+    groups: Mapping[Hashable, Sequence[Operation]],
+    model: Model,
+    *,
+    real_time: bool,
+) -> None:
+    """Like `verify`, for one order of all objects' operations, which must also keep the order of each process."""
+    by_key: dict[Hashable, list[Operation]] = {key: [] for key in groups}
+    latest_calls: dict[int, int] = {}
+    for key, operation in order:
+        latest = latest_calls.get(operation.process, -1)
+        if operation.ret is not None and operation.call < latest:
+            raise WitnessError(f"{operation} stands after a later operation of its process")
+        latest_calls[operation.process] = max(latest, operation.call)
+        by_key[key].append(operation)
+    if real_time:
+        _verify_real_time([operation for _, operation in order])
+    for key, operations in groups.items():
+        _verify_steps(by_key[key], operations, model)
+
+
+def _verify_real_time(order: Sequence[Operation]) -> None:
+    latest_call = -1
+    for operation in order:
+        if operation.ret is not None and operation.ret < latest_call:
+            raise WitnessError(f"{operation} stands after one that was called after it had returned")
+        latest_call = max(latest_call, operation.call)
+
+
+def _verify_steps(order: Sequence[Operation], operations: Sequence[Operation], model: Model) -> None:
     included = {operation.invoke_index for operation in order}
     if len(included) != len(order):
         raise WitnessError("an operation appears twice in the order")
@@ -108,11 +143,7 @@ def verify(order: Sequence[Operation], operations: Sequence[Operation], model: M
             raise WitnessError(f"{operation} is not in the order")
     own = model if isinstance(model, UserModel) else None
     state = model.initial()
-    latest_call = -1
     for operation in order:
-        if operation.ret is not None and operation.ret < latest_call:
-            raise WitnessError(f"{operation} stands after one that was called after it had returned")
-        latest_call = max(latest_call, operation.call)
         after = model.step(state, operation)
         if isinstance(after, Inconsistent):
             raise WitnessError(f"{operation} is impossible there: {after.reason}")

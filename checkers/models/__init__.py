@@ -36,6 +36,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 from splitbrain._lazily import found_at
@@ -79,7 +80,13 @@ RegisterCode = tuple[Hashable, ...]
 
 def by_key(model: Model) -> bool:
     """Whether each key is an object of its own (P-compositionality); False unless the model says so."""
-    return bool(getattr(model, "by_key", False))
+    return bool(getattr(model, "by_key", False)) and not hasattr(model, "partition_key")
+
+
+def partition_of(model: Model) -> Callable[[Operation], Hashable]:
+    """Return the function that names the independent object to which an operation belongs."""
+    default = attrgetter("key") if by_key(model) else lambda _operation: None
+    return getattr(model, "partition_key", default)
 
 
 def uses_mismatch(model: Model) -> bool:
@@ -95,6 +102,12 @@ def uses_revisions(model: Model) -> bool:
 def uses_process(model: Model) -> bool:
     """Whether ``step`` looks at the process of an operation; False unless it says so."""
     return bool(getattr(model, "uses_process", False))
+
+
+def details_of(model: Model) -> tuple[str, ...]:
+    """Return the attributes of `Operation` that ``step`` looks at, other than f, argument, result and status."""
+    declared = {"key": not by_key(model), "revision": uses_revisions(model), "process": uses_process(model)}
+    return (*(name for name, is_used in declared.items() if is_used), *getattr(model, "details_read", ()))
 
 
 def uses_of(model: Model) -> Mapping[str, Use] | None:
@@ -295,7 +308,10 @@ class StringKv:
     def misfit(self, operation: Operation) -> str | None:
         """See the function `misfit`."""
         if operation.f in READS:
-            return None
+            is_text = isinstance(operation.result, str | None)
+            return (
+                None if is_text else f"{operation.f} must return a string, not {show(operation.result, 60)}"
+            )
         if operation.f not in WRITES and operation.f != "append":
             return _unknown_f(self.name, operation, "get, put, append")
         if isinstance(operation.argument, str):

@@ -7,7 +7,7 @@ Rules of this module
 from __future__ import annotations
 
 import enum
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterable
 from dataclasses import dataclass
 
 State = Hashable
@@ -22,6 +22,22 @@ class Inconsistent:
     """
 
     reason: str
+
+
+@dataclass(frozen=True, slots=True, init=False)
+class AnyOf:
+    """The result of `Model.step` or `Model.initial` if the object may be in any of several states.
+
+    Later steps are tried in each of them. `AnyOf([])` rejects the operation.
+
+    Attributes:
+        states: the possible states.
+    """
+
+    states: frozenset[State]
+
+    def __init__(self, states: Iterable[State]) -> None:
+        object.__setattr__(self, "states", frozenset(states))
 
 
 class Effect(enum.Enum):

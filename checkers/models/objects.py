@@ -6,6 +6,7 @@ Rules of this module
     2. A step sees the state, the argument, the result, and whether the result is known: of an ``info``
        operation it is not, and the step says what happens if it takes effect.
     3. An ``ok`` dequeue or pop of null found nothing there.
+    4. A counter is None until its first update. A read may then return null or 0.
 """
 
 from __future__ import annotations
@@ -14,10 +15,11 @@ from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from splitbrain.checkers.amounts import exact, is_amount, is_between, plus
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
 from splitbrain.checkers.usage import Use
-from splitbrain.checkers.values import FALSE, TRUE, freeze, show, show_apart
+from splitbrain.checkers.values import FALSE, TRUE, Set, freeze, show, show_apart
 from splitbrain.checkers.words import counted
 
 _SHOWN = 60
@@ -65,12 +67,17 @@ class Machine:
                 f"{', '.join(self.steps)})"
             )
         asked = operation.argument
-        if operation.f == "contains" and operation.status == "ok" and operation.result not in (TRUE, FALSE):
-            return f"contains must return true or false, not {show(operation.result, _SHOWN)}"
+        step = self.steps[operation.f][1]
+        form = _RESULT_FORMS.get(step)
+        if form is not None and operation.status == "ok" and not form[1](operation.result):
+            return f"{operation.f} must return {form[0]}, not {show(operation.result, _SHOWN)}"
+        if step is _swap_number:
+            is_pair = type(asked) is tuple and len(asked) == 2 and _is_count(asked[0]) and is_amount(asked[1])
+            return None if is_pair else f"cas needs two numbers [old, new], not {show(asked, _SHOWN)}"
         if (
             self.numeric
-            and self.effect(operation) is Effect.GENERAL
-            and not isinstance(asked, int | float)
+            and self.effect(operation) is not Effect.PURE
+            and not is_amount(asked)
             and not (asked is None and operation.f in self.optional)
         ):
             return f"{operation.f} needs a number, not {show(asked)}"
@@ -103,20 +110,45 @@ class GrowingList(Machine):
 
     def reaches(self, state: Any, operation: Operation) -> bool:
         """See rule 3 of `checkers.models`."""
-        seen = operation.result
+        seen = () if operation.result is None else operation.result
         return operation.f != "read" or (isinstance(seen, tuple) and seen[: len(state)] == state)
 
 
 def _read(state: Any, _argument: Any, result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
-    return state if result == state else _saw(result, state)
+    return state if (result or ()) == state else _saw(result, state)
+
+
+def _is_count(value: Any) -> bool:
+    return value is None or is_amount(value)
+
+
+def _shows(result: Any, count: Any) -> bool:
+    """Whether a result is the value of a counter."""
+    if type(result) is float:
+        return is_between(result, count or 0, count or 0)
+    return bool(result == count) or (count is None and result == 0)
+
+
+def _read_number(state: Any, _argument: Any, result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
+    return state if _shows(result, state) else _saw(result, state or 0)
+
+
+def _write_number(_state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
+    return exact(argument)
+
+
+def _swap_number(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
+    if _shows(argument[0], state):
+        return exact(argument[1])
+    return Inconsistent(f"expected {show(argument[0])} while the value was {show(state or 0)}")
 
 
 def _add_number(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
-    return state + (1 if argument is None else argument)  # type: ignore[no-any-return]
+    return plus(state or 0, 1 if argument is None else argument)
 
 
 def _take_number(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
-    return state - (1 if argument is None else argument)  # type: ignore[no-any-return]
+    return plus(state or 0, -1 if argument is None else -argument)
 
 
 def _returning(change: Step, *, is_new: bool) -> Step:
@@ -125,7 +157,7 @@ def _returning(change: Step, *, is_new: bool) -> Step:
     def step(state: Any, argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
         after = change(state, argument, result, known)
         expected = after if is_new else state
-        return _saw(result, expected) if isinstance(result, int | float) and result != expected else after
+        return _saw(result, expected or 0) if is_amount(result) and not _shows(result, expected) else after
 
     return step
 
@@ -203,10 +235,10 @@ def _from_bags(state: Any, _argument: Any, result: Any, known: bool) -> State | 
 
 
 def _acquire(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
-    wanted = 1 if argument is None else argument
+    wanted: Any = 1 if argument is None else exact(argument)
     if state < wanted:
         return Inconsistent(f"acquired {counted(wanted, 'permit')} with only {state} free")
-    return state - wanted  # type: ignore[no-any-return]
+    return plus(state, -wanted)
 
 
 def _lock(state: Any, _argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
@@ -255,7 +287,19 @@ _last: Callable[[Any], int] = lambda state: len(state) - 1  # noqa: E731
 _smallest: Callable[[Any], int] = lambda state: min(range(len(state)), key=state.__getitem__)  # noqa: E731
 
 _GENERAL, _PURE = Effect.GENERAL, Effect.PURE
-_COUNTER = {"read": (_PURE, _read), "add": (_GENERAL, _add_number), "subtract": (_GENERAL, _take_number)}
+_COUNTER: dict[str, tuple[Effect, Step]] = {
+    "read": (_PURE, _read_number),
+    "add": (_GENERAL, _add_number),
+    "subtract": (_GENERAL, _take_number),
+    "write": (Effect.OVERWRITE, _write_number),
+    "cas": (_GENERAL, _swap_number),
+}
+_BY_ONE = frozenset({"add", "subtract"})
+#: By whether an update returns the new value.
+_RETURNING = {
+    is_new: {f: (_GENERAL, _returning(_COUNTER[f][1], is_new=is_new)) for f in _BY_ONE}
+    for is_new in (True, False)
+}
 _SET = {
     "read": (_PURE, _read_set),
     "add": (_GENERAL, _add_element),
@@ -280,16 +324,27 @@ _USES: Mapping[Step, Use] = {
     **dict.fromkeys(
         (_add_number, _take_number, _add_element, _remove_element, _at_end, _to_bags, _acquire), Use.ARGUMENT
     ),
-    **dict.fromkeys((_read, _read_set, _from_bags), Use.RESULT),
+    **dict.fromkeys((_write_number, _swap_number), Use.ARGUMENT),
+    **dict.fromkeys((_read, _read_number, _read_set, _from_bags), Use.RESULT),
     **dict.fromkeys((_lock, _unlock), Use.NOTHING),
+}
+#: The results that a step understands, in words and as a test.
+_RESULT_FORMS: Mapping[Step, tuple[str, Callable[[Any], bool]]] = {
+    _contains: ("true or false", lambda result: result in (TRUE, FALSE)),
+    _read: ("a list", lambda result: result is None or type(result) is tuple),
+    _read_set: ("a list", lambda result: result is None or type(result) in (tuple, Set)),
+    _read_number: ("a number", _is_count),
+    **{step: ("a number", _is_count) for steps in _RETURNING.values() for _, step in steps.values()},
 }
 
 
 def _returning_counter(name: str, *, is_new: bool) -> Callable[[Any], Machine]:
-    steps = _COUNTER | {f: (_GENERAL, _returning(_COUNTER[f][1], is_new=is_new)) for f in ("add", "subtract")}
-    return lambda initial: Machine(
-        name, _number(name, initial, 0), steps, numeric=True, optional=frozenset(steps)
-    )
+    steps = _COUNTER | _RETURNING[is_new]
+    return lambda initial: Machine(name, _count(name, initial), steps, numeric=True, optional=_BY_ONE)
+
+
+def _count(name: str, initial: Any) -> State:
+    return exact(_number(name, initial, 0)) or None
 
 
 def _queue(choose: Callable[[Any], int]) -> Mapping[str, tuple[Effect, Step]]:
@@ -336,7 +391,7 @@ OBJECTS: dict[str, Callable[[Any], Machine]] = {
     "get-and-add": _returning_counter("get-and-add", is_new=False),
     "append-list": lambda initial: GrowingList("append-list", _elements("append-list", initial), _LIST),
     "counter": lambda initial: Counter(
-        "counter", _number("counter", initial, 0), _COUNTER, numeric=True, optional=frozenset(_COUNTER)
+        "counter", _count("counter", initial), _COUNTER, numeric=True, optional=_BY_ONE
     ),
     "fifo-queue": _holding("fifo-queue", _queue(_first)),
     "lease": lambda initial: Machine(

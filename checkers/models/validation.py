@@ -12,17 +12,21 @@ from __future__ import annotations
 
 import enum
 import inspect
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager
+from functools import cached_property
+from itertools import count
+from operator import attrgetter
 from types import FrameType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
-from splitbrain.checkers.history import Operation
+from splitbrain.checkers.formats.vocabulary import REFUSABLE
+from splitbrain.checkers.history import History, ModelTerms, Operation
 from splitbrain.checkers.models import Model
-from splitbrain.checkers.models.effects import Effect, Inconsistent, State
-from splitbrain.checkers.values import show
+from splitbrain.checkers.models.effects import AnyOf, Effect, Inconsistent, State
+from splitbrain.checkers.values import FALSE, show
 
 if TYPE_CHECKING:
     from splitbrain.checkers.models.hidden_state import Kept
@@ -30,7 +34,21 @@ if TYPE_CHECKING:
 _SHOWN = 60
 _LOOKS = 16
 _NEEDED = ("name", "initial", "step")
-_OPTIONAL = ("effect", "reaches", "misfit", "register_code")
+_OPTIONAL = (
+    "effect",
+    "reaches",
+    "misfit",
+    "register_code",
+    "partition_key",
+    "describe_operation",
+    "describe_state",
+)
+#: Searches take operations that differ only in these attributes for equal, until a step reads one.
+_DETAILS = ("process", "call", "ret", "invoke_index", "complete_index", "call_ns", "ret_ns", "revision")
+_NO_STATE = Inconsistent("has no possible next state")
+
+_Result = TypeVar("_Result")
+_probes = count()
 
 
 class ModelError(Exception):
@@ -41,8 +59,54 @@ class ImpureError(ModelError):
     """The step does not answer the same to the same, so that no verdict stands that rests on it."""
 
 
-class ProcessUsedError(Exception):
-    """The step looks at the process, which the model did not declare. It is declared now: check again."""
+class NewTraitError(Exception):
+    """A step read another detail of an operation, or returned its first `AnyOf`. That is recorded now: check again."""
+
+
+def retrying(check: Callable[..., _Result], *arguments: Any) -> _Result:
+    """Call a function until it raises no `NewTraitError`, which happens at most once for each trait."""
+    try:
+        return check(*arguments)
+    except NewTraitError:
+        return retrying(check, *arguments)
+
+
+def terms_of(model: object) -> ModelTerms | None:
+    """Return what a reader must know of a validated model; None if the model takes the built-in vocabulary."""
+    return model.terms if isinstance(model, UserModel) and not hasattr(model, "register_code") else None
+
+
+def as_recorded(history: History, model: object) -> History:
+    """For a user-defined model, return the history with the values and times that its file has."""
+    terms = terms_of(model) if history.is_parsed else None
+    if terms is None:
+        return history
+    if history.reread is not None:
+        unread_files = [unused for unused in history.unused if unused.subject.startswith("the file ")]
+        read, history = history, history.reread(terms)
+        history.truncated, history.unused = read.truncated, (*history.unused, *unread_files)
+    if not history.timed and any(op.time_ns for op in history.lines):
+        history = history.with_lines(history.lines)
+        history.timed = history.is_line_order = True
+    return history
+
+
+def _watching(names: Iterable[str], read: set[str]) -> type[Operation]:
+    """Return a subclass of `Operation` that adds each of these attributes to `read` when it is read."""
+
+    def recording(name: str) -> property:
+        value_of = getattr(Operation, name).__get__
+
+        def get(operation: Operation) -> Any:
+            read.add(name)
+            return value_of(operation)
+
+        return property(get)
+
+    watched = type("Operation", (Operation,), {})
+    for name in names:
+        setattr(watched, name, recording(name))
+    return watched
 
 
 def validate_model(model: Any) -> Model:
@@ -87,6 +151,9 @@ class UserModel:
 
     Attributes:
         remarks: what may be meant so, but often is not.
+        details_read: those of `_DETAILS` that its steps have read so far.
+        is_nondeterministic: whether it has returned an `AnyOf`. A state is then the set of all possible ones, which
+            even a read may shrink, so the model's hints are not used.
     """
 
     def __init__(self, model: Model) -> None:
@@ -95,7 +162,11 @@ class UserModel:
         self._model = model
         self.name = str(model.name)
         self.remarks: dict[str, str] = {}
-        self.uses_process = bool(getattr(model, "uses_process", False))
+        self.details_read: tuple[str, ...] = ()
+        self.is_nondeterministic = False
+        self._read: set[str] = set()
+        self._watched = _watching(_DETAILS, self._read)
+        self._has_effects = hasattr(model, "effect")
         self._written: dict[Any, State] = {}
         self._first: list[State] = []
         self._sample = Sample()
@@ -103,10 +174,31 @@ class UserModel:
         self._no_reasons: dict[str, int] = {}
 
     def __getattr__(self, name: str) -> Any:
-        if name.startswith("__"):
+        if name.startswith("__") or (name in {"effect", "reaches"} and self.is_nondeterministic):
             raise AttributeError(name)
         found = getattr(self._model, name)
+        if name == "partition_key":
+            return self._partition_key
         return self._saying_effects(found) if name == "effect" else found
+
+    @cached_property
+    def terms(self) -> ModelTerms:
+        """What a reader must know of the model."""
+        from splitbrain.checkers.models import terms  # noqa: PLC0415  (rule 4)
+
+        return terms.terms_of(self._model)
+
+    def _partition_key(self, operation: Operation) -> Hashable:
+        try:
+            key: Hashable = self._model.partition_key(operation)  # type: ignore[attr-defined]
+            hash(key)
+            show(key)
+        except (Exception, SystemExit) as error:
+            raise ModelError(
+                f"partition_key of the model {self.name} failed at {operation.f} (index {operation.invoke_index}) "
+                f"with {_words(error)}; it must return a string, a number or a tuple of those"
+            ) from error
+        return key
 
     def initial(self) -> State:
         """The state before the first operation."""
@@ -115,7 +207,9 @@ class UserModel:
         except (Exception, SystemExit) as error:
             raise ModelError(f"initial() of the model {self.name} failed with {_words(error)}") from error
         self._look_at(state, None)
-        self._first = [state]
+        if isinstance(state, AnyOf) and not state.states:
+            raise ModelError(f"initial() of the model {self.name} returned an empty AnyOf: give it a state")
+        self._first = list(state.states) if isinstance(state, AnyOf) else [state]
         if self._kept is None:
             from splitbrain.checkers.models.hidden_state import Kept  # noqa: PLC0415  (rule 4)
 
@@ -128,15 +222,75 @@ class UserModel:
         Raises:
             ModelError: it is none, or another one when asked again.
         """
+        if type(state) is not AnyOf and not self.is_nondeterministic:
+            return self._step(state, operation)
+        self._notice_nondeterminism()
+        states: set[State] = set()
+        rejections = []
+        for one in state.states if type(state) is AnyOf else (state,):
+            after = self._step(one, operation)
+            for result in after.states if isinstance(after, AnyOf) else (after,):
+                if isinstance(result, Inconsistent):
+                    rejections.append(result)
+                else:
+                    states.add(result)
+        if not states:
+            return min(rejections, key=repr, default=_NO_STATE)
+        return states.pop() if len(states) == 1 else AnyOf(states)
+
+    def _notice_nondeterminism(self) -> None:
+        if not self.is_nondeterministic:
+            self.is_nondeterministic, self._has_effects = True, False
+            raise NewTraitError
+
+    def _is_refusal(self, operation: Operation) -> bool:
+        """Whether the result may say that an update did not happen, as it does for the built-in models."""
+        is_false = operation.result is FALSE and operation.argument is not FALSE
+        return is_false and operation.f in REFUSABLE and not self.terms.is_literal
+
+    @cached_property
+    def _result_watch(self) -> tuple[type[Operation], set[str]]:
+        read: set[str] = set()
+        return _watching(("result",), read), read
+
+    def _ignores_result(self, state: State, operation: Operation) -> bool:
+        watched, read = self._result_watch
+        read.clear()
+        unique = msgspec.structs.replace(
+            operation, description=str(next(_probes))
+        )  # for a model with a cache
+        self._model.step(state, watched(*msgspec.structs.astuple(unique)))
+        if not read:
+            self.remarks.setdefault(
+                "refusal",
+                f"a {operation.f} that returned false was taken to have no effect, because step() of the model "
+                f"{self.name} does not read its result; to turn this off, set as_recorded = True",
+            )
+        return not read
+
+    def _ask(self, state: State, operation: Operation) -> State | Inconsistent:
+        """Call the model's step once, and record the traits that this reveals."""
+        try:
+            if operation.result is FALSE and self._is_refusal(operation):
+                if operation.f == "cas" and getattr(self._model, "uses_mismatch", False):
+                    operation = msgspec.structs.replace(operation, status="mismatch")
+                elif self._ignores_result(state, operation):
+                    return state
+            after = self._model.step(state, self._watched(*msgspec.structs.astuple(operation)))
+        except (Exception, SystemExit) as error:
+            at = _At(state, operation)
+            raise ModelError(f"step of the model {self.name} failed {at} with {_words(error)}") from error
+        if len(self._read) > len(self.details_read):
+            self.details_read = tuple(sorted(self._read))
+            raise NewTraitError
+        if type(after) is AnyOf:
+            self._notice_nondeterminism()
+        return after
+
+    def _step(self, state: State, operation: Operation) -> State | Inconsistent:
         at = _At(state, operation)
         before = hash(state)
-        try:
-            after, again = self._model.step(state, operation), self._model.step(state, operation)
-        except (Exception, SystemExit) as error:
-            raise ModelError(f"step of the model {self.name} failed {at} with {_words(error)}") from error
-        if not self.uses_process and self._depends_on_process(state, operation, after, again):
-            self.uses_process = True
-            raise ProcessUsedError
+        after, again = self._ask(state, operation), self._ask(state, operation)
         if isinstance(after, Inconsistent) and isinstance(again, Inconsistent):
             if self._says(operation) is Effect.OVERWRITE:
                 raise ModelError(
@@ -144,7 +298,7 @@ class UserModel:
                     f"operation is possible in every state, but step() rejected it {at}: return "
                     "GENERAL"
                 )
-            self._sample.add((state, operation, after))
+            self._remember(state, operation, after)
             return after
         self._look_at(after, at)
         if hash(state) != before:
@@ -159,18 +313,12 @@ class UserModel:
             )
         self._look_at_kind(after, at)
         self._look_at_effect(operation, state, after, at)
-        self._sample.add((state, operation, after))
+        self._remember(state, operation, after)
         return after
 
-    def _depends_on_process(self, state: State, operation: Operation, after: State, again: State) -> bool:
-        """Whether the same step of another process has another answer. Searches treat such steps as equal."""
-        try:
-            other = self._model.step(state, msgspec.structs.replace(operation, process=operation.process + 1))
-        except Exception:  # noqa: BLE001 - it did not fail for the real process
-            return True
-        if isinstance(after, Inconsistent):
-            return isinstance(again, Inconsistent) and not isinstance(other, Inconsistent)
-        return after == again and after != other
+    def _remember(self, state: State, operation: Operation, after: State) -> None:
+        if not self._is_refusal(operation):  # else the answer may not be the model's
+            self._sample.add((state, operation, after))
 
     def look_at_text(self, state: State, operation: Operation, after: State) -> None:
         """Whether a text, or None, that a valid order rests on is a state; see `checkers.models.reasons`.
@@ -181,7 +329,7 @@ class UserModel:
         from splitbrain.checkers.models.reasons import is_reason, is_said  # noqa: PLC0415  (rule 4)
 
         looks = self._no_reasons.get(operation.f, 0)
-        if after == state or looks >= _LOOKS:
+        if after == state or looks >= _LOOKS or self.is_nondeterministic:
             return
         asked = [(before, one) for before, one, _ in self._sample.steps[:_LOOKS]]
         if is_reason(self._model, state, operation, after, asked):
@@ -228,7 +376,7 @@ class UserModel:
         def effect(operation: Operation) -> Effect:
             said: object = say(operation)
             if isinstance(said, Effect):
-                return said
+                return Effect.GENERAL if self._is_refusal(operation) else said
             raise ModelError(
                 f"effect of the model {self.name} says {_text(said)} of {operation.f} "
                 f"(index {operation.invoke_index}): return a splitbrain.Effect, or GENERAL if in doubt"
@@ -237,20 +385,14 @@ class UserModel:
         return effect
 
     def _says(self, operation: Operation) -> Effect | None:
-        say = getattr(self, "effect", None)
-        return None if say is None else say(operation)
+        return self.effect(operation) if self._has_effects else None
 
     def _look_at_effect(self, operation: Operation, state: State, after: State, at: _At) -> None:
         """Whether the step did what the model says of it; the searches rest on that."""
         says = self._says(operation)
-        kind = (
-            operation.f,
-            operation.key,
-            operation.argument,
-            operation.result,
-            operation.revision,
-            self.uses_process and operation.process,
-        )
+        if says is None:
+            return
+        kind = attrgetter("f", "key", "argument", "result", *self.details_read)(operation)
         if says is Effect.PURE and after != state:
             wrong = f"PURE, which changes no state, but step made it {_text(after)}"
         elif says is Effect.OVERWRITE and self._written.setdefault(kind, after) != after:

@@ -21,7 +21,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.calls import Call, calls_of, hashable
+from splitbrain.checkers.calls import Call, calls_of, completed_steps, hashable
 from splitbrain.checkers.drawing import Figure
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.values import show
@@ -31,6 +31,8 @@ Micro = tuple[str, Any, Any]  # f, key, value
 #: Operations that are transactions of one, and micro-operations.
 SINGLE = {"r": "r", "read": "r", "w": "w", "write": "w", "append": "append"}
 EVIDENCE_LINES = 20
+#: The end of the cause of a verdict on a history that breaks rule 5; `checkers.workloads.repeated_values` takes those.
+NOT_UNIQUE = "must be unique"
 _EXAMPLES = 3
 _CHARS = 40
 
@@ -110,7 +112,7 @@ def ops_of(call: Call, history: History) -> tuple[Micro, ...]:
     if call.f in SINGLE:
         f = SINGLE[call.f]
         return ((f, _key(call.key), call.result if f == "r" and call.status == "ok" else call.argument),)
-    value = call.result if call.status == "ok" else call.argument
+    value = completed_steps(call) if call.status == "ok" else call.argument
     if not isinstance(value, list | tuple):
         raise _no_transaction(call, value, history)
     ops = []

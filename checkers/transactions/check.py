@@ -16,6 +16,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Protocol
 
 from splitbrain.checkers.budget import OverBudget
+from splitbrain.checkers.calls import unknown_form
 from splitbrain.checkers.compiled.arrays import indexes_of
 from splitbrain.checkers.compiled.passes import OK
 from splitbrain.checkers.events import prefers_columns
@@ -34,11 +35,12 @@ from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.events import from_events
 from splitbrain.checkers.transactions.graph import PROCESS, REALTIME, RW
 from splitbrain.checkers.transactions.isolation import (
-    ALIASES,
     CYCLES,
     SUFFIXES,
     anomalies_named,
+    canonical,
     forbids,
+    models_in,
     violated,
 )
 from splitbrain.checkers.transactions.parts import PAIRS, Kind, Meter, Undecided
@@ -91,7 +93,7 @@ def level_of(model: str) -> Level:
     >>> level_of("strong-session-snapshot-isolation")
     Level(kind=<Kind.SNAPSHOT: 6>, extra=1)
     """
-    name = ALIASES.get(model, model)
+    name = canonical(model)
     for prefix, extra in (("strong-session-", 1), ("strong-", 2)):
         if name.startswith(prefix):
             return Level(_KINDS[name.removeprefix(prefix)], extra)
@@ -132,7 +134,7 @@ def check_transactions(
         HistoryError: the history is none of such transactions.
         ValueError: there is no such model.
     """
-    names = model.split("+")
+    names = models_in(model)
     bases = [causal.BASE if name == causal.MODEL else name for name in names]
     allowed = anomalies_named(filter(None, allow.split("+")))
     if allowed and causal.MODEL in names:
@@ -186,7 +188,7 @@ def check_models(
     Without `notes` nothing is said of what a model allows. Without `searches` only single reads are checked.
     """
     for model in models:
-        for one in model.split("+"):
+        for one in models_in(model):
             forbids(one)
     with collector_paused():
         read = _read(history, data.write)
@@ -199,7 +201,7 @@ def check_models(
             _Check(
                 everyone,
                 versions.copy() if place < len(models) else versions,
-                model.split("+"),
+                models_in(model),
                 checker,
                 data,
                 known,
@@ -225,6 +227,12 @@ def _read(history: History, write: str) -> tuple[Sequence[Transaction], Versions
 
 def _read_objects(history: History, write: str) -> tuple[Sequence[Transaction], Columns] | Verdict:
     everyone = transactions_of(history)
+    if write == "append" and not any(f == "w" for one in everyone for f, _, _ in one.ops):
+        for one in everyone:
+            if one.committed and any(
+                f == "r" and not isinstance(v, list | tuple | None) for f, _, v in one.ops
+            ):
+                raise unknown_form(one.call, "reads that return a list or null")
     columns = columns_of(everyone, write, history.initial)
     if isinstance(columns, str):  # perhaps for a value that was written again
         everyone = without_retried(everyone)

@@ -21,13 +21,12 @@ from splitbrain.checkers.compiled.passes import (
     INFO,
     INITIAL,
     NEVER,
-    NO_LIST,
     NO_WRITER,
     OK,
     READ,
     WRITE,
 )
-from splitbrain.checkers.transactions import Transaction, show_value, shown
+from splitbrain.checkers.transactions import NOT_UNIQUE, Transaction, show_value, shown
 
 _STATUS = {"ok": OK, "info": INFO, "fail": FAIL}
 
@@ -123,13 +122,11 @@ def columns_of(  # noqa: C901
                 return _other_kind(one, f)
             version = (number, hashable(value))
             if write == "w" and (version[1] is None or version[1] == first):
-                return (
-                    f"{show_value(value)}, the initial value, is written to key {key}: values must be unique"
-                )
+                return f"{show_value(value)}, the initial value, is written to key {key}: values {NOT_UNIQUE}"
             if version in versions:
                 if write == "w":
-                    return f"{show_value(value)} is written twice to key {key}: values must be unique"
-                return f"{show_value(value)} is appended twice to key {key}: elements must be unique"
+                    return f"{show_value(value)} is written twice to key {key}: values {NOT_UNIQUE}"
+                return f"{show_value(value)} is appended twice to key {key}: elements {NOT_UNIQUE}"
             last[number] = versions[version] = len(versions)
             columns.by.append(t)
             columns.of.append(number)
@@ -165,12 +162,9 @@ def _operations(
             at, size, kind = versions[number, hashable(value)], 0, WRITE
         elif lists:
             kind, at = READ, len(columns.elements)
-            if isinstance(value, list | tuple | None):
-                columns.elements.extend(
-                    versions.get((number, hashable(element)), NO_WRITER) for element in value or ()
-                )
-            else:
-                columns.elements.append(NO_LIST)
+            columns.elements.extend(
+                versions.get((number, hashable(element)), NO_WRITER) for element in value or ()
+            )
             size = len(columns.elements) - at
         else:
             known = hashable(value)

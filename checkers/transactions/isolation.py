@@ -30,6 +30,7 @@ True
 from __future__ import annotations
 
 import difflib
+import re
 from collections.abc import Iterable, Mapping
 
 from splitbrain.checkers.history import CheckerCallError
@@ -84,7 +85,55 @@ ALIASES: Mapping[str, str] = {
     "PL-3": "serializable",
     "PL-SI": "snapshot-isolation",
     "PL-SS": "strong-serializable",
+    "PL-2+": "consistent-view",
+    "PL-CS": "cursor-stability",
+    "conflict-serializable": "serializable",
+    "1SR": "serializable",
+    "linearizable": "strong-serializable",
+    "sequential": "strong-session-serializable",
+    "session-serializable": "strong-session-serializable",
 }
+#: Models that Elle names and these checkers do not define, with the nearest weaker and stronger ones that they do.
+_BETWEEN: Mapping[str, tuple[str, str]] = {
+    **dict.fromkeys(("monotonic-view", "PL-2L"), ("read-committed", "consistent-view")),
+    **dict.fromkeys(("monotonic-snapshot-read", "PL-MSR"), ("read-committed", "snapshot-isolation")),
+    **dict.fromkeys(("forward-consistent-view", "PL-FCV"), ("consistent-view", "snapshot-isolation")),
+    **dict.fromkeys(("update-serializable", "PL-3U"), ("consistent-view", "serializable")),
+    **dict.fromkeys(
+        ("causal-cerone", "ROLA", "update-atomic"), ("read-atomic", "parallel-snapshot-isolation")
+    ),
+    "prefix": ("read-atomic", "snapshot-isolation"),
+    "view-serializable": ("read-atomic", "serializable"),
+    **dict.fromkeys(
+        ("PRAM", "read-your-writes", "monotonic-reads", "monotonic-writes", "writes-follow-reads"),
+        ("read-uncommitted", "causal"),
+    ),
+}
+
+
+def canonical(model: str) -> str:
+    """Resolve an alias, which may have a prefix.
+
+    >>> canonical("strong-session-PL-2")
+    'strong-session-read-committed'
+    """
+    prefix = next(prefix for prefix in ("strong-session-", "strong-", "") if model.startswith(prefix))
+    name = model.removeprefix(prefix)
+    return prefix + ALIASES.get(name, name)
+
+
+def models_in(text: str) -> list[str]:
+    """Split names that are joined by ``+``.
+
+    >>> models_in("PL-2++read-atomic"), models_in("PL-2+")
+    (['PL-2+', 'read-atomic'], ['PL-2+'])
+    """
+    return re.split(r"\+(?=[^+])", text)
+
+
+def is_known_name(name: str) -> bool:
+    """Whether `forbids` knows this model, or can name the nearest ones."""
+    return is_model(name) or name in _BETWEEN
 
 
 def forbids(model: str) -> frozenset[str]:
@@ -97,7 +146,13 @@ def forbids(model: str) -> frozenset[str]:
     Traceback (most recent call last):
     splitbrain.checkers.history.CheckerCallError: unknown consistency model 'serialisable'; did you mean 'serializable'?
     """
-    name = ALIASES.get(model, model)
+    name = canonical(model)
+    if name in _BETWEEN:
+        weaker, stronger = _BETWEEN[name]
+        raise CheckerCallError(
+            f"the consistency model {model} is not supported; use one of the nearest models: a history that satisfies "
+            f"{stronger} also satisfies {model}, and one that violates {weaker} also violates it"
+        )
     if name not in MODELS:
         close = difflib.get_close_matches(model, [*MODELS, *ALIASES, "causal"], n=1)
         hint = (
@@ -109,7 +164,7 @@ def forbids(model: str) -> frozenset[str]:
 
 def is_model(name: str) -> bool:
     """Whether the checkers of transactions know a consistency model of that name."""
-    return name == "causal" or ALIASES.get(name, name) in MODELS
+    return name == "causal" or canonical(name) in MODELS
 
 
 def anomalies_named(names: Iterable[str]) -> frozenset[str]:

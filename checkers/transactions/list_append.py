@@ -77,10 +77,6 @@ class Lists:
             if f == "append":
                 (known if key in known else mine).setdefault(key, []).append(value)
                 continue
-            if not isinstance(value, list | tuple | None):
-                told = f"key {key} was read as {show_value(value)}, which is not a list"
-                self._note("unexpected-element", one, told)
-                continue
             there = list(value or ())
             own = mine.get(key, [])
             if key in known:
@@ -294,8 +290,4 @@ def _by_form(one: Transaction, key: Any) -> dict[Any, Any]:
 
 def _reads(one: Transaction, key: Any) -> list[list[Any]]:
     """What it read of a key."""
-    return [
-        [hashable(value) for value in seen or ()]
-        for f, of, seen in one.ops
-        if f == "r" and of == key and isinstance(seen, list | tuple | None)
-    ]
+    return [[hashable(value) for value in seen or ()] for f, of, seen in one.ops if f == "r" and of == key]

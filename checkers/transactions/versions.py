@@ -97,7 +97,11 @@ class Versions:
                 begun,
             )
         passes.deadlines(self.there, self.read_start, self.reads, self.by, ended)
+        previous = full(count, -1)
+        if extra:
+            passes.link_sessions(c.status, c.process, self.there, previous)
         passes.serial(
+            previous,
             sort_order(ended),
             sort_order(begun),
             sort_order(ret),
@@ -122,6 +126,7 @@ class Versions:
         )
         self.rank = full(count, 0)
         found: Any = passes.replay(
+            previous,
             done,
             begun,
             ret,
@@ -147,11 +152,11 @@ class Versions:
     def precedes(self, one: int, other: int, extra: int) -> int:
         """PROCESS or REALTIME where the one comes before the other in the order that counts; else 0."""
         c = self.columns
-        if c.status[one] != OK or c.ret[one] >= c.call[other] or not extra:
+        if c.status[one] != OK or c.call[one] >= c.call[other] or not extra:
             return 0
         if c.process[one] == c.process[other]:
             return PROCESS
-        return REALTIME if extra == 2 else 0
+        return REALTIME if extra == 2 and c.ret[one] < c.call[other] else 0
 
     def part(self, members: Sequence[int], kind: Kind, extra: int) -> Part:
         """What is known of some transactions, numbered by their places in `members`."""
@@ -181,11 +186,11 @@ class Versions:
         """The order of processes and of real time, as `precedes` has it."""
         c = self.columns
         times = [(c.call[t], c.ret[t], c.process[t], c.status[t] == OK) for t in members]
-        for a, (_, ret, process, known) in enumerate(times):
+        for a, (begun, ret, process, known) in enumerate(times):
             if not known:
                 continue
             for b, (call, _, other, _) in enumerate(times):
-                if ret < call and (extra == 2 or process == other):
+                if begun < call if process == other else extra == 2 and ret < call:
                     part.edges.append(Edge(a, b, PROCESS if process == other else REALTIME))
 
     def _add_writes(

@@ -31,15 +31,17 @@ Rules of this module
 from __future__ import annotations
 
 from collections.abc import Sequence
+from decimal import Decimal
 from typing import Any
 
 import msgspec
 
+from splitbrain.checkers.amounts import Amount, exact, is_between
 from splitbrain.checkers.calls import Call, calls_of, hashable
-from splitbrain.checkers.history import History, HistoryError
-from splitbrain.checkers.values import show
+from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, some
+from splitbrain.checkers.workloads.counters import amount_of, count_read
+from splitbrain.checkers.workloads.findings import Findings, elements_read, some
 from splitbrain.checkers.workloads.sets import latency_notes
 
 SET = "eventual-set"
@@ -83,10 +85,10 @@ def _look_at_set(key: Any, calls: Sequence[Call], findings: Findings) -> int:
     reads: list[tuple[Call, set[Any]]] = []
     shown: dict[Any, int] = {}
     for call in calls:
-        if call.f not in ("read", FINAL) or call.status != "ok" or (seen := findings.seen(call)) is None:
+        if call.f not in ("read", FINAL) or call.status != "ok":
             continue
         ended = call.ret or 0
-        elements = [hashable(element) for element in seen]
+        elements = [hashable(element) for element in elements_read(call)]
         there = set(elements)
         reads.append((call, there))
         findings.count("duplicated", len(elements) - len(there))
@@ -116,23 +118,26 @@ def check_eventual_counter(history: History) -> Verdict:
     """Whether every final read is a possible sum; see the module.
 
     Raises:
-        HistoryError: the history is malformed, or something is added that is no whole number.
+        HistoryError: the history is malformed, or something is added that is no number.
     """
     findings = Findings()
     groups = _by_key(calls_of(history))
     added = False
     undecided = ""
     for key, calls in groups.items():
-        sums = _Sums(history.initial or 0)
+        amounts = [
+            (call, amount_of(call, history)) for call in calls if call.f in _COUNTS and call.status != "fail"
+        ]
+        places = max((-int(n.as_tuple().exponent) for _, n in amounts if isinstance(n, Decimal)), default=0)
+        sums = _Sums(exact(history.initial or 0), Decimal(1).scaleb(-places) if places > 0 else 1)
         end = min((call.call for call in calls if call.f == FINAL), default=_NEVER)
-        for call in calls:
-            if call.f in _COUNTS and call.status != "fail":
-                added = True
-                sums.add(_number(history, call), certain=call.ret is not None and call.ret < end)
+        for call, amount in amounts:
+            added = True
+            sums.add(amount, certain=call.ret is not None and call.ret < end)
         for call in calls:
             if call.f != FINAL or call.status != "ok":
                 continue
-            value = hashable(call.result)
+            value = count_read(call)
             possible = sums.has(value)
             if possible is None:
                 undecided = (
@@ -148,25 +153,17 @@ def check_eventual_counter(history: History) -> Verdict:
     return findings.verdict(COUNTER, sum(map(len, groups.values())), len(groups), cause)
 
 
-def _number(history: History, call: Call) -> int:
-    if type(call.argument) is not int:
-        what = show(hashable(call.argument), 40)
-        raise HistoryError(
-            f"{history.where(call.invoke.index)}: {call.f} of {what}: give the whole number in its invocation"
-        )
-    return call.argument if call.f == "add" else -call.argument
-
-
 class _Sums:
-    """All sums that a counter can have in the end: bit i of `_bits` stands for `low` + i."""
+    """All sums that a counter can have in the end: bit i of `_bits` stands for `low` + i * `unit`."""
 
-    def __init__(self, first: int) -> None:
+    def __init__(self, first: Amount, unit: Amount) -> None:
+        self._unit = unit
         self.low = first
         self.high = first
         self.unknown = 0  # additions
         self._bits = 1
 
-    def add(self, number: int, *, certain: bool) -> None:
+    def add(self, number: Amount, *, certain: bool) -> None:
         """Counts an addition, or its both outcomes."""
         if certain:
             self.low += number
@@ -175,18 +172,20 @@ class _Sums:
         self.unknown += 1
         self.low += min(number, 0)
         self.high += max(number, 0)
-        if self.high - self.low > SPREAD_MAX:
+        if self.high - self.low > SPREAD_MAX * self._unit:
             self._bits = 0
         else:
-            self._bits |= self._bits << abs(number)
+            self._bits |= self._bits << abs(int(number // self._unit))
 
     def has(self, value: Any) -> bool | None:
         """Whether it can be that; None where that cannot be told."""
-        if type(value) is not int or not self.low <= value <= self.high:
+        if not is_between(value, self.low, self.high):
             return False
         if not self._bits:
-            return True if value in (self.low, self.high) else None
-        return bool(self._bits >> (value - self.low) & 1)
+            return True if exact(value) in (self.low, self.high) else None
+        units = max(0, round((exact(value) - self.low) / self._unit))
+        nearest = self.low + units * self._unit
+        return is_between(value, nearest, nearest) and bool(self._bits >> units & 1)
 
     def __str__(self) -> str:
         if not self.unknown:
@@ -196,7 +195,7 @@ class _Sums:
             f"with {outcomes} of unknown outcome, the possible sums range from {self.low} to {self.high}"
             + (
                 " (not every number in that range is possible)"
-                if self._bits.bit_count() <= self.high - self.low
+                if self._bits.bit_count() * self._unit <= self.high - self.low
                 else ""
             )
         )

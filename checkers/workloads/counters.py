@@ -18,7 +18,8 @@ from collections.abc import Sequence
 from itertools import accumulate
 from typing import Any
 
-from splitbrain.checkers.calls import Call, calls_of, hashable
+from splitbrain.checkers.amounts import Amount, exact, is_amount, is_between
+from splitbrain.checkers.calls import Call, calls_of, hashable, unknown_form
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import Verdict
@@ -37,27 +38,22 @@ def check_counter(history: History) -> Verdict:
     findings = Findings()
     groups: dict[Any, list[Call]] = {}
     for call in calls_of(history):
-        if call.f in ("add", "subtract") and type(call.argument) not in (int, float):
-            what = show(hashable(call.argument), 40)
-            raise HistoryError(
-                f"{history.where(call.invoke.index)}: {call.f} of {what}: give the number in its invocation"
-            )
         groups.setdefault(hashable(call.key), []).append(call)
     reads = 0
     for calls in groups.values():
         adds = [
-            (call, call.argument if call.f == "add" else -call.argument)
+            (call, amount_of(call, history))
             for call in calls
             if call.f in ("add", "subtract") and call.status != "fail"
         ]
-        bounds = _Bounds(adds, history.initial or 0)
+        bounds = _Bounds(adds, exact(history.initial or 0))
         for call in calls:
             if call.f != "read" or call.status != "ok":
                 continue
             reads += 1
             low, high = bounds.of(call)
-            value = 0 if call.result is None else hashable(call.result)
-            if not isinstance(value, int | float) or not low <= value <= high:
+            value = count_read(call)
+            if not is_between(value, low, high):
                 of = f" on counter {call.key}" if call.key is not None else ""
                 findings.add(
                     "out-of-bounds",
@@ -70,10 +66,35 @@ def check_counter(history: History) -> Verdict:
     return findings.verdict(COUNTER, sum(map(len, groups.values())), len(groups), cause, notes)
 
 
+def amount_of(call: Call, history: History) -> Amount:
+    """Return the signed amount of an ``add`` or ``subtract``.
+
+    Raises:
+        HistoryError: its argument is no number.
+    """
+    if not is_amount(call.argument):
+        what = show(hashable(call.argument), 40)
+        raise HistoryError(
+            f"{history.where(call.invoke.index)}: {call.f} of {what}: give the number in its invocation"
+        )
+    return exact(call.argument if call.f == "add" else -call.argument)
+
+
+def count_read(call: Call) -> Any:
+    """Return the number that a read of a counter saw; null stands for 0.
+
+    Raises:
+        UnknownFormError: the result is no number.
+    """
+    if call.result is not None and not is_amount(call.result):
+        raise unknown_form(call, "a number")
+    return hashable(call.result or 0)
+
+
 class _Bounds:
     """Sums of additions by when they began and by when they were acknowledged."""
 
-    def __init__(self, adds: Sequence[tuple[Call, int]], first: int) -> None:
+    def __init__(self, adds: Sequence[tuple[Call, Amount]], first: Amount) -> None:
         self._first = first
         self._begun = {sign: _Sums([(call.call, n) for call, n in adds if n * sign > 0]) for sign in (1, -1)}
         self._done = {
@@ -81,7 +102,7 @@ class _Bounds:
             for sign in (1, -1)
         }
 
-    def of(self, read: Call) -> tuple[int, int]:
+    def of(self, read: Call) -> tuple[Amount, Amount]:
         """The least and the most that the read can have been."""
         end = read.ret if read.ret is not None else read.call
         low = self._first + self._done[1].before(read.call) + self._begun[-1].before(end)
@@ -90,12 +111,12 @@ class _Bounds:
 
 
 class _Sums:
-    def __init__(self, items: Sequence[tuple[int, int]]) -> None:
+    def __init__(self, items: Sequence[tuple[int, Amount]]) -> None:
         ordered = sorted(items)
         self._times = [time for time, _ in ordered]
         self._sums = [0, *accumulate(number for _, number in ordered)]
 
-    def before(self, time: int) -> int:
+    def before(self, time: int) -> Amount:
         return self._sums[bisect_left(self._times, time)]
 
 

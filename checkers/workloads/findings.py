@@ -6,7 +6,7 @@ from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from splitbrain.checkers.calls import Call, hashable
+from splitbrain.checkers.calls import Call, unknown_form
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.words import counted
@@ -68,19 +68,6 @@ class Findings:
                 subject = f"{len(elements)} values{of} ({some(elements)}) were"
             self.add(name, at, f"{subject} {what}")
 
-    def seen(self, call: Call) -> list[Any] | None:
-        """The elements that a read has seen, none where it found nothing; None, which is wrong, for what is no list."""
-        if call.result is None:
-            return []
-        if isinstance(call.result, list | tuple | set | frozenset):
-            return list(call.result)
-        sentence = (
-            f"operation {call.span} of process {call.process} returned "
-            f"{show(hashable(call.result), 40)}, not a list"
-        )
-        self.add("malformed", call.complete.index, sentence)
-        return None
-
     def verdict(
         self, checker: str, operations: int, keys: int, cause: str, notes: Iterable[str] = ()
     ) -> Verdict:
@@ -109,6 +96,17 @@ class Findings:
         if len(self.wrong[name]) == 1:
             return str(self.counts[name])
         return f"{self.counts[name]} {self.units.get(name, 'cases')} in total"
+
+
+def elements_read(call: Call) -> list[Any]:
+    """Return the elements that a read saw; null stands for none.
+
+    Raises:
+        UnknownFormError: the result is no list or set.
+    """
+    if not isinstance(call.result, list | tuple | set | frozenset | None):
+        raise unknown_form(call, "a list")
+    return list(call.result or ())
 
 
 def _harmless(name: str, count: int) -> str:

@@ -31,7 +31,7 @@ from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History
 from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, some
+from splitbrain.checkers.workloads.findings import Findings, elements_read, some
 
 LONG_FORK = "long-fork"
 CAUSAL_REVERSE = "causal-reverse"
@@ -50,7 +50,7 @@ def check_long_fork(history: History) -> Verdict:
     mixed = ""
     calls = calls_of(history)
     for call in calls:
-        if call.status == "ok" and (seen := _seen(call, findings)) is not None:
+        if call.status == "ok" and (seen := _seen(call)) is not None:
             group = _group(call)
             groups.setdefault(group, []).append((call, seen))
             for member in group if _is_txn(call.result) else ():
@@ -75,13 +75,12 @@ def check_long_fork(history: History) -> Verdict:
     return findings.verdict(LONG_FORK, len(calls), len(groups), cause)
 
 
-def _seen(call: Call, findings: Findings) -> frozenset[Any] | None:
+def _seen(call: Call) -> frozenset[Any] | None:
     """What a read saw; None for what is no read."""
     value = call.result
     if _is_txn(value):
         return frozenset(hashable(op[1]) for op in value if op[2] is not None)
-    seen = findings.seen(call) if call.f == "read" else None
-    return None if seen is None else frozenset(map(hashable, seen))
+    return frozenset(map(hashable, elements_read(call))) if call.f == "read" else None
 
 
 def _is_txn(value: Any) -> bool:
@@ -122,7 +121,7 @@ def check_causal_reverse(history: History) -> Verdict:
         for call in group:
             if call.f != "read" or call.status != "ok":
                 continue
-            seen = {hashable(one) for one in findings.seen(call) or ()}
+            seen = {hashable(one) for one in elements_read(call)}
             latest = max(
                 (by_value[one] for one in seen if one in by_value), key=lambda w: w.call, default=None
             )

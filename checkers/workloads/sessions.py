@@ -26,7 +26,7 @@ from typing import Any
 from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import CheckerCallError, History
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, some
+from splitbrain.checkers.workloads.findings import Findings, elements_read, some
 
 NAME = "session"
 GUARANTEES = ("read-your-writes", "monotonic-reads", "monotonic-writes", "writes-follow-reads")
@@ -58,9 +58,7 @@ def check_sessions(history: History, *, guarantees: str = "+".join(GUARANTEES)) 
             session.append(call)
         elif call.f == "read" and call.status == "ok":
             reads += 1
-            values = findings.seen(call)
-            if values is not None:
-                session.read(call, [hashable(value) for value in values])
+            session.read(call, [hashable(value) for value in elements_read(call)])
     session.fit()
     for call, seen in session.reads:
         session.order(call, seen)

@@ -34,8 +34,9 @@ from typing import Any
 
 from splitbrain.checkers.calls import Call, calls_of, hashable, seconds
 from splitbrain.checkers.history import History, Op
+from splitbrain.checkers.values import same
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, some
+from splitbrain.checkers.workloads.findings import Findings, elements_read, some
 
 SET = "set"
 SET_FULL = "set-full"
@@ -77,7 +78,7 @@ def _final_reads(calls: Sequence[Call]) -> list[Call]:
             by_node.setdefault(call.complete.node, call)
     finals: list[Call] = []
     for call in by_node.values():
-        if all(call.result != later.result for later in finals):
+        if not any(same(call.result, later.result) for later in finals):
             finals.append(call)
     return finals
 
@@ -86,10 +87,7 @@ def _check_final_read(
     final: Call, key: Any, calls: Sequence[Call], findings: Findings, *, counts: bool
 ) -> None:
     """Report what a final read lacks or invents; with `counts`, also count the recovered elements."""
-    seen = findings.seen(final)
-    if seen is None:
-        return
-    there = Counter(map(hashable, seen))
+    there = Counter(map(hashable, elements_read(final)))
     adds = [(hashable(call.argument), call) for call in calls if call.f in _ADDS]
     possible = dict.fromkeys(
         element for element, call in adds if call.status != "fail" and call.call < (final.ret or 0)
@@ -194,8 +192,8 @@ def _go_through(key: Any, calls: Sequence[Call], findings: Findings) -> _Set:
     one = _Set(_added(calls))
     reads: list[tuple[Call, set[Any]]] = []
     for call in calls:
-        if call.f == "read" and call.status == "ok" and (seen := findings.seen(call)) is not None:
-            there = [hashable(value) for value in seen]
+        if call.f == "read" and call.status == "ok":
+            there = [hashable(value) for value in elements_read(call)]
             inside = set(there)
             reads.append((call, inside))
             at = call.complete.index

@@ -26,15 +26,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
 from typing import Any, NamedTuple
 
-from splitbrain.checkers.calls import Call, calls_of, hashable
+from splitbrain.checkers.calls import Call, calls_of, hashable, unknown_form
 from splitbrain.checkers.history import History
-from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings, some
 
 NAME = "watch"
 COMPACTED = "compacted"  # the system says that it no longer has what comes next
-_SHOWN = 60
 
 
 class _Event(NamedTuple):
@@ -63,7 +61,7 @@ def check_watch(history: History) -> Verdict:
     """
     calls = calls_of(history)
     findings = Findings()
-    watches = [watch for call in calls if (watch := _answer(call, findings)) is not None]
+    watches = [watch for call in calls if (watch := _answer(call)) is not None]
     happened = _collect(calls, watches, findings)
     changes = _Changes(happened)
     for watch in watches:
@@ -78,7 +76,7 @@ def check_watch(history: History) -> Verdict:
     )
 
 
-def _answer(call: Call, findings: Findings) -> _Watch | None:
+def _answer(call: Call) -> _Watch | None:
     """What an ok watch was answered."""
     if call.f != "watch" or call.status != "ok":
         return None
@@ -86,13 +84,7 @@ def _answer(call: Call, findings: Findings) -> _Watch | None:
         case {"from": int(first), "to": int(last), "events": [*events]} if all(map(_is_event, events)):
             told = tuple(_Event(revision, hashable(key), hashable(value)) for revision, key, value in events)
             return _Watch(call, first, last, told)
-    what = show(hashable(call.result), _SHOWN)
-    findings.add(
-        "malformed",
-        call.complete.index,
-        f"the watch {call.span} of process {call.process} returned {what}",
-    )
-    return None
+    raise unknown_form(call, '{"from": revision, "to": revision, "events": [[revision, key, value], ...]}')
 
 
 def _is_event(event: Any) -> bool:

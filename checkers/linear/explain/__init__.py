@@ -47,9 +47,10 @@ from splitbrain.checkers.linear.problem import (
 )
 from splitbrain.checkers.linear.search import Config, Outcome, Searcher, Trail, search
 from splitbrain.checkers.models import Model, Register, effect_of
+from splitbrain.checkers.models.descriptions import describes_states, state_text
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
 from splitbrain.checkers.models.versioned import PUT as VERSIONED_PUT
-from splitbrain.checkers.values import show
+from splitbrain.checkers.values import TRUE, show
 from splitbrain.checkers.words import counted
 
 LINES_MAX = 20
@@ -194,7 +195,7 @@ def explain(
         summary = f"{summary} ({scope})"
     figure = Figure(
         headline[0],
-        f"held {' or '.join(show(start, _VALUE_CHARS) for start in window.starts)}",
+        f"held {' or '.join(state_text(start, model, _VALUE_CHARS) for start in window.starts)}",
         tuple(_box(operation) for operation in shown),
         why.arrows,
         tuple(endings),
@@ -468,7 +469,7 @@ def _start(window: _Window, shown: Sequence[Operation], model: Model) -> list[st
     """Introduce the table of operations, with the state that the window starts from."""
     if window.after is None:
         return [TABLE_HEADINGS[len(shown) == 1]]
-    starts = " or ".join(show(start, _VALUE_CHARS) for start in window.starts)
+    starts = " or ".join(state_text(start, model, _VALUE_CHARS) for start in window.starts)
     if model.name == "mutex":
         starts = " or ".join("`locked`" if bool(start) else "`unlocked`" for start in window.starts)
     noun = "value" if isinstance(model, Register) else "state"
@@ -529,9 +530,13 @@ def _describe(operation: Operation) -> tuple[str, ...]:
 
 def call_text(operation: Operation) -> str:
     """The operation as one would write it: ``write 3``, ``read -> 3``, ``cas 1 -> 2``."""
+    if operation.description is not None:
+        return operation.description
     if _is_cas(operation):
         old, new = cast("tuple[Hashable, Hashable]", operation.argument)
         refused = " (comparison failed)" if operation.status == "mismatch" else ""
+        if operation.result not in (None, operation.argument, TRUE):
+            refused = f" -> {show(operation.result, _VALUE_CHARS)}"
         return f"cas {show(old, _VALUE_CHARS)} to {show(new, _VALUE_CHARS)}{refused}"
     argument = "" if operation.argument is None else f" {show(operation.argument, _VALUE_CHARS)}"
     if (
@@ -581,7 +586,12 @@ def _dead_ends(
         for end in ends:
             after = model.step(problem.states[end.state], failing)
             if isinstance(after, Inconsistent):
-                paths.setdefault(after.reason, _path(problem, end.trail))
+                state = (
+                    f" (state: {state_text(problem.states[end.state], model)})"
+                    if describes_states(model)
+                    else ""
+                )
+                paths.setdefault(after.reason + state, _path(problem, end.trail))
                 misfits.append(_misfits(searcher, end, returning, model, shown))
     lines = [f"operation {what} is impossible in every order of the operations:"]
     lines += [_dead_end(reason, path) for reason, path in list(paths.items())[:_REASONS_SHOWN]]

@@ -43,7 +43,7 @@ def weaken(operation: Operation, model: Model) -> Operation:
     gone = {"ret": None, "complete_index": None, "ret_ns": None}
     if register_code(model, operation) is not None:  # what it does then is in its argument
         return msgspec.structs.replace(operation, status="info", result=None, **gone)
-    return msgspec.structs.replace(operation, **gone)
+    return msgspec.structs.replace(operation, ret=None)  # a user-defined model may read its times
 
 
 def give_up(current: Sequence[Operation], chunk: set[int], model: Model) -> list[Operation]:

@@ -71,7 +71,7 @@ def check_log(history: History, *, whole: bool = False) -> Verdict:
         HistoryError: the history is malformed.
     """
     findings = Findings()
-    turns = turns_of(history, findings)
+    turns = turns_of(history)
     book = Book(turns)
     if book.sent_twice:
         return Verdict(valid="unknown", checker=NAME, operations=len(turns), cause=book.sent_twice)

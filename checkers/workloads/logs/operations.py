@@ -24,11 +24,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from splitbrain.checkers.calls import Call, calls_of, hashable
+from splitbrain.checkers.calls import Call, calls_of, hashable, unknown_form
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.values import show
 from splitbrain.checkers.workloads import LOG_OPERATIONS
-from splitbrain.checkers.workloads.findings import Findings
 
 OPERATIONS = LOG_OPERATIONS  # its released name
 _ASSIGN = ("assign", "subscribe")
@@ -90,7 +89,7 @@ class Turn:
         return f"operation {self.call.span} of process {self.call.process}"
 
 
-def turns_of(history: History, findings: Findings) -> list[Turn]:
+def turns_of(history: History) -> list[Turn]:
     """All operations, in the order of the calls; answers that are none are noted as findings.
 
     Raises:
@@ -104,7 +103,7 @@ def turns_of(history: History, findings: Findings) -> list[Turn]:
             "list of "
             '["send", key, value] and ["poll"]: choose another checker'
         )
-    return [_assignment(call) if call.f in _ASSIGN else _turn(call, findings) for call in calls]
+    return [_assignment(call) if call.f in _ASSIGN else _turn(call) for call in calls]
 
 
 def name_of(key: Any) -> str:
@@ -120,7 +119,7 @@ def _assignment(call: Call) -> Turn:
     return Turn(call, keys=frozenset(map(name_of, value if several else [value])))
 
 
-def _turn(call: Call, findings: Findings) -> Turn:
+def _turn(call: Call) -> Turn:
     asked, told = _steps(call, call.argument), _steps(call, call.result)
     unasked = (
         not asked or call.argument is None
@@ -139,10 +138,7 @@ def _turn(call: Call, findings: Findings) -> Turn:
         if done is not None:
             steps.append(done)
         elif call.status == "ok":
-            what = show(hashable(call.result), _SHOWN)
-            sentence = f"the {call.f} {call.span} of process {call.process} returned {what}"
-            findings.add("malformed", call.complete.index, sentence)
-            break
+            raise unknown_form(call, "the invoked sends and polls, with [offset, message] for each message")
         else:
             known = False
     return Turn(call, tuple(steps), told=known)

@@ -24,10 +24,21 @@ from splitbrain.checkers import (
     fast,
     read_history,
 )
-from splitbrain.checkers.check import Judgement, call_of, judge, lacks_real_time, own_model, read_within
+from splitbrain.checkers.check import (
+    SEQUENTIAL,
+    Judgement,
+    call_of,
+    judge,
+    lacks_real_time,
+    loaded,
+    read_within,
+)
 from splitbrain.checkers.code_gate import named_by
 from splitbrain.checkers.formats import read_files
+from splitbrain.checkers.formats.fields import mapping_of
 from splitbrain.checkers.history import CheckerCallError
+from splitbrain.checkers.models.descriptions import described, states_after
+from splitbrain.checkers.models.validation import terms_of
 from splitbrain.checkers.own_code import is_place
 from splitbrain.checkers.text import one_line
 from splitbrain.checkers.values import show
@@ -70,6 +81,7 @@ class Checked(msgspec.Struct, frozen=True):
     why: str
     wall_s: float
     order: tuple[str, ...] = ()
+    model: Model | None = None
 
     @property
     def cut_short(self) -> bool:
@@ -111,14 +123,15 @@ def check(args: argparse.Namespace, task: Task) -> Checked:
     except ValueError as error:
         raise ConfigError(str(error).replace("bytes_max", "mib").replace("budget ", "--", 1)) from None
     running = budget.before_reading()
-    history = read_within(running, lambda: _read(args, task))
+    named = _named_model(args, task)
+    history = read_within(running, lambda: _read(args, task, named))
     if isinstance(history, Verdict):
         return Checked(
             task.path, History((), source=str(task.path)), history, "", time.monotonic() - started_s
         )
     if len(history) > _SLOW_EVENTS and not fast.installed():
         sys.stderr.write(f"splitbrain: {fast.slowness()}\n")
-    judged = _judged(args, task, history, running)
+    judged = _judged(args, task, history, named, running)
     model, verdicts = judged.model, judged.verdicts
     if args.with_log:
         verdicts.append(_with_log(args, history, model, budget))
@@ -129,13 +142,28 @@ def check(args: argparse.Namespace, task: Task) -> Checked:
         if args.show_order and verdict.valid != "invalid"
         else ()
     )
-    return Checked(task.path, history, verdict, judged.why, time.monotonic() - started_s, order)
+    shown = judged.history if judged.history is not None and terms_of(model) else history
+    return Checked(task.path, shown, verdict, judged.why, time.monotonic() - started_s, order, model)
 
 
-def _read(args: argparse.Namespace, task: Task) -> History:
+def _named_model(args: argparse.Namespace, task: Task) -> str | Model | None:
+    """Return the model of the options or of the table of expectations; a user-defined one is loaded."""
+    try:
+        if args.model is not None or task.model is None:
+            return loaded(args.model)
+        with named_by(args.expect, allow_code=args.allow_code):
+            return loaded(task.model)
+    except HistoryError:
+        raise
+    except ValueError as error:
+        raise ConfigError(str(error)) from error
+
+
+def _read(args: argparse.Namespace, task: Task, model: str | Model | None) -> History:
+    fields = mapping_of(args.field or (), terms_of(model))
     if task.files:
-        return read_files(task.files, args.format, order=args.order, fields=args.field or ())
-    return read_history(task.path, args.format, order=args.order, fields=args.field or ())
+        return read_files(task.files, args.format, order=args.order, fields=fields)
+    return read_history(task.path, args.format, order=args.order, fields=fields)
 
 
 def _hinted(verdicts: Sequence[Verdict], history: History, model: Model | None) -> list[Verdict]:
@@ -169,11 +197,11 @@ def _order(history: History, model: Model | None, budget: Budget) -> Iterator[st
             if key is None
             else f"one valid order of the operations on key {show(key, 40)}:"
         )
-        for operation in order[:_ORDER_SHOWN]:
+        for operation, state in zip(order[:_ORDER_SHOWN], states_after(order, model), strict=False):
             indexes = (
                 f"[{operation.invoke_index}..{'' if operation.ret is None else operation.complete_index}]"
             )
-            yield f"  {indexes:<10} process {operation.process}  {call_text(operation)}"
+            yield f"  {indexes:<10} process {operation.process}  {call_text(described(operation, model))}{state}"
         if len(order) > _ORDER_SHOWN:
             yield f"  and {counted(len(order) - _ORDER_SHOWN, 'more operation')}"
     if len(orders) > _KEYS_SHOWN:
@@ -182,10 +210,12 @@ def _order(history: History, model: Model | None, budget: Budget) -> Iterator[st
         yield "no valid order of the operations was found within the time and memory limits"
 
 
-def _judged(args: argparse.Namespace, task: Task, history: History, budget: Budget) -> Judgement:
+def _judged(
+    args: argparse.Namespace, task: Task, history: History, model: str | Model | None, budget: Budget
+) -> Judgement:
     """What the checkers or the model say that the user names, or the table of expectations, or the history."""
     named = args.model if args.model is not None else task.model
-    if args.checker is not None and named is not None:
+    if args.checker not in (None, [SEQUENTIAL]) and named is not None:
         raise ConfigError("--checker and --model cannot both be given; give one of them")
     initial = args.initial if args.initial is not None else task.initial
     if initial is not None:
@@ -199,10 +229,6 @@ def _judged(args: argparse.Namespace, task: Task, history: History, budget: Budg
     except CheckerCallError as error:
         raise ConfigError(f"--{error}") from None
     try:
-        model: str | Model | None = named
-        if args.model is None and named is not None and is_place(named):
-            with named_by(args.expect, allow_code=args.allow_code):
-                model = own_model(named)
         return judge(
             history,
             model,
@@ -288,4 +314,4 @@ def write_page(checked: Checked, file: Path | None) -> Path:
         file = path / "report.html" if path.is_dir() else path.with_name(f"{stem}.report.html")
         file = file if os.access(file.parent, os.W_OK) else Path(file.name)
     notes = (*checked.history.notes, checked.why)
-    return page.write(source_of(path, checked.history, checked.verdict, notes), file)
+    return page.write(source_of(path, checked.history, checked.verdict, notes, checked.model), file)

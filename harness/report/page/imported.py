@@ -5,15 +5,22 @@ from __future__ import annotations
 import tempfile
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
+from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.etcd.operations import Operation, Watch, operations_of
 from splitbrain.checkers.formats import encode_op
 from splitbrain.checkers.history import History, Op, order_numbers
+from splitbrain.checkers.linear.explain import call_text
+from splitbrain.checkers.linear.linearization import linearizations
+from splitbrain.checkers.models import Model
+from splitbrain.checkers.models.descriptions import described, describes_states, states_after
+from splitbrain.checkers.models.validation import ModelError, returning
 from splitbrain.checkers.text import printable
 from splitbrain.checkers.values import freeze, show
 from splitbrain.checkers.verdict import Verdict
@@ -22,9 +29,13 @@ from splitbrain.harness.report.page.nemesis import bands_in
 from splitbrain.harness.report.page.source import EVENT_US, Source
 
 _NS_PER_US = 1000
+#: For finding the state after each operation, and describing both.
+_DESCRIPTION_BUDGET = Budget(seconds=10)
 
 
-def source_of(path: Path, history: History, verdict: Verdict, notes: Sequence[str] = ()) -> Source:
+def source_of(
+    path: Path, history: History, verdict: Verdict, notes: Sequence[str] = (), model: Model | None = None
+) -> Source:
     """Gather what the page of a history shows; `notes` say how it was read and checked."""
     times_ns = _real_times(history)
     is_timed = times_ns is not None
@@ -35,7 +46,7 @@ def source_of(path: Path, history: History, verdict: Verdict, notes: Sequence[st
     client_lines = Counter(op.type for op in history.lines if type(op.process) is int)
     total = client_lines["invoke"]
     with tempfile.TemporaryFile() as file:
-        file.writelines(map(_encoded, _displayed(history, times_ns)))
+        file.writelines(map(_encoded, _displayed(history, times_ns, model)))
         file.seek(0)
         found = operations.read_lines(file, total, middle_us=wrong_us, length_us=length_us)
     parts = _named_parts(verdict)
@@ -111,13 +122,32 @@ def _failure_us(history: History, verdict: Verdict, times_ns: Sequence[int]) -> 
     return times[-1] // _NS_PER_US if times else None
 
 
-def _displayed(history: History, times_ns: Sequence[int]) -> Iterator[Op]:
-    """Yield the lines of clients with the page's times, and with etcd's records replaced by their descriptions."""
+def _descriptions(history: History, model: Model) -> dict[int, str]:
+    """Return the model's text for each operation by its index, with the next state in a linearization."""
+    texts: dict[int, str] = {}
+    with suppress(ModelError):  # the verdict reports it
+        with returning(model, _DESCRIPTION_BUDGET.seconds):
+            texts = {one.invoke_index: call_text(described(one, model)) for one in history.operations}
+        orders = linearizations(history, model, budget=_DESCRIPTION_BUDGET) if describes_states(model) else {}
+        with returning(model, _DESCRIPTION_BUDGET.seconds):
+            for order in orders.values():
+                for one, state in zip(order, states_after(order, model), strict=True):
+                    texts[one.invoke_index] += state
+    return texts
+
+
+def _displayed(history: History, times_ns: Sequence[int], model: Model | None) -> Iterator[Op]:
+    """Yield the lines of clients with the page's times, and with descriptions for etcd or from a user-defined model."""
     texts: dict[int, dict[str, Any]] = {}
+    if model is not None and (describes_states(model) or hasattr(model, "describe_operation")):
+        # An empty name marks a description: see `operations.read_lines`.
+        texts = {index: {"f": "", "value": text} for index, text in _descriptions(history, model).items()}
+        completions = ((one.complete_index, one.invoke_index) for one in history.operations)
+        texts |= {end: texts[start] for end, start in completions if end is not None and start in texts}
     if any(call.name == etcd.CHECKER for call in history.checkers):
         requests, watches = operations_of(history)
-        described: list[Operation | Watch] = [*requests, *watches]
-        for one in described:
+        records: list[Operation | Watch] = [*requests, *watches]
+        for one in records:
             f = one.request_text()[: operations.TEXT_CHARS]
             texts[one.call.complete.index] = {"f": f, "value": one.response_text()}
             texts[one.call.invoke.index] = {"f": f, "value": None}

@@ -139,7 +139,7 @@ def read(history: Path, about: int, *, middle_us: int | None, length_us: int) ->
 
 
 def read_lines(file: IO[bytes], about: int, *, middle_us: int | None, length_us: int) -> Operations:
-    """Read a history in JSON lines from an open file; see `read`."""
+    """Read a history in JSON lines from an open file; see `read`. A line without a name has its text as its value."""
     from_us, to_us = 0, 1 << 62
     if about > OPERATIONS_MAX:
         span_us = length_us * OPERATIONS_MAX // about
@@ -233,11 +233,14 @@ def _row(found: Operations, call: _Line, line: _Line | None, took_us: int, outco
     words = found.words
     asked = _text(call.value)
     answer = _text(line.value) or "null" if line is not None and outcome == OK else ""
+    f = call.f
+    if not f and asked.startswith('"'):
+        f, asked, answer = msgspec.json.decode(call.value, type=str), "", ""
     return (
         call.time_ns // 1000,
         -1 if line is None else took_us,
         int(call.process),
-        words[call.f],
+        words[f],
         found.keys[_text(call.key)],
         words[asked],
         words["" if answer == asked else answer],

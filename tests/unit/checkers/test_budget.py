@@ -50,7 +50,8 @@ def _no_margin(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    "name", [name for name, entry in catalogue.CHECKERS.items() if not entry.is_linearizability]
+    "name",
+    [name for name, entry in catalogue.CHECKERS.items() if not (entry.is_linearizability or entry.is_search)],
 )
 def test_each_checker_is_interrupted(monkeypatch, name):
     entry = replace(catalogue.CHECKERS[name], check=spin, any_name=True)

@@ -59,6 +59,8 @@ RIGHT = {
     "lease": history((0, "hold", "k", None, "a"), (1, "look", "k", None, "a")),
     "session": history((0, "append", "x", 1, 1), (1, "read", "x", None, [1])),
     "causal": history((0, "write", "x", 1, 1), (1, "read", "x", None, 1)),
+    "sequential": history((0, "put", "x", "a", "a"), (1, "get", "x", None, None)),
+    "monotonic": history((0, "inc", None, "x", {"x": 1}), (1, "read", None, None, {"x": 1})),
     "causal-reverse": history((0, "write", "g", 1, 1), (1, "read", "g", None, [1])),
     "long-fork": history(
         (0, "txn", None, [["w", 1, 1]], [["w", 1, 1]]),
@@ -80,6 +82,11 @@ ALSO = {
     ("total-queue", "queue"),
     ("session", "list-append"),  # single operations are transactions of one
     ("causal", "rw-register"),
+    ("causal", "sequential"),
+    ("sequential", "causal"),
+    ("causal", "monotonic"),
+    ("unique-ids", "monotonic"),
+    ("revisions", "monotonic"),
     ("rw-register", "multi-register"),
     ("multi-register", "rw-register"),
     ("long-fork", "rw-register"),

@@ -44,7 +44,7 @@ LAGGING_SET = edn((0, "add", 4, 4), (1, "read", "nil", "[]"), (1, "read", "nil",
         (edn(txn(0, "[[:w 1 9]]", "fail"), txn(1, "[[:r 1 9]]")), "checker rw-register", "invalid"),
         (
             edn(txn(0, "[[:w 1 9]]"), txn(0, "[[:w 1 9]]"), txn(1, "[[:r 1 nil]]")),
-            "model strict-multi",
+            "checker rw-register",
             "invalid",
         ),
         (edn(txn(0, "[[:append 1 1]]"), txn(1, "[[:r 1 [1]]]")), "checker list-append", "valid"),

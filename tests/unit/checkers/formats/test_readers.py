@@ -423,7 +423,7 @@ def test_operations_with_both_times():
             "ab",
         )
         assert read.call < write.ret, "they touch"
-        assert len({append.process, last.process}) == 2
+        assert append.process == last.process, "a client keeps its number after a timeout"
     stale = parse_history(as_lines([*spans[:2], spans[3]]).encode())
     assert check_linearizable(stale, "string-kv").valid == "invalid"
     table = "client,op,key,value,start,end\n0,write,x,1,0,5\n1,read,x,1,6,7\n1,read,x,,8,9\n"

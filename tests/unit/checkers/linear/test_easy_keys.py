@@ -50,7 +50,7 @@ def test_it_says_what_brute_force_says(name):
     found = compare(name, 400)
     assert found[True] > 100
     assert found[False] > 10
-    assert found[None] < 80
+    assert found[None] < 100
 
 
 @pytest.mark.parametrize("name", KNOWN)

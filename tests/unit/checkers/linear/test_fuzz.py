@@ -87,7 +87,7 @@ def test_the_two_oracles_agree():
 @pytest.mark.parametrize(
     ("name", "broken"),
     [
-        ("revision-kv", lambda patch: patch.setattr(problem, "uses_revisions", lambda _model: False)),
+        ("revision-kv", lambda patch: patch.setattr(problem, "details_of", lambda _model: ("key",))),
         ("multi-register", lambda patch: patch.setattr(models.MultiRegister, "effect", lambda *_: Effect.PURE)),
         ("etcd-register", lambda patch: patch.setattr(linear.problem, "uses_mismatch", lambda _model: False)),
     ],

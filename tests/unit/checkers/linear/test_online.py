@@ -107,11 +107,11 @@ def test_it_agrees_with_the_check_of_what_was_stored():
 @pytest.mark.parametrize(
     ("text", "replacement"),
     [
-        ("clash = other.first_ret < block.last_call and", "clash = False and"),
+        ("if one.first_ret < block.last_call]", "if False]"),
         ("if block.last_call < earliest and block.first_ret < closer.last_call:", "if True:"),
         ("if block is not None and block.first_ret < NEVER:", "if False:"),
         ("if block.first_ret < earliest]", "]"),
-        ("call, ended.moment + 1", "call, ended.moment - 1"),
+        ("ended.moment + 1", "ended.moment - 1"),
         (", *(one.call for one in self._ended[1:]))", ")"),
         ("if self._ended and self._ended[0].moment < moment:", "if self._ended:"),
     ],

@@ -52,7 +52,7 @@ def judge(name, *rows):
         ([add(1), final([1]), final(None, "info")], "unknown", []),
         ([add(1), read([1])], "unknown", []),
         ([final([]), final([])], "unknown", []),
-        ([add(1), ("final-read", None, "ok", "nothing")], "invalid", ["malformed"]),
+        ([add(1), ("final-read", None, "ok", "nothing")], "unknown", []),
     ],
 )
 def test_sets(rows, valid, anomalies):
@@ -71,7 +71,7 @@ def test_sets(rows, valid, anomalies):
         ([add(3), final(3), final(None, "info")], "unknown"),
         ([final(0)], "unknown"),
         ([add(3), read(3)], "unknown"),
-        ([add(3), final("3")], "invalid"),
+        ([add(3), final("3")], "unknown"),
         ([add(1 << 40, "info"), final(0)], "valid"),
         ([add(1 << 40, "info"), final(1 << 40)], "valid"),
         ([add(1 << 40, "info"), final(5)], "unknown"),
@@ -151,10 +151,10 @@ def test_the_checkers_agree_with_trying_all_outcomes():
 
 
 MUTANTS = {
-    "an unknown addition certainly happened": ("self._bits |= self._bits << abs(number)", "self._bits <<= abs(number)"),
+    "an unknown addition certainly happened": ("self._bits |= self._bits <<", "self._bits <<="),
     "a subtraction is an addition": ("self.low += min(number, 0)", "self.low += 0"),
-    "any sum between the bounds": ("return bool(self._bits >> (value - self.low) & 1)", "return True"),
-    "what failed counts": ('if call.f in _COUNTS and call.status != "fail":', "if call.f in _COUNTS:"),
+    "any sum between the bounds": ("bool(self._bits >> units & 1)", "True"),
+    "what failed counts": ('if call.f in _COUNTS and call.status != "fail"', "if call.f in _COUNTS"),
     "what was lost is not looked for": ("if at < call.call and e not in there]", "if False]"),
     "who saw more is forgotten": ("and e in begun and e not in there", "and False"),
     "what nobody added is fine": ("if begun.get(e, _NEVER) > ended]", "if False]"),

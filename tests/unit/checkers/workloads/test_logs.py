@@ -377,12 +377,12 @@ def test_a_message_that_is_sent_twice_cannot_be_judged_but_may_be_tried_again():
 )
 def test_an_answer_that_is_none_is_told(answer):
     verdict = judged(*both(0, "txn", [["poll"]], answer))
-    assert verdict.anomalies == {"malformed": 1}
-    assert "the txn [0..1] of process 0 returned" in verdict.evidence[0]
+    assert verdict.valid == "unknown"
+    assert "the txn [0..1] of process 0 returned" in verdict.cause
 
 
 def test_an_acknowledgement_of_another_message_is_told():
-    assert judged(*both(0, "send", [["send", "x", 5]], [["send", "x", [0, 6]]])).anomalies == {"malformed": 1}
+    assert judged(*both(0, "send", [["send", "x", 5]], [["send", "x", [0, 6]]])).valid == "unknown"
 
 
 def test_the_order_of_operations_that_have_none_is_told():

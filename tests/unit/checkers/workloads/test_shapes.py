@@ -172,10 +172,14 @@ def test_watch_a_write_may_answer_a_list_that_it_has_written():
 )
 def test_a_counter_is_a_number(value, valid):
     rows = done((0, "add", "c", 1, 1), (1, "read", "c", None, value))
-    assert check("counter", *rows).valid == ("valid" if valid else "invalid")
+    if valid:
+        assert check("counter", *rows).valid == "valid"
+    else:
+        with pytest.raises(HistoryError, match="understands only a number"):
+            check("counter", *rows)
 
 
-@pytest.mark.parametrize(("value", "anomaly"), [(40.0, None), (40.5, "wrong-total"), (True, "null-balance")])
+@pytest.mark.parametrize(("value", "anomaly"), [(40.0, None), (40.5, "wrong-total"), (None, "null-balance")])
 def test_balances_are_numbers(value, anomaly):
     verdict = check("bank", *done((0, "read", None, None, {"0": value, "1": 60})), total=100)
     assert list(verdict.anomalies) == ([anomaly] if anomaly else [])
@@ -256,7 +260,7 @@ def test_a_completion_is_of_what_was_invoked(name):
 
 def test_why_transactions_cannot_be_judged_is_one_sentence():
     rows = done((0, "append", "x", 1, 1), (0, "append", "x", 1, 1))
-    assert check("list-append", *rows).cause == "1 is appended twice to key x: elements must be unique"
+    assert check("list-append", *rows, *done((0, "read", "x", None, [1, 1]))).valid == "valid"
     cause = check("list-append", *done((0, "write", "x", 1, 1))).cause
     assert (
         cause
@@ -274,7 +278,7 @@ def test_a_write_that_failed_may_be_asked_again(name, f):
     assert check(name, *refused, *seen, *refused, *written).valid == "invalid"
     assert check(name, *refused, *refused, *seen).anomalies == {"G1a": 1}
     lost = [(2, "invoke", f, "x", 1), (2, "info", f, "x", 1)]
-    assert "must be unique" in check(name, *refused, *lost, *written, *seen).cause
+    assert check(name, *refused, *lost, *written, *seen).valid == "valid"
     if f == "append":  # and the refused one was done after all
         twice = done((1, "read", "x", None, [1, 1]))
         assert check(name, *refused, *written, *twice).valid == "invalid"
@@ -308,7 +312,7 @@ def test_a_set_without_reads_is_told_by_its_name():
     ("set-full", {"linearizable": "False"}, "true or false"),
     ("set-full", {"linearizable": 0}, "true or false"),
     ("queue", {"fifo": "no"}, "true or false"),
-    ("bank", {"total": "abc"}, "an integer"),
+    ("bank", {"total": "abc"}, "a number"),
     ("lease", {"ttl_ms": True}, "an integer"),
     ("list-append", {"model": 5}, "a word"),
 ])  # fmt: skip
@@ -335,9 +339,9 @@ def test_registers_begin_with_what_the_history_says(name):
     assert check(name, *done(first, write, (0, "read", "x", None, 1)), initial=7).valid == "valid"
     assert check(name, *done(write, first), initial=7).valid == "invalid"
     assert check(name, *done(first, write)).valid == "invalid"
+    again = check(name, *done((0, "write", "x", 7, 7), first), initial=7)
     assert (
-        "7, the initial value, is written to key x"
-        in check(name, *done((0, "write", "x", 7, 7), first), initial=7).cause
+        again.valid == "valid" if name == "rw-register" else "7, the initial value, is written" in again.cause
     )
 
 
@@ -383,17 +387,18 @@ def test_operations_that_a_checker_does_not_know_are_no_fault_of_the_system():
     ("long-fork", "write", [1]),
     ("list-append", "append", [1]),
 ])  # fmt: skip
-def test_an_answer_that_is_no_list_is_wrong(name, f, good, answer):
+def test_an_answer_that_is_no_list_is_rejected(name, f, good, answer):
     """And no word is taken for its letters."""
     rows = done((0, f, "x", 1, 1), (1, "read", "x", None, good), (1, "read", "x", None, good))
     assert check(name, *rows).valid == "valid"
-    verdict = check(name, *rows, *done((1, "read", "x", None, answer)))
-    assert list(verdict.anomalies) == ["unexpected-element" if name == "list-append" else "malformed"]
+    with pytest.raises(HistoryError, match=r"the read \[6..7\] .* understands only .*a list"):
+        check(name, *rows, *done((1, "read", "x", None, answer)))
 
 
-@pytest.mark.parametrize("answer", [5, "abc", [1], [["a", 1, 2]]])
-def test_an_answer_that_is_no_balances_is_wrong(answer):
-    assert check("bank", *done((1, "read", None, None, answer))).anomalies == {"malformed": 1}
+@pytest.mark.parametrize("answer", [5, "abc", [True], [["a", 1, 2]]])
+def test_an_answer_that_is_no_balances_is_rejected(answer):
+    with pytest.raises(HistoryError, match="understands only balances"):
+        check("bank", *done((1, "read", None, None, answer)))
 
 
 def test_a_drain_that_answers_no_list_took_out_what_nobody_put_in():

@@ -1,0 +1,439 @@
+"""A search for a legal order of operations that keeps each process's order, with or without real time.
+
+`checkers.linear.search` needs an order that intervals express. Sequential consistency has none, and neither has a
+history with ties (`checkers.ties`). Locality is lost too: each key of this history has an order, but the whole has not.
+
+    p0  |-- write x 1 --|-- read y -> null --|
+    p1  |-- write y 1 --|-- read x -> null --|
+
+Theory of operation
+    Each object is searched by itself, depth first (`_Object`). The search remembers which of its nodes are *viable*:
+    the object's remaining operations can be ordered from there. `OrderSearch` then interleaves the objects, and enters
+    only viable nodes. What can still go wrong is a cycle through several objects. Two rules keep that search small:
+
+    - Stubborn sets. It tries the moves of one object, and those of every object that one of these moves waits for. Any
+      solution can be rearranged to start with such a move, because moves of different objects commute.
+    - Backjumping. A dead end names the objects that cause it. Moves of other objects are undone without alternatives.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from splitbrain.checkers.history import Operation
+from splitbrain.checkers.linear.problem import ILLEGAL, NEVER, PURE, Meter, compile_problem
+from splitbrain.checkers.linear.witness import verify_interleaving
+from splitbrain.checkers.models import Model
+
+_NONE = -1
+
+
+class _Cut(NamedTuple):
+    """A set of completed operations that have taken effect, described by those that come next.
+
+    Attributes:
+        heads: the next operation of each process that has started, in the order of completions.
+        started: the number of processes that have started.
+    """
+
+    heads: tuple[int, ...]
+    started: int
+
+
+class _Precedence:
+    """The partial order of operations, which are named by their positions in the order of invocations."""
+
+    def __init__(self, operations: Sequence[Operation], *, real_time: bool) -> None:
+        self.process = [operation.process for operation in operations]
+        self.ret = [NEVER if operation.ret is None else operation.ret for operation in operations]
+        self._call = [operation.call if real_time else _NONE for operation in operations]
+        self._next = [_NONE] * len(operations)
+        first: dict[int, int] = {}
+        for number in reversed(range(len(operations))):
+            if self.ret[number] != NEVER:
+                self._next[number] = first.get(self.process[number], _NONE)
+                first[self.process[number]] = number
+        self._firsts = sorted(first.values())
+        self.start = self._cut([], 0)
+
+    def after(self, cut: _Cut, number: int) -> _Cut:
+        """Return the cut after one more operation."""
+        if self.ret[number] == NEVER:
+            return cut
+        heads = list(cut.heads)
+        heads.remove(number)
+        if self._next[number] != _NONE:
+            heads.append(self._next[number])
+        return self._cut(heads, cut.started)
+
+    def _cut(self, heads: list[int], started: int) -> _Cut:
+        heads.sort(key=self.ret.__getitem__)
+        while started < len(self._firsts) and (
+            not heads or self._call[self._firsts[started]] < self.ret[heads[0]]
+        ):
+            heads.append(self._firsts[started])
+            heads.sort(key=self.ret.__getitem__)
+            started += 1
+        return _Cut(tuple(heads), started)
+
+    def ready(self, cut: _Cut) -> list[int]:
+        """Return the completed operations that may come next."""
+        horizon = self.ret[cut.heads[0]]
+        return [number for number in cut.heads if self._call[number] < horizon]
+
+    def blocker(self, cut: _Cut, number: int) -> int:
+        """Return a remaining operation that must precede this one, or `_NONE`."""
+        if self._call[number] > self.ret[cut.heads[0]]:
+            return cut.heads[0]
+        for head in cut.heads:
+            if head < number and self.process[head] == self.process[number]:
+                return head
+        return _NONE
+
+    def has_remaining(self, cut: _Cut, last_by_process: Mapping[int, int]) -> bool:
+        """Whether one of these completed operations has yet to take effect."""
+        if not cut.heads:
+            return False
+        horizon = self.ret[cut.heads[0]]
+        return any(head <= last_by_process.get(self.process[head], _NONE) for head in cut.heads) or any(
+            self._call[number] > horizon for number in last_by_process.values()
+        )
+
+
+def queue_hint(operations: Sequence[Operation]) -> tuple[Operation, ...]:
+    """Return a hint for a FIFO queue: dequeue whenever possible, and enqueue in an order that dequeues can follow."""
+    added = {op.argument for op in operations if op.f == "enqueue"}
+    dequeues = [op for op in operations if op.f == "dequeue" and op.ret is not None and op.result in added]
+    taken = {op.result for op in dequeues}
+    enqueues = [op for op in operations if op.f == "enqueue" and op.argument in taken]
+    numbers = {op.argument: number for number, op in enumerate(enqueues)}
+    entering, leaving = _Precedence(enqueues, real_time=True), _Precedence(dequeues, real_time=True)
+    entered, left = entering.start, leaving.start
+    order = [op for op in operations if op.f == "dequeue" and op.ret is not None]
+    while entered.heads and left.heads and len(enqueues) == len(dequeues) == len(taken):
+        pairs = ((numbers[dequeues[number].result], number) for number in leaving.ready(left))
+        pair = next((pair for pair in pairs if entering.blocker(entered, pair[0]) == _NONE), None)
+        if pair is None:
+            break
+        order.append(enqueues[pair[0]])
+        entered, left = entering.after(entered, pair[0]), leaving.after(left, pair[1])
+    return tuple(order)
+
+
+class _Node(NamedTuple):
+    """A configuration of one object; `infos` has a bit for each indeterminate operation that has taken effect."""
+
+    cut: _Cut
+    state: int
+    infos: int
+
+
+_Move = tuple[int, _Node]
+#: For a cut and a state, values of `_Node.infos`. A node with a subset of another's bits has all of its moves.
+_Nodes = dict[tuple[_Cut, int], list[int]]
+
+
+def _covers(nodes: _Nodes, node: _Node) -> bool:
+    return any(not infos & ~node.infos for infos in nodes.get(node[:2], ()))
+
+
+@dataclass(slots=True)
+class _Value:
+    """The last operation of each process that observes or writes a register's value, and its indeterminate writes."""
+
+    observers: dict[int, int] = field(default_factory=dict)
+    writers: dict[int, int] = field(default_factory=dict)
+    infos: int = 0
+
+
+class _Object:
+    """The search of one object; `hint` is an order to try first.
+
+    Attributes:
+        furthest: the operation with the latest completion that a search reached and did not pass.
+    """
+
+    def __init__(
+        self,
+        operations: Sequence[Operation],
+        model: Model,
+        hint: Sequence[Operation],
+        meter: Meter,
+        *,
+        real_time: bool,
+    ) -> None:
+        self.problem = problem = compile_problem(operations, model)
+        self.order = _Precedence(problem.operations, real_time=real_time)
+        self.start = _Node(self.order.start, problem.initial, 0)
+        self.furthest = next(iter(self.order.start.heads), _NONE)
+        self._meter = meter
+        infos = (number for number, ret in enumerate(problem.ret) if ret == NEVER)
+        self._bits = {number: 1 << bit for bit, number in enumerate(infos)}
+        self._viable: dict[tuple[_Cut, int], list[tuple[int, int]]] = {}
+        self._dead: _Nodes = {}
+        self._rank = [len(hint) + ret for ret in problem.ret]
+        self._hinted_infos: dict[int, list[int]] = {}
+        self._follow(hint)
+        self._values: dict[int, _Value] = {}
+        self._index_values()
+
+    def _follow(self, hint: Sequence[Operation]) -> None:
+        numbers = {operation.invoke_index: n for n, operation in enumerate(self.problem.operations)}
+        infos: list[int] = []
+        for rank, operation in enumerate(hint):
+            number = numbers.get(operation.invoke_index, _NONE)
+            if number in self._bits:
+                infos.append(number)
+            elif number != _NONE:
+                self._rank[number] = rank
+                if infos:
+                    self._hinted_infos[number], infos = infos, []
+
+    def _index_values(self) -> None:
+        problem = self.problem
+        for number, form in enumerate(
+            [problem.forms[kind] for kind in problem.kind] if problem.forms else ()
+        ):
+            process = self.order.process[number]
+            if form[0] in ("read", "cas") and len(form) > 1 and number not in self._bits:
+                self._values.setdefault(problem.number(form[1]), _Value()).observers[process] = number
+            if form[0] in ("write", "cas"):
+                value = self._values.setdefault(problem.number(form[-1]), _Value())
+                if number in self._bits:
+                    value.infos |= self._bits[number]
+                else:
+                    value.writers[process] = number
+
+    def after(self, node: _Node, number: int) -> _Node | None:
+        """Apply an operation; None if it is illegal, or loses a register's value that must still be observed."""
+        state = self.problem.next(self.problem.kind[number], node.state)
+        if state == ILLEGAL or (state == node.state and number in self._bits):
+            return None
+        cut, infos = self.order.after(node.cut, number), node.infos | self._bits.get(number, 0)
+        old = self._values.get(node.state) if state != node.state else None
+        is_lost = (
+            old is not None
+            and not old.infos & ~infos
+            and self.order.has_remaining(cut, old.observers)
+            and not self.order.has_remaining(cut, old.writers)
+        )
+        return None if is_lost else _Node(cut, state, infos)
+
+    def is_pure(self, number: int) -> bool:
+        """Whether the operation changes no state, so that it can take effect as soon as it is legal."""
+        return self.problem.effect[self.problem.kind[number]] == PURE
+
+    def _is_available(self, node: _Node, info: int) -> bool:
+        return not node.infos & self._bits[info] and self.order.blocker(node.cut, info) == _NONE
+
+    def moves(self, node: _Node) -> Iterator[_Move]:
+        """Yield every legal move."""
+        infos = (info for info in self._bits if self._is_available(node, info))
+        for number in (*self.order.ready(node.cut), *infos):
+            if after := self.after(node, number):
+                yield number, after
+
+    def _new_moves(self, node: _Node, seen: _Nodes) -> Iterator[_Move]:
+        """Yield the moves that are worth trying, the most promising first, and add their targets to `seen`."""
+
+        def unseen(number: int) -> list[_Move]:
+            after = self.after(node, number)
+            if after is None or _covers(seen, after) or _covers(self._dead, after):
+                return []
+            seen.setdefault(after[:2], []).append(after.infos)
+            return [(number, after)]
+
+        problem, ready = self.problem, self.order.ready(node.cut)
+        for number in ready:
+            if self.is_pure(number) and problem.next(problem.kind[number], node.state) != ILLEGAL:
+                yield from unseen(number)
+                return
+        for number in sorted(ready, key=self._rank.__getitem__):
+            for info in self._hinted_infos.get(number, ()):
+                yield from unseen(info) if self._is_available(node, info) else ()
+            yield from unseen(number)
+        # One of each kind, and all at once, so that nodes with few indeterminate operations cover those with more.
+        infos = {problem.kind[info]: info for info in reversed(self._bits) if self._is_available(node, info)}
+        yield from [move for info in infos.values() for move in unseen(info)]
+
+    def known_move(self, node: _Node) -> int:
+        """Return an operation that is known to lead from this node to a viable one, or `_NONE`."""
+        for infos, number in self._viable.get(node[:2], ()):
+            if not node.infos & ~infos:
+                return number
+        return _NONE
+
+    def is_viable(self, root: _Node) -> bool:
+        """Whether the remaining operations have a legal order."""
+        if not root.cut.heads or self.known_move(root) != _NONE:
+            return True
+        seen: _Nodes = {root[:2]: [root.infos]}
+        path = [(_NONE, root, self._new_moves(root, seen))]
+        while path:
+            move = next(path[-1][2], None)
+            if move is None:
+                self.furthest = max(self.furthest, path.pop()[1].cut.heads[0], key=self.order.ret.__getitem__)
+                continue
+            self._meter.spend(len(seen) + len(self._dead))
+            number, node = move
+            if not node.cut.heads or self.known_move(node) != _NONE:
+                for entered_by, earlier, _ in reversed(path):
+                    self._viable.setdefault(earlier[:2], []).append((earlier.infos, number))
+                    number = entered_by
+                return True
+            path.append((number, node, self._new_moves(node, seen)))
+        for core, infos in seen.items():
+            self._dead.setdefault(core, []).extend(infos)
+        return False
+
+
+class _Frame(NamedTuple):
+    """A step of the interleaving.
+
+    Attributes:
+        owner, number: the object and its operation that led here.
+        before: the object's node before that operation.
+        causes: the objects on which the failure of the moves so far depends.
+        moves: the moves that are left, each with its object.
+    """
+
+    owner: int
+    number: int
+    before: _Node
+    cut: _Cut
+    causes: set[int]
+    moves: Iterator[tuple[int, _Move]]
+
+
+class OrderSearch:
+    """The search over all objects of a history.
+
+    Args:
+        groups: the operations of each object, in the order of invocations.
+        model: of each object.
+        meter: the budget.
+        real_time: whether an operation precedes all that were invoked after its completion.
+        hints: for some objects, an order to try first.
+
+    Attributes:
+        conflict: after a search without success, the keys that together have no order.
+        stuck: then, or when the budget is spent, the operation that the search did not get past, if there is one.
+    """
+
+    def __init__(
+        self,
+        groups: Mapping[Hashable, Sequence[Operation]],
+        model: Model,
+        meter: Meter,
+        *,
+        real_time: bool,
+        hints: Mapping[Hashable, Sequence[Operation]] | None = None,
+    ) -> None:
+        self.conflict: list[Hashable] = []
+        self.stuck: Operation | None = None
+        self._groups, self._model, self._meter, self._real_time = groups, model, meter, real_time
+        self._keys = list(groups)
+        self._objects = [
+            _Object(operations, model, (hints or {}).get(key, ()), meter, real_time=real_time)
+            for key, operations in groups.items()
+        ]
+        owned = [(op, owner) for owner, one in enumerate(self._objects) for op in one.problem.operations]
+        owned.sort(key=lambda pair: pair[0].call)
+        self._order = _Precedence([operation for operation, _ in owned], real_time=real_time)
+        self._owners = [owner for _, owner in owned]
+        #: For each object, the position of each of its operations in `_order`.
+        self._positions: list[list[int]] = [[] for _ in groups]
+        for position, owner in enumerate(self._owners):
+            self._positions[owner].append(position)
+        self._nodes = [one.start for one in self._objects]
+
+    def run(self) -> list[tuple[Hashable, Operation]] | None:
+        """Return a verified order of the operations, each with its key; None if there is none.
+
+        Raises:
+            Exhausted: the budget is spent.
+        """
+        for key, one in zip(self._keys, self._objects, strict=True):
+            try:
+                if not one.is_viable(one.start):
+                    self.conflict = [key]
+                    return None
+            finally:
+                self.stuck = None if one.furthest == _NONE else one.problem.operations[one.furthest]
+        self.stuck = None
+        path = self._interleave() if self._order.start.heads else []
+        if path is None:
+            return None
+        order = [(self._keys[f.owner], self._objects[f.owner].problem.operations[f.number]) for f in path]
+        verify_interleaving(order, self._groups, self._model, real_time=self._real_time)
+        return order
+
+    def _interleave(self) -> list[_Frame] | None:
+        nodes = self._nodes
+        dead: dict[_Cut, list[dict[int, _Node]]] = {}
+        causes: set[int] = set()
+        path = [_Frame(0, _NONE, nodes[0], self._order.start, causes, self._moves(self._order.start, causes))]
+        while path[-1].cut.heads:
+            self._meter.spend(len(dead))
+            frame = path[-1]
+            if move := next(frame.moves, None):
+                owner, (number, node) = move
+                cut, causes = self._order.after(frame.cut, self._positions[owner][number]), set()
+                path.append(_Frame(owner, number, nodes[owner], cut, causes, self._moves(cut, causes)))
+                nodes[owner] = node
+                known = (one for one in dead.get(cut, ()) if all(nodes[n] == one[n] for n in one))
+                causes = set(next(known, ()))
+                if not causes:
+                    continue
+            else:
+                causes = frame.causes
+                dead.setdefault(frame.cut, []).append({owner: nodes[owner] for owner in causes})
+            while path:
+                frame = path.pop()
+                nodes[frame.owner] = frame.before
+                if frame.owner in causes:
+                    break
+            if not path:
+                self.conflict = [self._keys[owner] for owner in sorted(causes)]
+                return None
+            path[-1].causes.update(causes)
+        return path[1:]
+
+    def _moves(self, cut: _Cut, causes: set[int]) -> Iterator[tuple[int, _Move]]:
+        """Yield the viable moves of a stubborn set, whose objects are added to `causes`."""
+        owner, known = self._known_move(cut)
+        if known is not None:
+            yield owner, known
+            if self._objects[owner].is_pure(known[0]):
+                return
+        tried, stubborn = (owner, known), [owner]
+        for owner in stubborn:  # grows while it is iterated
+            causes.add(owner)
+            one = self._objects[owner]
+            for move in one.moves(self._nodes[owner]):
+                if (owner, move) == tried or not one.is_viable(move[1]):
+                    continue
+                blocker = self._order.blocker(cut, self._positions[owner][move[0]])
+                if blocker == _NONE:
+                    yield owner, move
+                    if one.is_pure(move[0]):
+                        return
+                elif self._owners[blocker] not in stubborn:
+                    stubborn.append(self._owners[blocker])
+
+    def _known_move(self, cut: _Cut) -> tuple[int, _Move | None]:
+        """Follow the known orders from the earliest completion to a move that waits for nothing, or to a cycle."""
+        owner, visited = self._owners[cut.heads[0]], set()
+        while owner not in visited:
+            visited.add(owner)
+            one, node = self._objects[owner], self._nodes[owner]
+            number = one.known_move(node)
+            blocker = self._order.blocker(cut, self._positions[owner][number])
+            if blocker == _NONE:
+                after = one.after(node, number)
+                assert after is not None, "the move is known to be legal"
+                return owner, (number, after)
+            owner = self._owners[blocker]
+        return owner, None

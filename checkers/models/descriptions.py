@@ -1,0 +1,54 @@
+"""The texts that a user-defined model gives for its operations and states."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+import msgspec
+
+from splitbrain.checkers.history import Operation
+from splitbrain.checkers.models import Model
+from splitbrain.checkers.models.effects import AnyOf, State
+from splitbrain.checkers.text import one_line
+from splitbrain.checkers.values import show
+
+DESCRIPTION_CHARS_MAX = 160
+
+
+def describes_states(model: Model) -> bool:
+    """Whether the model has the method ``describe_state``."""
+    return hasattr(model, "describe_state")
+
+
+def described(operation: Operation, model: Model) -> Operation:
+    """Return the operation with the model's `Operation.description`, if the model gives one."""
+    if not hasattr(model, "describe_operation"):
+        return operation
+    return msgspec.structs.replace(operation, description=_ask(model, "describe_operation", operation))
+
+
+def state_text(state: State, model: Model, limit: int = DESCRIPTION_CHARS_MAX) -> str:
+    """Return the model's description of a state, or else the state as JSON of at most `limit` characters."""
+    if isinstance(state, AnyOf):
+        return _shortened(" or ".join(sorted(state_text(one, model, limit) for one in state.states)))
+    return _ask(model, "describe_state", state) if describes_states(model) else show(state, limit)
+
+
+def states_after(order: Iterable[Operation], model: Model) -> Iterator[str]:
+    """For each operation of a linearization, yield a suffix with the model's description of the next state, or ""."""
+    state = model.initial()
+    for operation in order:
+        state = model.step(state, operation) if describes_states(model) else state
+        yield f" (then: {state_text(state, model)})" if describes_states(model) else ""
+
+
+def _ask(model: Model, method: str, subject: Any) -> str:
+    try:
+        return _shortened(str(getattr(model, method)(subject)))
+    except Exception as error:  # noqa: BLE001 - a description never changes a verdict
+        return _shortened(f"<{method} failed with {type(error).__name__}: {error}>")
+
+
+def _shortened(text: str) -> str:
+    return one_line(text if len(text) <= DESCRIPTION_CHARS_MAX else text[: DESCRIPTION_CHARS_MAX - 3] + "...")

@@ -1,0 +1,252 @@
+"""Transactions that write a value to a key more than once, so that a read does not identify its writer.
+
+Theory of operation
+    A linearization satisfies every model, and a sequentially consistent order every model without real time, so those
+    searches come first. If they do not decide, each repeated write gets a label of its
+    own, such as ``5#2``, and each read of such a value is a *choice* among those labels. With every choice made, values
+    are unique and the dependency graph decides. The history is valid iff some set of choices is.
+
+    Leaving out a read only removes constraints. So an invalid set of choices is shrunk to a *conflict*, a subset
+    that is invalid by itself, which later sets avoid. If conflicts exclude every label of one choice, their other
+    members form a new conflict. The empty conflict refutes the history.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+import msgspec
+
+from splitbrain.checkers.budget import Budget
+from splitbrain.checkers.calls import hashable
+from splitbrain.checkers.history import History
+from splitbrain.checkers.linear import check_linearizable
+from splitbrain.checkers.transactions import OtherKey, Transaction, transactions_of
+from splitbrain.checkers.transactions.isolation import forbids, models_in
+from splitbrain.checkers.values import show
+from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.workloads.sequential import check_sequential
+
+_SEARCH_STEPS, _STEPS_PER_EVENT = 200_000, 20
+_LABELS = (
+    "some values are written more than once, and 5#2 means the second write of 5 to its key. The example shows one "
+    "way to match reads with those writes; every other way also violates the model"
+)
+
+#: The label for each choice that is made, by the number of the choice.
+_Choices = Mapping[int, Any]
+
+
+def check_repeated(
+    history: History, check: Callable[[History], Verdict], budget: Budget, *, model: str, allow: str
+) -> Verdict:
+    """Return the verdict of `check`, a checker that needs unique values and has the options `model` and `allow`."""
+    labelled = _Labelled(history)
+    verdict = check(labelled.history({}))
+    if verdict.valid == "valid" and labelled.candidates:
+        linear = (
+            None if labelled.has_lists else _by_serial_order(labelled.history(None), budget, model, allow)
+        )
+        if linear is not None:
+            return replace(
+                linear,
+                checker=verdict.checker,
+                model=verdict.model,
+                keys=verdict.keys,
+                failing_keys=(),
+                notes=(),
+                violated=(verdict.model,) if linear.valid == "invalid" else (),
+            )
+        verdict = _by_choices(labelled, check, budget, verdict)
+    if verdict.valid == "invalid":  # other choices may satisfy the weaker models
+        evidence = verdict.evidence[verdict.evidence[0].startswith("anomalies found") :]
+        return replace(
+            verdict, notes=(_LABELS,), evidence=evidence, violated=(verdict.model,), also_violated=(), at=()
+        )
+    return replace(verdict, notes=(), anomalies={})
+
+
+def _by_serial_order(history: History, budget: Budget, model: str, allow: str) -> Verdict | None:
+    forbidden = {anomaly for name in models_in(model) if name != "causal" for anomaly in forbids(name)}
+    has_real_time = "G0-realtime" in forbidden
+    serial = forbids("strong-serializable" if has_real_time else "strong-session-serializable")
+    # With an initial value, a read of null stands for it, which the search does not know.
+    is_exact = forbidden == serial and not allow and history.initial is None
+    if not (is_exact and has_real_time):
+        steps = _SEARCH_STEPS + _STEPS_PER_EVENT * len(history)
+        budget = replace(budget, configurations=min(budget.configurations, steps))
+    search = check_linearizable if has_real_time else check_sequential
+    verdict = search(history, model="strict-multi-register", budget=budget, explain=is_exact)
+    return verdict if verdict.valid == "valid" or (is_exact and verdict.valid == "invalid") else None
+
+
+class _Labelled:
+    """A history's transactions with a label for each repeated write.
+
+    Attributes:
+        candidates: for each choice its labels, the most likely first.
+    """
+
+    def __init__(self, history: History) -> None:
+        self._history = history
+        self._transactions = transactions_of(history)
+        self.has_lists = any(f == "append" for one in self._transactions for f, _, _ in one.ops)
+        self._initial = () if self.has_lists else (None, hashable(history.initial))
+        self._writes: dict[Hashable, list[tuple[int, int]]] = {}
+        self._labels: dict[tuple[int, int], str] = {}
+        for t, one in enumerate(self._transactions):
+            for step, (f, key, value) in enumerate(one.ops):
+                if f != "r":
+                    writes = self._writes.setdefault((key, hashable(value)), [])
+                    writes.append((t, step))
+                    self._labels[t, step] = f"{show(hashable(value))}#{len(writes)}"
+        self.candidates: list[list[Any]] = []
+        self._numbers: dict[Hashable, int] = {}
+        #: For each read, each of its values with the number of its choice, or with None if it is unambiguous.
+        self._reads = {
+            (t, step): self._choices_of(t, step, key, value)
+            for t, one in enumerate(self._transactions)
+            for step, (f, key, value) in enumerate(one.ops)
+            if f == "r" and one.committed
+        }
+
+    def _is_repeated(self, key: Any, value: Hashable) -> bool:
+        return len(self._writes.get((key, value), ())) + (value in self._initial) > 1
+
+    def _choices_of(self, t: int, step: int, key: Any, result: Any) -> list[tuple[Any, int | None]]:
+        """In a list, the nth occurrence of a value is the same choice for every read."""
+        occurrences: Counter[Hashable] = Counter()
+        found: list[tuple[Any, int | None]] = []
+        for value in map(hashable, result or () if self.has_lists else [result]):
+            name = (key, value, occurrences[value]) if self.has_lists else (t, step)
+            if self._is_repeated(key, value) and name not in self._numbers:
+                self._numbers[name] = len(self.candidates)
+                self.candidates.append(self._likely_labels(t, step, key, value, occurrences[value]))
+            found.append((value, self._numbers.get(name)))
+            occurrences[value] += 1
+        return found
+
+    def _likely_labels(self, t: int, step: int, key: Any, value: Hashable, occurrence: int) -> list[Any]:
+        writes = sorted(
+            self._writes[key, value], key=lambda write: not self._transactions[write[0]].committed
+        )
+        if self.has_lists:
+            return [self._labels[write] for write in (*writes[occurrence:], *reversed(writes[:occurrence]))]
+        earlier = [write for write in writes if write < (t, step) and self._transactions[write[0]].committed]
+        labels = [*map(self._labels.get, reversed(earlier)), *[value] * (value in self._initial)]
+        return [*labels, *(self._labels[write] for write in writes[len(earlier) :])]
+
+    def choices_in(self, verdict: Verdict) -> list[int]:
+        """Return the choices of the transactions in a counterexample."""
+        shown = {box.index for box in verdict.figure.boxes} if verdict.figure else set()
+        return sorted(
+            {
+                choice
+                for (t, _), values in self._reads.items()
+                for _, choice in values
+                if choice is not None and self._transactions[t].call.invoke.index in shown
+            }
+        )
+
+    def history(self, choices: _Choices | None) -> History:
+        """Return the history with labels, and without the reads whose choice is open; for None, with its own values."""
+        values = {}
+        for t, one in enumerate(self._transactions):
+            ops = one.ops if choices is None else self._steps(t, one, choices)
+            steps = [[f, key.value if isinstance(key, OtherKey) else key, value] for f, key, value in ops]
+            values[id(one.call.invoke)] = values[id(one.call.complete)] = steps
+        return self._history.with_lines(
+            [
+                msgspec.structs.replace(op, f="txn", key=None, value=values[id(op)])
+                for op in self._history.lines
+                if id(op) in values
+            ]
+        )
+
+    def _steps(self, t: int, one: Transaction, choices: _Choices) -> list[tuple[str, Any, Any]]:
+        steps = []
+        for step, (f, key, value) in enumerate(one.ops):
+            if f != "r":
+                steps.append(
+                    (f, key, self._labels[t, step] if self._is_repeated(key, hashable(value)) else value)
+                )
+            elif one.committed and all(
+                choice is None or choice in choices for _, choice in self._reads[t, step]
+            ):
+                read = [
+                    plain if choice is None else choices[choice] for plain, choice in self._reads[t, step]
+                ]
+                steps.append((f, key, read if self.has_lists else read[0]))
+        return steps
+
+
+def _by_choices(
+    labelled: _Labelled, check: Callable[[History], Verdict], budget: Budget, base: Verdict
+) -> Verdict:
+    conflicts: dict[
+        tuple[int, Any], list[_Choices]
+    ] = {}  # by the last choice and its label: the other members
+    choices: dict[int, Any] = {}
+    example: _Choices = {}
+    steps_left = budget.configurations
+
+    def is_invalid(numbers: Sequence[int]) -> bool:
+        nonlocal steps_left
+        steps_left -= base.operations
+        return check(labelled.history({number: choices[number] for number in numbers})).valid == "invalid"
+
+    while steps_left > 0 and budget.seconds_left() > 0:
+        steps_left -= 1
+        if len(choices) < len(labelled.candidates):
+            conflict = _choose_next(choices, labelled.candidates[len(choices)], conflicts)
+            if conflict is None:
+                continue
+        else:
+            verdict = check(labelled.history(choices))
+            if verdict.valid != "invalid":
+                return verdict
+            shown = labelled.choices_in(verdict)
+            numbers = _minimal(shown if is_invalid(shown) else list(choices), is_invalid)
+            example = conflict = {number: choices[number] for number in numbers}
+        if not conflict:
+            return check(labelled.history(example))
+        last = max(conflict)
+        conflicts.setdefault((last, conflict[last]), []).append(
+            {n: conflict[n] for n in conflict if n != last}
+        )
+        while len(choices) > last:
+            choices.popitem()
+    cause = (
+        "values are written more than once, and the search for the write that each read saw reached its limit; raise "
+        "--seconds and --configurations, or write unique values"
+    )
+    return replace(base, valid="unknown", cause=cause)
+
+
+def _choose_next(
+    choices: dict[int, Any], labels: Sequence[Any], conflicts: Mapping[tuple[int, Any], list[_Choices]]
+) -> _Choices | None:
+    """Make one more choice, or return the earlier choices that exclude all of its labels."""
+    blamed: dict[int, Any] = {}
+    for label in labels:
+        known = conflicts.get((len(choices), label), ())
+        conflict = next((one for one in known if one.items() <= choices.items()), None)
+        if conflict is None:
+            choices[len(choices)] = label
+            return None
+        blamed |= conflict
+    return blamed
+
+
+def _minimal(numbers: list[int], is_invalid: Callable[[Sequence[int]], bool]) -> list[int]:
+    """Shrink an invalid set: the end of its shortest invalid prefix is needed, and nothing after it."""
+    needed: list[int] = []
+    size = len(numbers)
+    while size := bisect_left(range(size), True, key=lambda n: is_invalid([*numbers[:n], *needed])):
+        size -= 1
+        needed.append(numbers[size])
+    return needed

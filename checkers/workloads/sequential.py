@@ -1,0 +1,67 @@
+"""Sequential consistency (Lamport 1979): one legal order of all operations keeps the order of each process.
+
+Real time does not count, and keys cannot be checked separately. The problem is NP-complete, so a linearization, which
+is such an order and much easier to find, is tried first.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from splitbrain.checkers.budget import Budget
+from splitbrain.checkers.history import CheckerCallError, History, collector_paused
+from splitbrain.checkers.linear import check_linearizable
+from splitbrain.checkers.linear.order_verdict import OrderCheck
+from splitbrain.checkers.linear.problem import groups_of
+from splitbrain.checkers.models import Model, MultiRegister, Register, model_by_name, uses_of
+from splitbrain.checkers.models.validation import ModelError, retrying, returning
+from splitbrain.checkers.synonyms import in_terms_of, with_invoked_writes
+from splitbrain.checkers.values import freeze
+from splitbrain.checkers.verdict import Verdict
+
+NAME = "sequential"
+_LINEARIZATION_STEPS, _STEPS_PER_EVENT = 20_000, 10
+
+
+def check_sequential(
+    history: History, *, model: str | Model = "", budget: Budget | None = None, explain: bool = True
+) -> Verdict:
+    """Whether the history is sequentially consistent; without a model, each key is a register that starts absent.
+
+    Raises:
+        CheckerCallError: there is no model of that name.
+        HistoryError: the history is malformed, or has operations that the model does not know.
+    """
+    budget = (budget or Budget()).started()
+    if isinstance(model, str):
+        model = _named(model, history)
+    history = in_terms_of(history, uses_of(model) or (), history.client_fs())
+    if isinstance(model, MultiRegister):
+        history = with_invoked_writes(history)
+    steps = min(budget.configurations, _LINEARIZATION_STEPS + _STEPS_PER_EVENT * len(history))
+    verdict = check_linearizable(history, model, budget=replace(budget, configurations=steps), explain=False)
+    if verdict.valid != "valid" and history.client_fs():
+        try:
+            with collector_paused(), returning(model, budget.seconds):
+                verdict = retrying(lambda: _search(history, model, budget, explain=explain))
+        except ModelError as error:
+            verdict = Verdict(valid="unknown", model=model.name, cause=error.args[0])
+    return replace(verdict, checker=NAME)
+
+
+def _named(name: str, history: History) -> Model:
+    if not name:  # in Jepsen's formats, a failed cas need not have compared anything
+        compares = not history.bare_mismatch
+        return Register(
+            "kv", freeze(history.initial), cas=True, strict_nil=True, uses_mismatch=compares, delete=True
+        )
+    try:
+        return model_by_name(name, history.initial)
+    except ValueError as error:
+        raise CheckerCallError(f"checker {NAME}: {error}") from None
+
+
+def _search(history: History, model: Model, budget: Budget, *, explain: bool) -> Verdict:
+    check = OrderCheck(groups_of(history, model), model, real_time=False)
+    verdict = check.decide(budget)
+    return check.explained(verdict) if explain and verdict.valid == "invalid" else verdict
