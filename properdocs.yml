@@ -43,6 +43,7 @@ nav:
       - simulated.md
   - Reference:
       - commands.md
+      - settings.md
       - python.md
       - workloads.md
       - models.md

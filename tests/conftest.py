@@ -49,6 +49,9 @@ settings.load_profile("splitbrain")
 
 def pytest_addoption(parser):
     parser.addoption(
+        "--update-golden", action="store_true", help="rewrite the golden files from today's output"
+    )
+    parser.addoption(
         "--corpus", type=Path, metavar="DIR", help="other projects' histories, for `make test-corpus`"
     )
 
@@ -102,6 +105,19 @@ def unclosed_resources():
     yield
     with warnings.catch_warnings(action="ignore", category=ResourceWarning):
         gc.collect()
+
+
+@pytest.fixture
+def golden(request):
+    """Compare text with a file of the repository: `golden("tests/golden/x.txt", text)`."""
+
+    def compare(name, text):
+        file = Path(__file__).parents[1] / name
+        if request.config.getoption("--update-golden"):
+            file.write_text(text, encoding="utf-8")
+        assert text == file.read_text(encoding="utf-8"), "if the change is intended, use --update-golden"
+
+    return compare
 
 
 @pytest.fixture

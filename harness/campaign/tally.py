@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.words import counted
 from splitbrain.harness.config import Config
-from splitbrain.harness.config.requirements import campaign_faults, campaign_requires_failover
+from splitbrain.harness.config.requirements import Requirements, fault_kinds
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, Valid
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result
 from splitbrain.harness.verdict.exercise import Exercise
@@ -88,9 +88,10 @@ class Tally:
     @classmethod
     def of(cls, config: Config, stated: Collection[str]) -> Tally:
         """Create the tally for a campaign of a configuration in which the user set the settings `stated`."""
+        required = Requirements.of_campaign(config, stated)
         return cls(
-            required_faults=campaign_faults(config, stated),
-            requires_failover=campaign_requires_failover(config),
+            required_faults=fault_kinds(config) if required.each_fault else (),
+            requires_failover=required.failover,
         )
 
     def add(self, result: Result) -> Result:

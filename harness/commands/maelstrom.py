@@ -14,7 +14,6 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-import msgspec
 from rich.markup import escape
 
 from splitbrain.checkers.words import counted
@@ -24,23 +23,32 @@ from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.clusters.maelstrom.cluster import LOGS
 from splitbrain.harness.clusters.maelstrom.journal import Journal
 from splitbrain.harness.clusters.maelstrom.network import DISTRIBUTIONS
-from splitbrain.harness.commands import durations
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress
-from splitbrain.harness.config.command_line import command_of
+from splitbrain.harness.config import durations, flags
+from splitbrain.harness.config.flags import command_of
 from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.config.seeds import fresh_seed
+from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.run.execute import Execution, checked
+from splitbrain.harness.run.execute import Execution
+from splitbrain.harness.subjects import settings
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.cluster import ClusterSubject, summarize
 from splitbrain.harness.workloads.maelstrom import WORKLOADS
 from splitbrain.harness.workloads.maelstrom import by_name as workload_by_name
 from splitbrain.harness.workloads.maelstrom.topologies import TOPOLOGIES
 
-OP_TIMEOUT_MS = 5000
-RECOVERY_S = 10.0
+DEFAULTS = {"rate_hz": 5.0, "fault_interval_s": 10.0, "op_timeout_ms": 5000, "recovery_s": 10.0}
+_ROWS = (
+    dataclasses.replace(
+        SETTINGS["rate_hz"], help="operations per second, in total; 0 runs the nodes without load"
+    ),
+    SETTINGS["time_limit_s"],
+    dataclasses.replace(SETTINGS["fault_interval_s"], flag="--nemesis-interval"),
+    SETTINGS["store"],
+)
 #: Flags that set an option of the workload, where it has one of that name.
 _OPTIONS = (
     "latency", "latency_dist", "loss", "duplicate", "topology", "key_count", "min_txn_length", "max_txn_length",
@@ -84,32 +92,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="N",
         help="number of clients, such as 10; 4n means 4 clients per node (default 1n)",
     )
-    add(
-        "--rate",
-        type=float,
-        default=5.0,
-        metavar="HZ",
-        help="operations per second, in total; 0 runs the nodes without load (default 5)",
-    )
-    add(
-        "--time-limit",
-        type=durations.in_seconds,
-        default=60.0,
-        metavar="TIME",
-        help="duration of the load and the faults (default 60s)",
-    )
+    flags.add_flags(parser, _ROWS, DEFAULTS)
     add(
         "--nemesis",
         default="",
         metavar="A,B",
         help="the faults to inject: partition, kill, pause, loss, ... (default none)",
-    )
-    add(
-        "--nemesis-interval",
-        type=durations.in_seconds,
-        default=10.0,
-        metavar="TIME",
-        help="mean time between faults (default 10s)",
     )
     add(
         "--latency",
@@ -189,12 +177,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=int,
         metavar="N",
         help="the seed of the first run; later runs increment it (default: random)",
-    )
-    add(
-        "--store",
-        default="store",
-        metavar="DIR",
-        help="the directory in which runs are stored (default: store)",
     )
 
 
@@ -301,19 +283,13 @@ def config_of(args: argparse.Namespace) -> configs.Config:
         "nodes": count,
         "hosts": names,
         "concurrency": _clients(args.concurrency, count),
-        "rate_hz": args.rate,
-        "time_limit_s": args.time_limit,
         "faults": [name.strip() for name in args.nemesis.split(",") if name.strip() not in ("", "none")],
-        "fault_interval_s": args.nemesis_interval,
-        "op_timeout_ms": OP_TIMEOUT_MS,
-        "recovery_s": RECOVERY_S,
         "seed": args.seed,
-        "store": args.store,
+        **flags.options_of(args, (row.name for row in _ROWS)),
     }
     if args.availability is not None:
         values["checkers"] = [f"answered:share={_share(args.availability)}"]
-    config = configs.load(None, values)
-    return checked(msgspec.structs.replace(config, nodes=count))
+    return settings.load(None, values, defaults=DEFAULTS).config
 
 
 def _clients(text: str, nodes: int) -> int:

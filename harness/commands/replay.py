@@ -18,6 +18,7 @@ from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress
 from splitbrain.harness.config.paths import from_here
+from splitbrain.harness.config.validation import mistakes
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, JSON_VALID, ConfigError
 from splitbrain.harness.nightly.replay import Replay
 from splitbrain.harness.plan import Plan
@@ -73,6 +74,8 @@ def main(args: argparse.Namespace) -> int:
         highlight=False,
         soft_wrap=True,
     )
+    for mistake in mistakes(plan.config):
+        _print(console, one_line(f"warning: {mistake}"))
     execution = _run(replay, Path(args.store) if args.store else beside, console)
     print_summary(execution, console)
     identical = (

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from splitbrain.checkers.text import one_line
 from splitbrain.checkers.words import counted
 from splitbrain.harness import plan as plans
-from splitbrain.harness.commands import durations
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.recording import kept, new_run
+from splitbrain.harness.config import durations
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, store

@@ -17,11 +17,10 @@ from splitbrain.checkers.text import one_line, shell_command
 from splitbrain.checkers.words import counted
 from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.campaign.tally import Group
-from splitbrain.harness.commands import durations
-from splitbrain.harness.config import SCENARIO_S_MAX, Config
-from splitbrain.harness.config.command_line import command_of
+from splitbrain.harness.config import SCENARIO_S_MAX, Config, durations, flags
 from splitbrain.harness.config.requirements import for_campaign
 from splitbrain.harness.config.seeds import seed_range
+from splitbrain.harness.config.table import SCENARIO_SETTINGS
 from splitbrain.harness.errors import JSON_VALID, ConfigError, SetupError, Valid
 from splitbrain.harness.record import files
 from splitbrain.harness.subjects import settings, subject_of
@@ -35,13 +34,14 @@ SEEDS_SHOWN = 10
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The options."""
     commands = parser.add_subparsers(dest="sim_command", metavar="COMMAND", required=True)
-    add = commands.add_parser(
+    run = commands.add_parser(
         "run",
         help=(
             "run a scenario (an asyncio test that starts its own nodes) under faults, seed after seed, until "
             "one fails"
         ),
-    ).add_argument
+    )
+    add = run.add_argument
     add(
         "scenario",
         metavar="MODULE:FUNCTION",
@@ -72,57 +72,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="run all seeds even after a failure, and explain one failure of each kind",
     )
     add(
-        "--fault",
-        action="append",
-        metavar="NAME",
-        help=(
-            "inject this kind of fault; repeatable (default: as in the test's @splitbrain.simulate "
-            "decorator, else none)"
-        ),
-    )
-    add(
-        "--require-effect",
-        action=argparse.BooleanOptionalAction,
-        help=(
-            "require that every seed injects a fault, or else the verdict is unknown (default: each kind of fault "
-            "must be injected by at least one seed)"
-        ),
-    )
-    add(
-        "--time-limit",
-        type=durations.in_seconds,
-        metavar="TIME",
-        help="how long to inject faults, in virtual time (default: derived from how long the test takes)",
-    )
-    add(
-        "--fault-plan",
-        type=Path,
-        metavar="FILE",
-        help="inject the faults of this file instead of random ones",
-    )
-    add(
-        "--search",
-        type=int,
-        metavar="N",
-        help="search one seed for race conditions: rerun it many times, each time delaying a different set of at most "
-        "N events (timers or network reads)",
-    )
-    add(
-        "--search-time",
-        type=durations.in_seconds,
-        metavar="TIME",
-        help="CPU time limit for --search; if it runs out, the verdict is unknown (default 60s)",
-    )
-    add(
-        "--late",
-        type=_numbers,
-        metavar="N,N",
-        help=(
-            "reproduce a failure that --search found, by delaying the events with these numbers (--search prints "
-            "them)"
-        ),
-    )
-    add(
         "--watch",
         action="append",
         default=[],
@@ -132,7 +81,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             "With --seed, the timeline is also printed if the run passes"
         ),
     )
-    add("--arg", metavar="TEXT", help="a value that the scenario can read as sim.arg")
     add(
         "--budget",
         type=durations.in_seconds,
@@ -140,21 +88,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="TIME",
         help=f"CPU time to shrink the faults of a failing seed (default {SHRINK_S:g}s)",
     )
-    add(
-        "--store",
-        default="store",
-        metavar="DIR",
-        help="the directory in which failing runs are stored (default: store)",
-    )
+    rows = (row for name, row in SCENARIO_SETTINGS.items() if name not in ("scenario", "seed"))
+    flags.add_flags(run, rows, {"faults": ("as in the test's decorator", "else none"), "time_limit_s": None})
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
-
-
-def _numbers(text: str) -> tuple[int, ...]:
-    """For argparse, which names the option."""
-    numbers = tuple(map(int, text.split(",")))
-    if min(numbers) < 0:
-        raise ValueError(text)
-    return numbers
 
 
 def _names(watch: Sequence[str]) -> tuple[str, ...]:
@@ -205,24 +141,18 @@ def _validate(args: argparse.Namespace) -> None:
         raise ConfigError(f"jobs is {args.jobs}; give a number of processes, or 0 for one for each core")
     if not 0 <= args.budget <= SCENARIO_S_MAX:
         raise ConfigError(f"budget is {args.budget:g}; give a number of seconds from 0 to {SCENARIO_S_MAX:g}")
-    if args.seed is not None and args.seed < 0:
-        raise ConfigError(f"seed is {args.seed}; give a number of at least 0")
 
 
 def _config_of(args: argparse.Namespace) -> Config:
-    options = {
-        "scenario": args.scenario,
-        "faults": args.fault,
-        "require_effect": args.require_effect,
-        "time_limit_s": args.time_limit,
-        "arg": args.arg,
-        "search": args.search,
-        "search_time_s": args.search_time,
-        "late": args.late,
-        "fault_plan": str(args.fault_plan) if args.fault_plan is not None else None,
-        "store": args.store,
-    }
-    return settings.load(None, options)
+    config, explicit = settings.load(None, flags.options_of(args, SCENARIO_SETTINGS))
+    if config.is_scenario:
+        return config
+    from splitbrain.harness.subjects.fitting import fitted  # noqa: PLC0415 - slow to load
+
+    config = fitted(config, explicit)
+    subject = subject_of(config)
+    subject.validate(subject.draw(Task(config, config.seed or 0)))
+    return config
 
 
 def _seeds(args: argparse.Namespace, by_default: int) -> range:
@@ -392,7 +322,10 @@ class _Command:
         assert self._config.scenario is not None, "the command names one"
         scenario = replace(self._config.scenario, late=report.late or self._config.scenario.late)
         watches = "".join(f" --watch {shell_command(name)}" for name in self._args.watch)
-        return command_of(replace(for_campaign(self._config), scenario=scenario), report.seed) + watches
+        return (
+            settings.rerun_command(replace(for_campaign(self._config), scenario=scenario), report.seed)
+            + watches
+        )
 
     def _print(self, *lines: str) -> None:
         self._out.writelines(f"{line}\n" for line in lines)

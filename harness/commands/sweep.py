@@ -15,16 +15,15 @@ from splitbrain.harness import systems
 from splitbrain.harness.campaign import pool, results_file
 from splitbrain.harness.campaign.loop import Campaign, Workers
 from splitbrain.harness.campaign.results_file import Header, ResultsFile
-from splitbrain.harness.commands import run
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.sweep_display import SweepDisplay
-from splitbrain.harness.config import seconds
+from splitbrain.harness.config import Resolved, flags, overlay, seconds
+from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.config.seeds import seed_range
 from splitbrain.harness.errors import ConfigError, CutShort
-from splitbrain.harness.subjects import subject_of
+from splitbrain.harness.subjects import settings, subject_of
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.fitting import fitted
-from splitbrain.harness.subjects.settings import load_test
 
 SEEDS_DEFAULT = "0:100"
 SEEDS_UNTIL = f"0:{10**9}"
@@ -39,7 +38,10 @@ replace = msgspec.structs.replace
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The options of a run, and those of a sweep."""
-    run.add_arguments(parser, has_one_seed=False)
+    flags.add_run_flags(parser, hidden=("seed", "fault_plan"))
+    parser.add_argument(
+        "--json", action="store_true", help="print one JSON object as the last line of standard output"
+    )
     add = parser.add_argument
     add(
         "--seeds",
@@ -97,7 +99,8 @@ def main(args: argparse.Namespace) -> int:
     if args.guided:
         console.print(GUIDED, highlight=False, markup=False, soft_wrap=True)
     with contextlib.ExitStack() as stack:
-        file = stack.enter_context(_open(args, until_s))
+        resolved = settings.load(args.config, flags.options_of(args))
+        file = stack.enter_context(_open(args, resolved, until_s))
         if until_s is None:
             until_s = _kept_until_s(file.header, console)
         # Clusters of real nodes want the machine for themselves, or time-outs tell more of it than of the system.
@@ -107,7 +110,7 @@ def main(args: argparse.Namespace) -> int:
             from splitbrain.harness.campaign import dask  # noqa: PLC0415 - slow to load
 
             workers = stack.enter_context(dask.connect(args.dask))
-        display = _sweep(file, workers, until_s, run.stated_by(args), console)
+        display = _sweep(file, workers, until_s, resolved.explicit, console)
         tally = display.tally
         lines = display.closing_lines()
         if tally.is_interrupted:
@@ -138,20 +141,7 @@ def _kept_until_s(header: Header, console: Console) -> float | None:
     return UNTIL_UNKNOWN_S
 
 
-def _open(args: argparse.Namespace, until_s: float | None) -> ResultsFile:
-    if args.resume is not None:
-        if args.seeds is not None or args.swarm or args.as_stated:
-            raise ConfigError(
-                "--resume takes seeds and options from the results file; remove --seeds, --as-stated and "
-                "--swarm"
-            )
-        file = results_file.resume(args.resume)
-        _refuse_other_options(args, file)
-        return file
-    if args.swarm and args.as_stated:
-        raise ConfigError(
-            "--swarm randomizes the faults and the load, and --as-stated randomizes nothing; remove one of them"
-        )
+def _open(args: argparse.Namespace, resolved: Resolved, until_s: float | None) -> ResultsFile:
     if args.seed is not None:
         raise ConfigError(f"--seed {args.seed} is for one run; a sweep takes --seeds A:B")
     if args.fault_plan is not None:
@@ -159,14 +149,29 @@ def _open(args: argparse.Namespace, until_s: float | None) -> ResultsFile:
             f"--fault-plan {args.fault_plan} would give every seed the same faults; use `splitbrain run "
             "--fault-plan`, or remove it"
         )
-    config = run.config_of(args)
-    by_default = SEEDS_DEFAULT if config.scenario is None else f"0:{load_test(config.scenario.test).seeds}"
+    if args.resume is not None:
+        if args.seeds is not None or args.swarm or args.as_stated:
+            raise ConfigError(
+                "--resume takes seeds and options from the results file; remove --seeds, --as-stated and "
+                "--swarm"
+            )
+        file = results_file.resume(args.resume)
+        _reject_other_settings(resolved, file)
+        return file
+    if args.swarm and args.as_stated:
+        raise ConfigError(
+            "--swarm randomizes the faults and the load, and --as-stated randomizes nothing; remove one of them"
+        )
+    config, explicit = resolved
+    by_default = (
+        SEEDS_DEFAULT if config.scenario is None else f"0:{settings.load_test(config.scenario.test).seeds}"
+    )
     first, last = seed_range(args.seeds or (by_default if args.until is None else SEEDS_UNTIL))
-    stated = _stated(args)
+    stated = None if args.swarm or args.as_stated else explicit
     is_drawn = config.cluster_kind.is_simulated and config.system == systems.RAFT and stated is not None
     # What cannot be run is told once, and not for each seed. Faults that seeds draw fit the other settings.
     draws_faults = is_drawn and "faults" not in (stated or ())
-    config = config if draws_faults else fitted(config, run.stated_by(args))
+    config = config if draws_faults else fitted(config, explicit)
     without = replace(config, faults=()) if draws_faults else config
     subject = subject_of(config)
     subject.validate(subject.draw(Task(without, first)))
@@ -176,23 +181,18 @@ def _open(args: argparse.Namespace, until_s: float | None) -> ResultsFile:
     )
 
 
-def _refuse_other_options(args: argparse.Namespace, file: ResultsFile) -> None:
-    """The rest of a sweep runs as its first part did; who gives the same options again means no harm."""
-    if stated := run.stated_by(args):
-        told, known = run.config_of(args), file.header.config
-        for name in stated:
-            if getattr(told, name) != getattr(known, name):
-                raise ConfigError(
-                    f"{name.replace('_', ' ')} is {getattr(told, name)}, but the sweep {file.path} "
-                    f"has {getattr(known, name)}; remove the option, or start a new sweep"
-                )
-
-
-def _stated(args: argparse.Namespace) -> tuple[str, ...] | None:
-    """The settings that the user has set; None where nothing is to be drawn beside them."""
-    if args.swarm or args.as_stated:
-        return None
-    return run.stated_by(args)
+def _reject_other_settings(resolved: Resolved, file: ResultsFile) -> None:
+    """Raise `ConfigError` if a resumed sweep is given a setting that would change it."""
+    stored = msgspec.structs.asdict(file.header.config)
+    merged = overlay(
+        stored, {name: getattr(resolved.config, name) for name in resolved.explicit if name in stored}
+    )
+    for name, value in stored.items():
+        if (tuple(merged[name]) if isinstance(value, tuple) else merged[name]) != value:
+            raise ConfigError(
+                f"{name.replace('_', ' ')} is {getattr(concealed(resolved.config), name)}, but the sweep {file.path} "
+                f"has {value}; remove the option, or start a new sweep"
+            )
 
 
 def _sweep(

@@ -14,19 +14,22 @@ import msgspec
 from rich.markup import escape
 
 from splitbrain.harness import clusters
-from splitbrain.harness import config as configs
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.real import scratch
 from splitbrain.harness.clusters.real.access import AdapterAccess
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.commands.adapter_checks import Finding, Verifier
 from splitbrain.harness.commands.console import Console
+from splitbrain.harness.config import flags
+from splitbrain.harness.config.resolve import resolve
+from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.subjects.fitting import adapted
 from splitbrain.harness.systems.tuning import system_of
 
-NODES = 3
+DEFAULTS = {"cluster": "local", "nodes": 3, "faults": (), "time_limit_s": 1.0, "rate_hz": 1.0}
+_SETTINGS = ("cluster", "nodes", "hosts", "compose_file", "binaries", "image")
 MARKS = {"ok": "[green]ok     [/]", "wrong": "[bold red]FAILED [/]", "unknown": "[yellow]unknown[/]"}
 
 
@@ -38,39 +41,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="FILE.py:CLASS",
         help="your adapter as FILE.py:CLASS, or a name from `splitbrain systems`",
     )
-    add("--cluster", default="local", help="where nodes run: local, docker, ssh, compose (default local)")
-    add(
-        "--nodes", type=int, metavar="N", help=f"number of nodes (default {NODES}, or what the adapter needs)"
-    )
-    add(
-        "--node", action="append", metavar="[USER@]HOST[:PORT][=ADDRESS]", dest="hosts",
-        help=(
-            "a node's host (with --cluster ssh), or its service or running container (with --cluster compose); "
-            "repeatable. Add =ADDRESS if the other nodes reach the host at an address other than its ssh address"
-        ),
-    )  # fmt: skip
-    add(
-        "--file",
-        metavar="FILE",
-        dest="compose_file",
-        help="with --cluster compose: the compose file to start",
-    )
-    add(
-        "--binaries", metavar="DIR", help="take the system's programs from this directory (default: the PATH)"
-    )
-    add("--image", metavar="NAME", help="with --cluster docker: take the system's programs from this image")
+    flags.add_flags(parser, (SETTINGS[name] for name in _SETTINGS), DEFAULTS)
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
 def main(args: argparse.Namespace) -> int:
     """Start the system, try each mistake, say what was found."""
-    options = {
-        "nodes": NODES if args.nodes is None else args.nodes,
-        "system": args.system, "cluster": args.cluster, "hosts": args.hosts, "faults": [],
-        "compose_file": args.compose_file, "binaries": args.binaries, "image": args.image,
-        "time_limit_s": 1.0, "rate_hz": 1.0,
-    }  # fmt: skip
-    config = clusters.with_nodes(configs.load(None, options))
+    config, explicit = resolve(None, flags.options_of(args), defaults=DEFAULTS)
+    config = clusters.with_nodes(config)
     system = system_of(config)
     if (adapter := system.adapter) is None:
         raise ConfigError(
@@ -82,8 +60,7 @@ def main(args: argparse.Namespace) -> int:
             f"the system {system.name} supports no workload; implement the methods that a workload needs, "
             "see docs/own-system.md"
         )
-    stated = ("faults",) if args.nodes is None else ("faults", "nodes")
-    plan = plans.draw(adapted(msgspec.structs.replace(config, workload=served[0]), stated))
+    plan = plans.draw(adapted(msgspec.structs.replace(config, workload=served[0]), explicit))
     clusters.check(plan)
     console = Console(stderr=args.json)
     findings: list[Finding] = []

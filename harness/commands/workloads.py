@@ -13,10 +13,10 @@ from rich.text import Text
 
 from splitbrain.harness import clusters, systems, workloads
 from splitbrain.harness import plan as plans
-from splitbrain.harness.commands import durations
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.measure import BUGS, is_served, table
-from splitbrain.harness.config import Config, changed_settings, load, located
+from splitbrain.harness.config import Config, changed_settings, flags, load, located
+from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError, unknown_name
 from splitbrain.harness.subjects.fitting import adapted
 from splitbrain.harness.workloads import WORKLOADS
@@ -26,11 +26,11 @@ _SETTINGS = (
     "cluster", "nodes", "time_limit_s", "rate_hz", "faults", "fault_interval_s", "hosts", "ssh_key", "ssh_known_hosts",
     "compose_file", "concurrency", "op_timeout_ms",
 )  # fmt: skip
+_DEFAULTS = {"time_limit_s": 20.0}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The options."""
-    d = Config()
     add = parser.add_argument
     add("--json", action="store_true", help="print a JSON list of objects")
     add(
@@ -43,7 +43,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="with --measure: test this system instead of the seeded bugs, and show which workloads "
         "found an anomaly; repeatable",
     )  # fmt: skip
-    add("--nodes", type=int, metavar="N", help=f"number of nodes (default {d.nodes})")
     add(
         "--bug",
         action="append",
@@ -58,61 +57,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="number of seeds to try for each pair of workload and bug (default 3)",
     )
     add("--jobs", type=int, default=1, metavar="N", help="number of parallel runs (default 1)")
-    add("--cluster", default=d.cluster, help=f"the cluster to measure on (default {d.cluster})")
-    add(
-        "--time-limit", type=durations.in_seconds, default=20.0, metavar="TIME", dest="time_limit_s",
-        help="duration of each run (default 20s)",
-    )  # fmt: skip
-    add(
-        "--rate", type=float, metavar="HZ", dest="rate_hz", help=f"operations per second (default {d.rate_hz:g})"
-    )  # fmt: skip
-    add(
-        "--fault", action="append", metavar="NAME", dest="faults",
-        help=f"inject this kind of fault; repeatable (default {', '.join(d.faults)})",
-    )  # fmt: skip
-    add(
-        "--fault-interval",
-        type=durations.in_seconds,
-        metavar="TIME",
-        dest="fault_interval_s",
-        help="mean time between two faults of one kind",
-    )
-    add(
-        "--concurrency", type=int, metavar="N", help=f"number of concurrent clients (default {d.concurrency})"
-    )
-    add(
-        "--op-timeout",
-        type=durations.in_milliseconds,
-        metavar="TIME",
-        dest="op_timeout_ms",
-        help="the timeout of an operation; a bare number is in ms",
-    )
-    add(
-        "--node",
-        action="append",
-        metavar="HOST",
-        dest="hosts",
-        help="a node's host (with --cluster ssh), or its service or container (with --cluster compose); repeatable",
-    )
-    add(
-        "--file",
-        metavar="FILE",
-        dest="compose_file",
-        help="with --cluster compose: the compose file to start",
-    )
-    add("--ssh-key", metavar="FILE", help="with --cluster ssh: the private key")
-    add(
-        "--ssh-known-hosts",
-        metavar="FILE",
-        help="with --cluster ssh: a file of additional host keys to trust",
-    )
+    flags.add_flags(parser, (SETTINGS[name] for name in _SETTINGS), _DEFAULTS)
 
 
 def main(args: argparse.Namespace) -> int:
     """Print the list, or measure."""
     if args.measure:
-        if args.faults is not None:
-            args.faults = [name for name in args.faults if name != "none"]
         return _measure(args)
     if args.json:
         sys.stdout.write(json.dumps([_described(workload) for workload in WORKLOADS.values()]) + "\n")
@@ -141,8 +91,7 @@ def _measure(args: argparse.Namespace) -> int:
             raise ConfigError(unknown_name("bug", bug, known))
     if args.seeds < 1 or args.jobs < 1:
         raise ConfigError("--seeds and --jobs must be 1 or more")
-    clusters.require(args.cluster)
-    base = load(None, {name: getattr(args, name) for name in _SETTINGS})
+    base = load(None, _DEFAULTS | flags.options_of(args, _SETTINGS))
     clusters.check(plans.draw(base, 0))
     _say(
         f"{len(names)} workloads, each without a bug and with {len(bugs)} seeded bugs: up to {args.seeds} "
@@ -158,7 +107,7 @@ def _measure_systems(args: argparse.Namespace, names: list[str]) -> int:
         raise ConfigError("only the system raft has seeded bugs; remove --bug, or --system")
     if args.seeds < 1 or args.jobs < 1:
         raise ConfigError("--seeds and --jobs must be 1 or more")
-    config = load(None, {name: getattr(args, name) for name in _SETTINGS} | {"system": args.systems[0]})
+    config = load(None, _DEFAULTS | flags.options_of(args, _SETTINGS) | {"system": args.systems[0]})
     config = clusters.with_nodes(config)
     columns = [located(msgspec.structs.replace(config, system=name)).system for name in args.systems]
     served = {

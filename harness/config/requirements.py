@@ -12,6 +12,7 @@ A drawn plan stores these decisions, because its list of faults no longer shows 
 from __future__ import annotations
 
 from collections.abc import Collection
+from dataclasses import dataclass
 
 import msgspec
 
@@ -32,12 +33,38 @@ def fault_kinds(config: Config) -> tuple[str, ...]:
     return names_in(config.faults)
 
 
-def campaign_faults(config: Config, stated: Collection[str] = ()) -> tuple[str, ...]:
-    """Return the kinds that must take effect in some seed of a campaign; the user set the settings `stated`."""
-    return fault_kinds(config) if config.require_effect is not False and _names_faults(config, stated) else ()
+@dataclass(frozen=True, slots=True)
+class Requirements:
+    """What a run or a campaign must show; otherwise its verdict is unknown.
+
+    Attributes:
+        each_fault: every kind of fault took effect.
+        any_fault: at least one kind took effect. Nightly suites ask this of their default faults.
+        failover: if faults hit the leader, another node took over.
+    """
+
+    each_fault: bool
+    any_fault: bool
+    failover: bool
+
+    @classmethod
+    def of_run(cls, config: Config) -> Requirements:
+        """Return the requirements of one run, from the configuration in its plan."""
+        failover = _failover_choice(config)
+        if failover is None:
+            failover = config.failover_s is not None or config.time_limit_s >= FAILOVER_RUN_S_MIN
+        return cls(bool(config.require_effect), bool(config.require_effect), failover)
+
+    @classmethod
+    def of_campaign(cls, config: Config, explicit: Collection[str]) -> Requirements:
+        """Return the requirements that some seed of a campaign must meet."""
+        any_fault = bool(config.faults) and config.require_effect is not False
+        return cls(
+            any_fault and _names_faults(config, explicit), any_fault, _failover_choice(config) is not False
+        )
 
 
-def for_single_run(config: Config, stated: Collection[str] = (), *, has_fault_plan: bool = False) -> Config:
+def for_single_run(config: Config, explicit: Collection[str] = (), *, has_fault_plan: bool = False) -> Config:
     """Decide `require_effect` for a run that stands alone. A composition may leave out kinds, so it requires none.
 
     Where no kind is required it stays None, since False would also waive the failover.
@@ -45,20 +72,15 @@ def for_single_run(config: Config, stated: Collection[str] = (), *, has_fault_pl
     if config.require_effect is not None:
         return config
     is_composed = any("(" in fault for fault in config.faults)
-    is_required = (_names_faults(config, stated) and not is_composed) if config.faults else has_fault_plan
+    is_required = (_names_faults(config, explicit) and not is_composed) if config.faults else has_fault_plan
     return msgspec.structs.replace(config, require_effect=is_required or None)
 
 
-def requires_failover(config: Config) -> bool:
-    """Return whether one run is unknown if its faults hit the leader without causing a failover."""
-    if (choice := _failover_choice(config)) is not None:
-        return choice
-    return config.failover_s is not None or config.time_limit_s >= FAILOVER_RUN_S_MIN
-
-
-def campaign_requires_failover(config: Config) -> bool:
-    """Return whether a campaign is unknown if its faults hit the leader without causing a failover in any seed."""
-    return _failover_choice(config) is not False
+def with_failover_decided(config: Config) -> Config:
+    """Record that a single run needs a failover, since drawing its plan waives whatever is undecided."""
+    if config.require_effect is None and not config.is_scenario and Requirements.of_run(config).failover:
+        return msgspec.structs.replace(config, require_failover=True)
+    return config
 
 
 def waived(config: Config) -> Config:
@@ -75,5 +97,5 @@ def _failover_choice(config: Config) -> bool | None:
     return config.require_effect if config.require_failover is None else config.require_failover
 
 
-def _names_faults(config: Config, stated: Collection[str]) -> bool:
-    return config.faults != DEFAULT_FAULTS or "faults" in stated or config.scenario is not None
+def _names_faults(config: Config, explicit: Collection[str]) -> bool:
+    return config.faults != DEFAULT_FAULTS or "faults" in explicit or config.scenario is not None

@@ -11,6 +11,7 @@ from typing import Literal
 
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.config.requirements import Requirements
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.nightly.corpus import Saved
 from splitbrain.harness.nightly.evidence import CONFIDENCE, Evidence
@@ -117,9 +118,8 @@ class SuiteCampaign:
         config = suite.config
         self.suite = suite
         self.tally = Tally.of(config, suite.stated)
-        self.tally.requires_any_fault = (
-            bool(config.faults) and not self.tally.required_faults and config.require_effect is not False
-        )
+        required = Requirements.of_campaign(config, suite.stated)
+        self.tally.requires_any_fault = required.any_fault and not required.each_fault
         self.first_failure_s: float | None = None
         self._failed_starts = 0
         self._last_signature = ""

@@ -119,7 +119,7 @@ class _NightRunner:
         """Fit the faults of each suite on real nodes to its system, which may have to be measured first."""
         for campaign in self._night.campaigns:
             suite = campaign.suite
-            if suite.config.cluster_kind.is_simulated or suite.config.scenario is not None:
+            if suite.config.cluster_kind.is_simulated and suite.config.scenario is None:
                 continue
             try:
                 config = fitted(suite.config, suite.stated, partial(self._log_of, suite))

@@ -42,7 +42,6 @@ from splitbrain.harness.config.credentials.settings import with_secrets_of
 from splitbrain.harness.config.toml_files import line_of
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.search import stated_in
 from splitbrain.harness.subjects import settings as subject_settings
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Task
@@ -281,20 +280,18 @@ def _suite(file: Path, name: str, table: str, given: Mapping[str, Any], artifact
         )
     if "store" in given:
         raise ConfigError(f"{where}: nightly runs are stored in the artifacts folder; remove store")
-    defaults = {} if "scenario" in given else {"time_limit_s": TIME_LIMIT_S}
-    options = {**defaults, **given, "store": str(paths.from_here(artifacts / "runs"))}
+    options = {**given, "store": str(paths.from_here(artifacts / "runs"))}
     options.pop("share", None)
     if "seed" in options:
         raise ConfigError(
             f"{where}: a nightly run draws new seeds; remove seed, and use --seed to repeat a run"
         )
     try:
-        config = subject_settings.load(None, options, beside=file.resolve().parent)
-        stated = stated_in(options)
-        if (
-            not config.cluster_kind.is_simulated and "time_limit_s" not in given
-        ):  # a slow system gets longer runs
-            stated = tuple(setting for setting in stated if setting != "time_limit_s")
+        config, stated = subject_settings.load(
+            None, options, defaults={"time_limit_s": TIME_LIMIT_S}, beside=file.resolve().parent
+        )
+        if config.cluster_kind.is_simulated:  # only a slow system on real nodes gets longer runs
+            stated = tuple(sorted({*stated, "time_limit_s"}))
         # What the machine lacks is told by this suite's runs, and others go on.
         with contextlib.suppress(SetupError):
             subject = subject_of(config)

@@ -25,6 +25,7 @@ from splitbrain.harness.config import Config, located, paths, validate
 from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.config.seeds import Streams, fresh_seed
+from splitbrain.harness.config.validation import require_runnable
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import documents, liveness, maelstrom
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
@@ -224,7 +225,10 @@ def read(path: str | Path, *, allow_code: bool = False) -> Plan:
     plan = msgspec.structs.replace(
         plan, config=paths.located(plan.config, path, is_saved_failure=is_saved_failure)
     )
-    validate(plan.config)
+    if path.name == "plan.json" and any(path.parent.glob("history.jsonl*")):
+        require_runnable(plan.config)  # a program may have made this run with settings outside the limits
+    else:
+        validate(plan.config)
     with named_by(path, allow_code=allow_code), contextlib.suppress(CodeNotAllowedError):
         check_operations(plan, f"plan {path}")
         _check_fault_kinds(plan, path)

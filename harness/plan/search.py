@@ -117,7 +117,7 @@ def varied(config: Config, seed: int, stated: Collection[str]) -> Config:
     choice.draw("time_limit_s", lambda _: _length_s(seed, config))
     if choice["time_limit_s"] <= SHORT_S:
         choice.draw("recovery_s", lambda _: SHORT_RECOVERY_S)
-    choice.draw("nodes", lambda rng: pick(rng, focus.nodes))
+    choice.draw("nodes", lambda rng: max(pick(rng, focus.nodes), config.damaged_nodes or 0))
     waits_ms = _waits_ms(config, choice["workload"])
     choice.draw("attempt_timeout_ms", lambda rng: _attempt_ms(config, waits_ms, pick(rng, focus.attempts_ms)))
     may_be_stuck = (
@@ -340,15 +340,6 @@ def _together(system: Any, drawn: Mapping[str, Any], config: Config) -> dict[str
             continue
         kept[name] = value
     return kept
-
-
-def stated_in(values: Mapping[str, Any]) -> tuple[str, ...]:
-    """The settings that somebody has set, sorted, for a results file.
-
-    >>> stated_in({"nodes": 3, "bug": None})
-    ('nodes',)
-    """
-    return tuple(sorted(name for name, value in values.items() if value is not None))
 
 
 def nondefault_settings(config: Config) -> dict[str, Any]:

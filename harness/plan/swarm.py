@@ -16,6 +16,7 @@ import msgspec
 
 from splitbrain.harness.config import DEFAULT_FAULTS, Config
 from splitbrain.harness.config.seeds import Streams, pick
+from splitbrain.harness.config.table import OPERATIONS_MAX, SETTINGS
 
 MIX = ("partition", "latency", "kill", "pause", "loss", "duplicate")
 RATE_FACTORS = (0.25, 0.5, 1.0, 1.0, 2.0)
@@ -30,10 +31,13 @@ def swarmed(config: Config, seed: int) -> Config:
     faults = tuple(kind for kind in mix if rng.random() < 0.5)
     if mix and not faults:
         faults = (pick(rng, mix),)
+    rate_max_hz = max(config.rate_hz, OPERATIONS_MAX // config.time_limit_s)
     return msgspec.structs.replace(
         config,
         faults=faults,
-        rate_hz=config.rate_hz * pick(rng, RATE_FACTORS),
-        concurrency=max(1, int(config.concurrency * pick(rng, CONCURRENCY_FACTORS))),
+        rate_hz=min(SETTINGS["rate_hz"].capped(config.rate_hz * pick(rng, RATE_FACTORS)), rate_max_hz),
+        concurrency=SETTINGS["concurrency"].capped(
+            max(1, int(config.concurrency * pick(rng, CONCURRENCY_FACTORS)))
+        ),
         keys=pick(rng, KEYS),
     )

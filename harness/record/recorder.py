@@ -127,7 +127,8 @@ class Recorder:
 class MemoryRecorder(Recorder):
     """A recorder that keeps the operations and writes no file."""
 
-    def __init__(self, now_ns: Callable[[], int]) -> None:
+    def __init__(self, now_ns: Callable[[], int], online: Online | None = None) -> None:
+        self.online = online
         self.ops: list[Op] = []
         self.outcomes: Counter[tuple[str, str]] = Counter()
         self._now_ns = now_ns

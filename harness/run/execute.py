@@ -13,7 +13,7 @@ import msgspec
 
 from splitbrain.checkers import own_code
 from splitbrain.checkers.linear.online import Online
-from splitbrain.checkers.models import Model, Register
+from splitbrain.checkers.models import Register
 from splitbrain.checkers.user_checker import is_own
 from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
@@ -74,7 +74,7 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execut
         model=components.workload.model,
         checkers=components.checkers,
         now_ns=cluster.now_ns,
-        online=online_check(plan, components.model) if plan.config.online else None,
+        online=online_check(plan),
     )
     try:
         with masked_afterwards(run_dir), interruptible(cluster.interrupt):
@@ -151,12 +151,15 @@ def _refuse_idle_faults(components: Components) -> None:
             )
 
 
-def online_check(plan: Plan, model: Model | None) -> Online:
-    """What checks the plan's history while it is recorded.
+def online_check(plan: Plan) -> Online | None:
+    """Return the checker that runs while the history is recorded; None without the setting `online`.
 
     Raises:
         ConfigError: it is no history of a register that is only read and written.
     """
+    if not plan.config.online:
+        return None
+    model = resolve(plan.config).model
     if not isinstance(model, Register):
         raise ConfigError(
             f"--online checks only registers, and the workload {plan.config.workload} has none; remove "

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from splitbrain.checkers.linear.online import Online
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.plan import Plan
@@ -35,7 +36,11 @@ class MemoryRun:
 
 @collector_paused()  # from before the cluster is created, so that all of a finished run is young garbage
 def run_in_memory(
-    plan: Plan, *, prepare: Callable[[Cluster], None] | None = None, cpu_limit_s: float | None = None
+    plan: Plan,
+    *,
+    prepare: Callable[[Cluster], None] | None = None,
+    cpu_limit_s: float | None = None,
+    online: Online | None = None,
 ) -> MemoryRun:
     """Run a plan in the simulator.
 
@@ -43,12 +48,13 @@ def run_in_memory(
         plan: what to run.
         prepare: called with the cluster before it starts, to attach observers.
         cpu_limit_s: CPU time after which the run is interrupted.
+        online: checks the history while it is recorded, and ends the run at the first violation.
     """
     components = resolve(plan.config)
     cluster = make_cluster(plan, components.system)
     if prepare is not None:
         prepare(cluster)
-    recorder = MemoryRecorder(cluster.now_ns)
+    recorder = MemoryRecorder(cluster.now_ns, online)
     with interrupted_after(cpu_limit_s, cluster.interrupt):
         record = runner.run(plan, cluster, components, recorder, QuietProgress())
     return MemoryRun(components, cluster, recorder, record)

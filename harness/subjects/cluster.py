@@ -15,7 +15,6 @@ from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.base import Cluster, Insight
 from splitbrain.harness.config import Config
-from splitbrain.harness.config.command_line import command_of
 from splitbrain.harness.config.requirements import fault_kinds, for_campaign
 from splitbrain.harness.errors import JSON_VALID, DisagreementError, InternalError, SetupError, Valid
 from splitbrain.harness.plan import Plan
@@ -25,11 +24,12 @@ from splitbrain.harness.plan.swarm import swarmed
 from splitbrain.harness.process.interrupts import UNINTERRUPTED
 from splitbrain.harness.record import store
 from splitbrain.harness.report.artifacts import present
-from splitbrain.harness.run.execute import Execution, execute
+from splitbrain.harness.run.execute import Execution, execute, online_check
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.run.progress import Progress, QuietProgress
 from splitbrain.harness.subjects.base import Reduction, Result, StoredRun, Task, effects_of, result_of
 from splitbrain.harness.subjects.coverage import Observer
+from splitbrain.harness.subjects.settings import rerun_command
 from splitbrain.harness.verdict import exercise
 from splitbrain.harness.verdict.checks import Check
 
@@ -50,6 +50,7 @@ class ClusterSubject:
 
     def validate(self, plan: Plan) -> None:
         """Reject a plan that this cluster or machine cannot perform."""
+        online_check(plan)
         clusters.check(plan)
 
     def run(self, task: Task) -> Result:
@@ -59,7 +60,7 @@ class ClusterSubject:
         result = _run_simulated(plan, task) if is_in_memory else self._run_stored(plan, keep=task.keep)
         if result.valid == "valid" or task.plan is not None:
             return result
-        return replace(result, command=command_of(plan.config, plan.seed))
+        return replace(result, command=rerun_command(plan.config, plan.seed))
 
     def execute(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
         """Run and check a plan, and fill its run directory."""
@@ -135,7 +136,7 @@ def _run_simulated(plan: Plan, task: Task) -> Result:
         else:
             observer.attach(cluster)
 
-    run = run_in_memory(plan, prepare=prepare, cpu_limit_s=task.cpu_limit_s)
+    run = run_in_memory(plan, prepare=prepare, cpu_limit_s=task.cpu_limit_s, online=online_check(plan))
     checks, ops, record = run.checks(), run.recorder.ops, run.record
     result = _result_of(plan, checks)
     if disputed := next((check for check in checks if check.is_disagreement), None):

@@ -16,18 +16,16 @@ from msgspec.structs import replace
 
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.base import Cluster
-from splitbrain.harness.config import changed_settings
 from splitbrain.harness.config.requirements import for_campaign
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.run.by_test import Ask
-from splitbrain.harness.run.execute import Execution, checked, execute
+from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.progress import Progress
 from splitbrain.harness.scenario.checks import check_test
 from splitbrain.harness.scenario.context import eventually
 from splitbrain.harness.subjects.base import Reduction, StoredRun, Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
-from splitbrain.harness.subjects.fitting import fitted
 from splitbrain.harness.subjects.settings import load_test
 from splitbrain.harness.systems.contract import Refused
 from splitbrain.harness.verdict.checks import Check
@@ -123,10 +121,7 @@ class ClusterTestSubject(ClusterSubject):
         """Return the plan of a task, without operations."""
         if task.plan is not None:
             return task.plan
-        # The time limit is that of the test, and its faults must come before it ends.
-        stated = {*changed_settings(task.config), "faults", "time_limit_s", "fault_interval_s"}
-        config = fitted(checked(for_campaign(task.config)), stated)
-        return replace(plans.draw(config, task.seed), ops=(), final=())
+        return replace(plans.draw(for_campaign(task.config), task.seed), ops=(), final=())
 
     def shrink(self, plan: Plan, seconds: float | None, stored: StoredRun | None = None) -> Reduction | None:  # noqa: ARG002 - of the protocol
         """Return None: the test decides what happens, not the plan."""

@@ -21,8 +21,10 @@ from msgspec.structs import replace
 from splitbrain.harness import clusters, workloads
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import DEFAULT_FAULTS, OPERATIONS_MAX, Config
+from splitbrain.harness.config.flags import FITTED
 from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.config.requirements import fault_kinds
+from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.systems.base import Driver
@@ -68,7 +70,9 @@ def fitted(config: Config, stated: Collection[str], log: Log = _to_stderr) -> Co
         return config
     catalogue = plans.catalogue_of(config)
     derived = _derived(config, timing, max(1, sum(is_disruptive(kind(name, catalogue)) for name in kinds)))
-    return replace(config, **{name: value for name, value in derived.items() if name not in stated})
+    return replace(
+        config, **{name: SETTINGS[name].capped(derived[name]) for name in FITTED if name not in stated}
+    )
 
 
 def _derived(config: Config, timing: Timing, disruptive_kinds: int) -> dict[str, Any]:

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Self
 from msgspec.structs import replace
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.config.command_line import command_of
 from splitbrain.harness.config.credentials.settings import require_variables
+from splitbrain.harness.config.flags import command_of
 from splitbrain.harness.config.requirements import fault_kinds, for_campaign
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.process.interrupts import UNINTERRUPTED

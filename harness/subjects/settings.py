@@ -1,4 +1,4 @@
-"""The configuration of any subject: flags over the file, over a test's decorator, over defaults."""
+"""The part of resolving settings that imports the user's code: tests, adapters and workloads."""
 
 from __future__ import annotations
 
@@ -9,22 +9,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import msgspec
-
-from splitbrain.harness import config as configs
-from splitbrain.harness.config import Config, ScenarioConfig, own_code
-from splitbrain.harness.config.own_code import MAELSTROM
+from splitbrain.harness.config import Config, own_code
+from splitbrain.harness.config.flags import command_of
+from splitbrain.harness.config.resolve import FIXED_BY_TEST, Resolved, resolve
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.scenario.faults import LIMIT_S, check_kinds
-from splitbrain.harness.sim.patches import install as patches
 
-SCENARIO_WORKLOAD = "scenario"
 SCENARIO_SEEDS = 20  # of a function without a decorator
-FAULTS_OF_A_KIND = 5  # about, in a test on a cluster
-#: The settings of `Config` that apply to a scenario.
-_SHARED = ("faults", "require_effect", "seed", "store")
-#: The settings that only a scenario has.
-_OWN = ("arg", "search", "search_time_s", "late", "fault_plan")
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +38,8 @@ def load_test(test: str) -> Declaration:
     Raises:
         ConfigError: it does not exist, or needs pytest.
     """
+    from splitbrain.harness.sim.patches import install as patches  # noqa: PLC0415 - only for a test
+
     with patches.importing():
         function = own_code.load("scenario", test, "FUNCTION")
     if not callable(function):
@@ -64,65 +56,44 @@ def load_test(test: str) -> Declaration:
     return declaration
 
 
-def load(file: Path | None, options: Mapping[str, Any], *, beside: Path | None = None) -> Config:
-    """Resolve the settings of a subject; options that are None are not set.
-
-    Raises:
-        ConfigError: a setting is wrong, does not apply, or names something that does not exist.
-    """
-    given = configs.overlay(
-        configs.read_toml(file) if file is not None else {},
-        {name: value for name, value in options.items() if value is not None},
-    )
-    test = given.pop("scenario", None)
-    if test is None:
-        from splitbrain.harness.run.execute import checked  # noqa: PLC0415 - slow to load
-
-        return checked(configs.load(file, options, beside=beside))
-    if not isinstance(test, str):
-        raise ConfigError(f"scenario is {test!r}; give FILE.py:NAME or MODULE:NAME", setting="scenario")
-    beside = file.parent if file is not None else beside
-    located = own_code.absolute(test, beside)
-    try:
-        declared = load_test(located).settings
-    except ConfigError as error:
-        raise ConfigError(str(error).replace(located, test, 1), setting="scenario") from error
-    return configure(located, configs.overlay(declared, given), beside)
-
-
-def configure(test: str, settings: Mapping[str, Any], beside: Path | None = None) -> Config:
-    """Return the configuration of a test: on a cluster if the settings name a system, else as a scenario.
-
-    Raises:
-        ConfigError: a setting is wrong or does not apply.
-    """
-    if "system" in settings:
-        return _on_cluster(test, settings, beside)
-    known = (*_SHARED, *_OWN, "time_limit_s")
-    if unknown := next((name for name in settings if name not in known), None):
-        raise ConfigError(
-            f"{unknown} does not apply to a scenario, which starts its own nodes; remove it",
-            setting=unknown,
+def load(
+    file: Path | None,
+    options: Mapping[str, Any],
+    *,
+    defaults: Mapping[str, Any] | None = None,
+    beside: Path | None = None,
+) -> Resolved:
+    """Resolve settings as `harness.config.resolve` does, and check that everything that they name exists."""
+    return _check_names(
+        resolve(
+            file,
+            options,
+            defaults=defaults,
+            decorator_of=lambda test: load_test(test).settings,
+            beside=beside,
         )
-    shared = {name: settings[name] for name in _SHARED if name in settings}
-    config = configs.load(None, {"faults": (), **shared, "system": test, "workload": SCENARIO_WORKLOAD})
-    check_kinds(config.faults)
-    own = {name: value for name, value in settings.items() if name not in _SHARED}
-    try:
-        scenario = msgspec.convert({"test": test, **own}, ScenarioConfig, strict=False)
-    except msgspec.ValidationError as error:
-        raise ConfigError(f"scenario {test}: {error}", setting=configs.setting_in(str(error))) from None
-    return msgspec.structs.replace(config, scenario=scenario)
+    )
 
 
-def _on_cluster(test: str, settings: Mapping[str, Any], beside: Path | None) -> Config:
-    limit_s = settings.get("time_limit_s", LIMIT_S)
-    defaults = {
-        "cluster": "sim" if str(settings["system"]).startswith(MAELSTROM) else "local",
-        "nodes": 3,
-        "faults": (),
-        "time_limit_s": limit_s,
-        "fault_interval_s": limit_s / FAULTS_OF_A_KIND if isinstance(limit_s, int | float) else None,
-    }
-    config = configs.load(None, {**defaults, **settings}, beside=beside)
-    return msgspec.structs.replace(config, scenario=ScenarioConfig(test, on_cluster=True))
+def configure(test: str, settings: Mapping[str, Any]) -> Resolved:
+    """Resolve the settings of a test's decorator, without importing the test."""
+    return _check_names(resolve(None, {**settings, "scenario": test}))
+
+
+def _check_names(resolved: Resolved) -> Resolved:
+    if resolved.config.is_scenario:
+        from splitbrain.harness.scenario.faults import check_kinds  # noqa: PLC0415 - only for a scenario
+
+        check_kinds(resolved.config.faults)
+        return resolved
+    from splitbrain.harness.run.execute import checked  # noqa: PLC0415 - slow to load
+
+    return resolved._replace(config=checked(resolved.config))
+
+
+def rerun_command(config: Config, seed: int, fault_plan: Path | None = None) -> str:
+    """Return the command that repeats a seed of any subject; it overrides the decorator of a test on a cluster."""
+    pinned: tuple[str, ...] = ()
+    if config.scenario is not None and config.scenario.on_cluster:
+        pinned = ("system", "cluster", "nodes", *FIXED_BY_TEST, *load_test(config.scenario.test).settings)
+    return command_of(config, seed, pinned=pinned, fault_plan=fault_plan)

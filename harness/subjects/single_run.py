@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Collection
 from pathlib import Path
 from typing import Any
@@ -9,9 +10,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from splitbrain.harness import plan as plans
-from splitbrain.harness.config import Config, changed_settings
-from splitbrain.harness.config.requirements import for_single_run, requires_failover
+from splitbrain.harness.config import Config
+from splitbrain.harness.config.requirements import for_single_run, with_failover_decided
+from splitbrain.harness.config.resolve import resolve_object
 from splitbrain.harness.config.seeds import fresh_seed
+from splitbrain.harness.config.validation import mistakes
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
 from splitbrain.harness.record.results import Run, run_of
@@ -34,8 +37,7 @@ def draw(config: Config, stated: Collection[str] = (), fault_plan: Path | None =
         )
     config = for_single_run(config, stated)
     config = fitted(config, stated) if fault_plan is None else adapted(config, (*stated, "faults"))
-    if config.require_effect is None and not config.is_scenario and requires_failover(config):
-        config = replace(config, require_failover=True)  # drawing waives whatever is left undecided
+    config = with_failover_decided(config)
     plan = subject_of(config).draw(Task(config, config.seed if config.seed is not None else fresh_seed()))
     return plans.with_faults(plan, fault_plan) if fault_plan is not None else plan
 
@@ -49,6 +51,8 @@ def prepare(plan: Plan) -> Plan:
 def run(test: Config | Plan, *, store_in: str | Path | None = None, generator: Any = None) -> Run:
     """Run a test against a cluster under faults, check the recorded history, and return the result.
 
+    A setting that the command line would reject gets a `UserWarning` before the run, if a run is possible with it.
+
     Args:
         test: a plan, or a configuration from which to generate one.
         store_in: the directory in which to create the run directory; by default `Config.store`.
@@ -57,8 +61,11 @@ def run(test: Config | Plan, *, store_in: str | Path | None = None, generator: A
     Raises:
         SplitbrainError: the test is invalid (`ConfigError`), or there is a problem with the environment (`SetupError`).
     """
+    config, explicit = resolve_object(test if isinstance(test, Config) else test.config)
+    for mistake in mistakes(config):
+        warnings.warn(str(mistake), stacklevel=2)
     if isinstance(test, Config):
-        test = draw(test if test.is_scenario else checked(test), changed_settings(test))
+        test = draw(config if config.is_scenario else checked(config), explicit)
     elif generator is None:
         plans.check_operations(test, "the plan")  # `read_plan` cannot do so for user-defined code
     plan = prepare(test)

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, overload
 from msgspec.structs import replace
 
 from splitbrain.harness.campaign.loop import Campaign, Work
-from splitbrain.harness.config import Config
+from splitbrain.harness.config import Config, overlay
 from splitbrain.harness.errors import ConfigError, Interrupted, SetupError, SplitbrainError
 from splitbrain.harness.scenario import blind_assertions
 from splitbrain.harness.scenario.checks import is_pytest_outcome
@@ -133,7 +133,7 @@ def _with_system(system: type[System] | str, settings: dict[str, Any]) -> dict[s
     if isinstance(system, str):
         return {**settings, "system": system}
     if not hasattr(system, "cas") and "workload" not in settings:
-        settings = {"workload_options": {"cas": False}, **settings}
+        settings = overlay({"workload_options": {"cas": False}}, settings)
     return {**settings, "system": f"{Path(inspect.getfile(system)).resolve()}:{system.__qualname__}"}
 
 
@@ -175,11 +175,16 @@ def _decorate(test: AsyncTest, *, seeds: int, settings: Mapping[str, Any]) -> Ca
 
 
 def _configure(test: AsyncTest, settings: Mapping[str, Any], *, has_arguments: bool) -> Config:
-    config = configure(
+    config, explicit = configure(
         f"{Path(inspect.unwrap(test).__code__.co_filename).absolute()}:{test.__qualname__}", settings
     )
+    if config.is_scenario:
+        return config
+    from splitbrain.harness.subjects.fitting import fitted  # noqa: PLC0415 - slow to load
+
+    config = fitted(config, explicit)
     needs_pytest = has_arguments or "." in test.__qualname__ or "." in test.__module__
-    if needs_pytest and not config.is_scenario:  # a replay then repeats the operations that the test made
+    if needs_pytest:  # a replay then repeats the operations that the test made
         return replace(config, scenario=None)
     return config
 

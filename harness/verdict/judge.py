@@ -38,7 +38,7 @@ from splitbrain.checkers.catalogue import CheckerCall, run_checker
 from splitbrain.checkers.linear.commit_log import CHECKER, LoggedRequest, check_with_log
 from splitbrain.checkers.verdict import ConfirmationScope
 from splitbrain.harness.config import Config
-from splitbrain.harness.config.requirements import fault_kinds, requires_failover
+from splitbrain.harness.config.requirements import Requirements, fault_kinds
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.plan import liveness
 from splitbrain.harness.plan.components import Components, resolve
@@ -229,7 +229,7 @@ def check_exercise(
     """Did the faults that hit the leader cause a failover? A seed of a campaign only notes it if they did not."""
     figures = exercise_of(ops, config, record, available)
     gap = figures.gap()
-    valid: Valid = "unknown" if gap and requires_failover(config) else "valid"
+    valid: Valid = "unknown" if gap and Requirements.of_run(config).failover else "valid"
     lines = (gap,) if gap else ()
     if config.failover_s == 0 and figures.leader_changes:
         lines = (
@@ -247,7 +247,7 @@ def check_effect(spans: Sequence[Span], config: Config, record: RunRecord) -> Ch
     missing = effect.without_effect(
         kinds, record.faults, effect.Overlaps(spans), is_test_driven=record.is_test_driven
     )
-    return check_faults(missing, is_required=bool(config.require_effect))
+    return check_faults(missing, is_required=Requirements.of_run(config).each_fault)
 
 
 def _kinds_by_hand(record: RunRecord) -> list[str]:

@@ -41,7 +41,7 @@ def test_the_options_of_run_are_grouped_and_do_not_list_every_fault(cli):
         ("maelstrom --bin x --latency 0.5", "latency", 0.5),
         ("maelstrom --bin x --latency 1s", "latency", 1000),
         ("shrink x --budget-s 2m", "budget_s", 120),
-        ("sim run x --time-limit 2m", "time_limit", 120),
+        ("sim run x --time-limit 2m", "time_limit_s", 120),
     ],
 )
 def test_a_duration_takes_a_unit_and_a_bare_number_keeps_its_own(words, name, value):

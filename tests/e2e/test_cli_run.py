@@ -241,7 +241,7 @@ def test_a_value_that_an_operation_cannot_have_is_the_plans_mistake(cli, tmp_pat
 @pytest.mark.parametrize(
     ("args", "code", "sentence"),
     [
-        (["run", "--rate", "-5"], 254, "rate is -5.0; give a number above 0"),
+        (["run", "--rate", "-5"], 254, "rate is -5.0; give a number from 0.000001"),
         (["run", "--rate", "fast"], 254, "invalid float value: 'fast'"),
         (["run", "--nodes", "0"], 254, "nodes is 0"),
         (["run", "--workload", "poetry"], 254, "unknown workload 'poetry'; see `splitbrain workloads`"),

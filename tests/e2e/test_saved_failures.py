@@ -15,7 +15,7 @@ import pytest
 from splitbrain.checkers.formats import unpack
 from splitbrain.checkers.own_code import module_from_file
 from splitbrain.harness.config import Config, ScenarioConfig
-from splitbrain.harness.config.command_line import command_of
+from splitbrain.harness.config.flags import command_of
 from splitbrain.harness.nightly import night as nights
 from splitbrain.harness.nightly import recheck
 from splitbrain.harness.nightly.evidence import Evidence

@@ -56,7 +56,7 @@ def test_a_whole_number_may_have_a_point(file, stored_plan):
     [
         ("rate_hz = 1e9", "give a number from 0.000001 to 1000000"),
         ("time_limit_s = 1e-9", "from 0.001 to 86400"),
-        ("rate_hz = -1", "above 0"),
+        ("rate_hz = -1", "from 0.000001"),
         ("nodes = 'many'", "give a whole number"),
         ("nodez = 3", "unknown field `nodez`"),
         ("via = 'air'", "give one of"),

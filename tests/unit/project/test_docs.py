@@ -78,18 +78,6 @@ def test_the_systems_are_those_of_the_code():
     assert {by_name(variant).name for variant in variants} == set(variants)
 
 
-def test_every_setting_is_named_as_the_page_says():
-    """Like its option of `run`, unless the page lists it with its unit or with another option."""
-    options = subcommands(parser())["run"]._option_string_actions
-    with_unit = named([(DOCS / "commands.md").read_text().partition("unit suffix:")[2].partition("\n\n")[0]])
-    spelled = {name: "--" + name.replace("_", "-") for name in Config.__struct_fields__}
-    listed = {name: spelled[name].rpartition("-")[0] for name in with_unit}
-    for cells in rows("commands.md", "| setting | option"):
-        listed |= zip(*(re.findall(r"`([^`]+)`", cell) for cell in cells), strict=True)
-    assert set(listed) <= set(spelled)
-    assert {name: option for name, option in (spelled | listed).items() if option not in options} == {}
-
-
 def test_every_field_of_the_results_is_on_the_page(tmp_path):
     run = start(Config(seed=1, time_limit_s=2.0, faults=("kill",), store=str(tmp_path)))
     results = json.loads((run.directory / "results.json").read_text())

@@ -19,7 +19,7 @@ from splitbrain.nemesis.plan.kinds import FAULTS
 @pytest.mark.parametrize(
     ("options", "sentence"),
     [
-        ({"rate_hz": -1.0}, "rate is -1.0; give a number above 0"),
+        ({"rate_hz": -1.0}, "rate is -1.0; give a number from 0.000001"),
         ({"rate_hz": float("nan")}, "rate is nan"),
         ({"nodes": 0}, "nodes is 0; give a whole number from 1 to 99"),
         ({"concurrency": 0}, "concurrency is 0"),
@@ -28,9 +28,9 @@ from splitbrain.nemesis.plan.kinds import FAULTS
         ({"rate_hz": 1e6, "time_limit_s": 80000.0}, "more than 5000000 operations"),
         (
             {"stop_when_broken": True, "cluster": "local"},
-            "--stop-when-broken needs the simulator's invariant monitor",
+            "--stop-when-broken.* use --cluster sim",
         ),
-        ({"session_ttl_ms": -1}, "session ttl is -1; give milliseconds from 1 to 3600000, or 0 for none"),
+        ({"session_ttl_ms": -1}, "session ttl is -1; give a whole number from 0 to 3600000 milliseconds"),
     ],
 )
 def test_bad_values_are_named(options, sentence):
@@ -54,7 +54,7 @@ def test_bad_values_are_named(options, sentence):
         ({"depth": "half"}, "depth is 'half'; give fast or whole"),
         ({"workload_options": "keys"}, "workload_options is 'keys'; give names with their values"),
         ({"workload_options": {"keys": object()}}, "which can be stored"),
-        ({"rate_hz": 0}, "rate is 0.0; give a number above 0"),
+        ({"rate_hz": 0}, "rate is 0.0; give a number from 0.000001"),
         ({"rate_hz": float("nan")}, "rate is nan"),
         ({"concurrency": 0}, "concurrency is 0"),
         ({"keys": 0}, "keys is 0"),

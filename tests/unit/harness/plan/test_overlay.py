@@ -25,13 +25,15 @@ def file(tmp_path):
 
 
 def test_flags_keep_the_other_options_of_the_file(file):
-    config = settings.load(file, {"workload_options": {"ttl_ms": 30}, "system_options": {"heartbeat_ms": 20}})
+    config, _ = settings.load(
+        file, {"workload_options": {"ttl_ms": 30}, "system_options": {"heartbeat_ms": 20}}
+    )
     assert config.workload_options == {"fencing": False, "ttl_ms": 30}
     assert config.system_options == {"pre_vote": False, "heartbeat_ms": 20}
 
 
 def test_another_workload_with_its_own_options_replaces_them(file):
-    config = settings.load(file, {"workload": "register", "workload_options": {"cas": False}})
+    config, _ = settings.load(file, {"workload": "register", "workload_options": {"cas": False}})
     assert config.workload_options == {"cas": False}
 
 
@@ -44,5 +46,5 @@ def test_a_file_and_flags_keep_the_other_options_of_a_decorator(file, monkeypatc
     monkeypatch.syspath_prepend(file.parent)
     file.with_name("overlaid.py").write_text(TEST)
     file.write_text('scenario = "overlaid.py:test"\nsystem_options = { lease_reads = true }')
-    config = settings.load(file, {"system_options": {"heartbeat_ms": 20}})
+    config, _ = settings.load(file, {"system_options": {"heartbeat_ms": 20}})
     assert config.system_options == {"pre_vote": False, "lease_reads": True, "heartbeat_ms": 20}

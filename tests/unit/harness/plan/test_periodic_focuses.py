@@ -9,7 +9,7 @@ import pytest
 from splitbrain.checkers.own_code import module_from_file
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config, validate
-from splitbrain.harness.config.command_line import command_of
+from splitbrain.harness.config.flags import command_of
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import search
 from splitbrain.harness.plan.focus import COMMANDS, FILES, PERIOD, PERIODIC

@@ -12,7 +12,7 @@ from splitbrain.harness.clusters.real import linked
 from splitbrain.harness.clusters.real import preflight as suitable
 from splitbrain.harness.commands import run
 from splitbrain.harness.config import Config
-from splitbrain.harness.config.command_line import command_of
+from splitbrain.harness.config.flags import command_of
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.nightly import schedule, settings
 from splitbrain.harness.plan.profiles import profiled
@@ -102,7 +102,7 @@ def test_the_printed_command_draws_the_same_plan(of):
     task = Task(fitted(of("Slow", workload="append", rate_hz=2.0), ["rate_hz"]), 1, stated=("rate_hz",))
     plan = plans.draw(config_of(task), task.seed)
     args = cli.parser(["run"]).parse_args(shlex.split(command_of(plan.config, plan.seed))[1:])
-    again = single_run.draw(run.config_of(args), run.stated_by(args))
+    again, _ = run.plan_of(args)
     assert (plan.config.key_skew, again.faults, again.ops) == (2, plan.faults, plan.ops)
 
 

@@ -49,7 +49,7 @@ async def lost_update(sim):
 
 
 def runner_of(scenario):
-    return ScenarioRunner(scenario, configure("tests:scenario", {}))
+    return ScenarioRunner(scenario, configure("tests:scenario", {}).config)
 
 
 def first_failure(scenario):

@@ -13,7 +13,7 @@ from splitbrain.checkers import Op
 from splitbrain.harness import plan as plans
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.config import Config, requirements
-from splitbrain.harness.config.command_line import command_of
+from splitbrain.harness.config.flags import command_of
 from splitbrain.harness.nightly import trials
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.subjects import fitting, single_run
@@ -93,8 +93,8 @@ def test_default_faults_need_a_failover_unless_the_run_is_short(cli, monkeypatch
 
 def test_a_short_run_needs_a_failover_if_its_time_is_known():
     short = Config(time_limit_s=1.0)
-    assert not requirements.requires_failover(short)
-    assert requirements.requires_failover(replace(short, failover_s=0.2))
+    assert not requirements.Requirements.of_run(short).failover
+    assert requirements.Requirements.of_run(replace(short, failover_s=0.2)).failover
 
 
 def test_defaults_from_which_one_was_left_out_do_not_count_as_named():
@@ -118,7 +118,7 @@ def test_a_stored_plan_needs_a_failover_however_its_faults_were_chosen(settings)
     drawn = single_run.draw(Config(seed=1, **settings))
     plan = single_run.prepare(msgspec.json.decode(msgspec.json.encode(drawn), type=type(drawn)))
     assert plan.faults
-    assert requirements.requires_failover(plan.config)
+    assert requirements.Requirements.of_run(plan.config).failover
     assert not plan.config.require_effect
 
 
@@ -151,13 +151,16 @@ def test_the_rerun_command_names_the_failover_requirement_only_if_a_run_would_no
     assert derived.require_failover
     assert command_of(derived, 1) == "splitbrain run --seed 1"
     short = single_run.draw(Config(seed=1, time_limit_s=1.0, require_failover=True)).config
-    assert command_of(short, 1) == "splitbrain run --seed 1 --time-limit 1 --require-failover"
+    assert (
+        command_of(short, 1)
+        == "splitbrain run --seed 1 --time-limit 1 --no-require-effect --require-failover"
+    )
 
 
 def test_a_trial_of_a_saved_failure_needs_no_failover():
     plan = single_run.draw(Config(seed=1))
-    assert requirements.requires_failover(plan.config)
-    assert not requirements.requires_failover(trials.task_of(plan).plan.config)
+    assert requirements.Requirements.of_run(plan.config).failover
+    assert not requirements.Requirements.of_run(trials.task_of(plan).plan.config).failover
 
 
 def test_the_same_system_passes_once_the_faults_fit_it():

@@ -1,0 +1,170 @@
+"""Settings as command-line flags, in both directions: the parser, and the command that repeats a seed."""
+
+from __future__ import annotations
+
+import argparse
+import json
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.text import shell_command
+from splitbrain.harness.config import durations
+from splitbrain.harness.config.credentials.masking import register_arguments
+from splitbrain.harness.config.credentials.settings import concealed
+from splitbrain.harness.config.model import Config, ScenarioConfig, changed_settings
+from splitbrain.harness.config.paths import from_here, map_paths
+from splitbrain.harness.config.requirements import for_campaign, for_single_run, with_failover_decided
+from splitbrain.harness.config.table import (
+    GROUPS,
+    SETTINGS,
+    Setting,
+)
+from splitbrain.harness.errors import ConfigError
+
+#: A run derives these from the failover and restart times unless they are explicit (`harness.subjects.fitting`).
+FITTED = ("time_limit_s", "fault_interval_s", "ops_per_key", "op_timeout_ms", "liveness_bound_s")
+_OPTION_LISTS = {"workload_options": "splitbrain workloads", "system_options": "docs/raft.md"}
+
+
+def add_run_flags(parser: argparse.ArgumentParser, *, hidden: Collection[str] = ()) -> None:
+    """Add `--config` and the flags of a run, in groups. `hidden` ones are parsed only to explain their rejection."""
+    parser.usage = "%(prog)s [OPTION ...]"
+    parser.add_argument(
+        "--config",
+        type=Path,
+        metavar="FILE",
+        help="read settings from this TOML file; command-line options override the file",
+    )
+    for title, rows in GROUPS.items():
+        group = parser.add_argument_group(title)
+        for row in rows:
+            if row.scope != "scenario":
+                text = argparse.SUPPRESS if row.name in hidden else _help(row, row.default)
+                group.add_argument(row.flag, help=text, **_parsing(row))
+
+
+def add_flags(parser: argparse.ArgumentParser, rows: Iterable[Setting], defaults: Mapping[str, Any]) -> None:
+    """Add the flags of some settings. The command's own `defaults` appear in the help; an omitted flag is None."""
+    for row in rows:
+        parser.add_argument(row.flag, help=_help(row, defaults.get(row.name, row.default)), **_parsing(row))
+
+
+def _parsing(row: Setting) -> dict[str, Any]:
+    if row.type is bool:
+        return {"dest": row.name, "action": argparse.BooleanOptionalAction}
+    keywords = {"dest": row.name, "metavar": row.metavar}
+    if row.metavar == "N,N":
+        return keywords | {"type": _numbers}
+    if row.type in (tuple, dict):
+        return keywords | {"action": "append"}
+    return keywords | {
+        "type": {"s": durations.in_seconds, "ms": durations.in_milliseconds}.get(row.unit, row.type)
+    }
+
+
+def _numbers(text: str) -> tuple[int, ...]:
+    if not all(word.strip().isdecimal() for word in text.split(",")):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a list of numbers; use a form such as 3,17")
+    return tuple(map(int, text.split(",")))
+
+
+def _help(row: Setting, default: Any) -> str:
+    notes = [row.allowed] if row.choices else []
+    if row.type is not bool and default not in (None, (), {}):
+        unit = row.unit if row.metavar == "TIME" else ""
+        notes.append(f"default {', '.join(_arguments(row, default))}{unit}")
+    condition = f"with --cluster {' or '.join(row.clusters)}: " if row.clusters else ""
+    return condition + row.help + (f" ({'; '.join(notes)})" if notes else "")
+
+
+def options_of(args: argparse.Namespace, names: Iterable[str] = Config.__struct_fields__) -> dict[str, Any]:
+    """Return the settings among `names` that parsed flags set; raise `ConfigError` for a malformed NAME=VALUE."""
+    options = {name: value for name in names if (value := getattr(args, name, None)) is not None}
+    return options | {name: _option_table(name, options[name]) for name in _OPTION_LISTS if name in options}
+
+
+def _option_table(name: str, words: list[str]) -> dict[str, Any]:
+    from splitbrain.checkers.check import setting  # noqa: PLC0415 - slow to load
+
+    try:
+        return dict(map(setting, words))
+    except ValueError as error:
+        register_arguments(words)
+        raise ConfigError(f"{SETTINGS[name].flag} {error}; see `{_OPTION_LISTS[name]}`") from None
+
+
+def command_of(
+    config: Config, seed: int, *, pinned: Collection[str] = (), fault_plan: Path | None = None
+) -> str:
+    """Return the command line that draws the same plan as this seed of a configuration.
+
+    A setting is omitted only if the command arrives at its value anyway. `pinned` ones are never omitted.
+
+    >>> command_of(Config(nodes=3, faults=("kill",), require_effect=False, workload_options={"cas": False}), 8)
+    'splitbrain run --seed 8 --option cas=false --nodes 3 --fault kill --no-require-effect'
+    """
+    config = map_paths(concealed(config), from_here)  # so that the command works in another checkout
+    scenario = config.scenario
+    if scenario is not None and config.is_scenario:
+        words, values = ["sim", "run", scenario.test], _scenario_values(config, scenario)
+    else:
+        words, values = ["run"], _run_values(config, pinned)
+        if scenario is None and fault_plan is None and _has_default_requirements(config, values):
+            values |= {"require_effect": None, "require_failover": None}
+        values |= {"scenario": scenario and scenario.test, "fault_plan": fault_plan}
+    flags = (
+        word for name, value in values.items() if value is not None for word in _words(SETTINGS[name], value)
+    )
+    return shell_command("splitbrain", *words, "--seed", str(seed), *flags)
+
+
+def _run_values(config: Config, pinned: Collection[str]) -> dict[str, Any]:
+    names = {*changed_settings(config), *pinned} - {"seed", "store"}
+    if config.failover_s is not None or config.restart_s is not None:
+        names.update(name for name in FITTED if name != "liveness_bound_s" or config.liveness)
+    if "system" in names:  # an adapter may leave out default faults
+        names.add("faults")
+    return {name: getattr(config, name) for name in Config.__struct_fields__ if name in names}
+
+
+def _has_default_requirements(config: Config, explicit: Collection[str]) -> bool:
+    undecided = replace(config, require_effect=None, require_failover=None)
+    return for_campaign(with_failover_decided(for_single_run(undecided, explicit))) == config
+
+
+def _scenario_values(config: Config, scenario: ScenarioConfig) -> dict[str, Any]:
+    names = ["time_limit_s", "arg", "fault_plan"]
+    if scenario.late:
+        names.append("late")
+    elif scenario.search is not None:
+        names += ["search", "search_time_s"]
+    has_faults = config.faults or scenario.fault_plan
+    return {
+        "faults": config.faults,
+        "require_effect": config.require_effect if has_faults else config.require_effect or None,
+        **{name: getattr(scenario, name) for name in names},
+    }
+
+
+def _words(row: Setting, value: Any) -> Iterator[str]:
+    if row.type is bool:
+        yield row.flag if value else f"--no-{row.flag.removeprefix('--')}"
+        return
+    for text in _arguments(row, value):
+        yield from [f"{row.flag}={text}"] if text.startswith("-") else [row.flag, text]
+
+
+def _arguments(row: Setting, value: Any) -> list[str]:
+    """Return the argument of each repetition of the flag."""
+    if row.metavar == "N,N":
+        return [",".join(map(str, value))]
+    if row.metavar == "FILE":
+        return [str(from_here(value))]
+    if row.type is dict:
+        return [f"{key}={json.dumps(item)}" for key, item in value.items()]
+    if row.type is tuple:
+        return list(value) or ["none"] * (row.name == "faults")
+    return [value if isinstance(value, str) else repr(value).removesuffix(".0")]

@@ -1,0 +1,185 @@
+"""Merges the layers of settings: flags over a TOML file, over a test's decorator, over defaults.
+
+>>> config, explicit = resolve(None, {"nodes": 5}, defaults={"rate_hz": 50})
+>>> config.rate_hz, explicit
+(50.0, ('nodes',))
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from splitbrain.harness.config.model import Config, ScenarioConfig, explicit_settings
+from splitbrain.harness.config.own_code import MAELSTROM, absolute, file_beside, short
+from splitbrain.harness.config.table import (
+    SCENARIO_SETTINGS,
+)
+from splitbrain.harness.config.toml_files import line_of, read_toml
+from splitbrain.harness.config.validation import convert, normalize_types, require_runnable, validate
+from splitbrain.harness.errors import ConfigError
+
+SCENARIO_WORKLOAD = "scenario"
+CLUSTER_TEST_S = 20.0
+FAULTS_OF_A_KIND = 5  # about, in a test on a cluster
+#: A test on a cluster decides its own length, and its faults must come before it ends: these are never fitted.
+FIXED_BY_TEST = ("faults", "time_limit_s", "fault_interval_s")
+
+
+class Resolved(NamedTuple):
+    """A configuration, and the sorted names of its explicit settings, which are neither fitted nor randomized."""
+
+    config: Config
+    explicit: tuple[str, ...]
+
+
+def resolve(
+    file: Path | None,
+    options: Mapping[str, Any],
+    *,
+    defaults: Mapping[str, Any] | None = None,
+    decorator_of: Callable[[str], Mapping[str, Any]] = lambda _test: {},
+    beside: Path | None = None,
+) -> Resolved:
+    """Merge and validate the settings of an entry point.
+
+    Args:
+        file: a TOML file of settings.
+        options: override the file; a value of None is not set.
+        defaults: those of the entry point, where they differ from the defaults of `Config`.
+        decorator_of: returns the settings of the test that the setting `scenario` names.
+        beside: the folder of relative paths, if there is no file.
+
+    Raises:
+        ConfigError: the file is unreadable, or a setting is unknown, out of range or does not apply.
+    """
+    given = _without_none(options)
+    in_file = read_toml(file) if file is not None else {}
+    beside = file.parent if file is not None else beside
+    values = overlay(in_file, given)
+    try:
+        if "scenario" in values:
+            return _resolve_test(values, decorator_of, beside)
+        return Resolved(_build(overlay(defaults or {}, values), beside), tuple(sorted(values)))
+    except ConfigError as error:
+        if file is None or error.setting not in in_file or error.setting in given:
+            raise
+        raise ConfigError(f"{file}: {error}{line_of(file, error.setting)}") from None
+
+
+def load(file: Path | None, options: Mapping[str, Any], *, beside: Path | None = None) -> Config:
+    """Return only the configuration that `resolve` gives."""
+    return resolve(file, options, beside=beside).config
+
+
+def resolve_object(config: Config) -> Resolved:
+    """Resolve a `Config` that a program built. The caller warns of its `validation.mistakes`."""
+    explicit, config = explicit_settings(config), located(config)
+    return Resolved(config if "nodes" in explicit else _with_node_count(config), explicit)
+
+
+def overlay(lower: Mapping[str, Any], upper: Mapping[str, Any]) -> dict[str, Any]:
+    """Merge two layers of settings; the upper one wins.
+
+    Options and checkers are merged by name, unless the two layers name different workloads or systems for them.
+
+    >>> overlay({"checkers": ["set", "answered:share=1"]}, {"checkers": ["answered:share=0.5"]})
+    {'checkers': ['set', 'answered:share=0.5']}
+    """
+    merged = {**lower, **upper}
+    for name, owner in (
+        ("workload_options", "workload"),
+        ("checkers", "workload"),
+        ("system_options", "system"),
+    ):
+        below, above = lower.get(name), upper.get(name)
+        if len({short(str(layer[owner])) for layer in (lower, upper) if owner in layer}) > 1:
+            continue
+        if isinstance(below, dict) and isinstance(above, dict):
+            merged[name] = below | above
+        elif isinstance(below, list | tuple) and isinstance(above, list | tuple) and above:
+            replaced = set(map(_checker_name, above))
+            merged[name] = [*(one for one in below if _checker_name(one) not in replaced), *above]
+    return merged
+
+
+def _checker_name(checker: object) -> str:
+    name, has_options, _ = str(checker).partition("=")
+    return absolute(name.rpartition(":")[0] if has_options else name, None)
+
+
+def _without_none(values: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in values.items() if value is not None}
+
+
+def _build(values: Mapping[str, Any], beside: Path | None) -> Config:
+    return validate(located(_with_node_count(convert(values, Config)), beside))
+
+
+def _with_node_count(config: Config) -> Config:
+    return replace(config, nodes=len(config.hosts)) if config.hosts else config
+
+
+def _resolve_test(
+    values: dict[str, Any], decorator_of: Callable[[str], Mapping[str, Any]], beside: Path | None
+) -> Resolved:
+    """Resolve the settings of an async test: on a cluster if they name a system, else as a scenario."""
+    name = values.pop("scenario")
+    if not isinstance(name, str):
+        raise ConfigError(f"scenario is {name!r}; give FILE.py:NAME or MODULE:NAME", setting="scenario")
+    test = absolute(name, beside)
+    try:
+        values = overlay(_without_none(decorator_of(test)), values)
+    except ConfigError as error:
+        raise ConfigError(str(error).replace(test, name, 1), setting="scenario") from error
+    if "system" in values:
+        config = _build(_cluster_test_defaults(values) | values, beside)
+        config = replace(config, scenario=ScenarioConfig(test, on_cluster=True))
+        return Resolved(config, tuple(sorted({"scenario", *values, *FIXED_BY_TEST})))
+    if unknown := next((name for name in values if name not in SCENARIO_SETTINGS), None):
+        raise ConfigError(
+            f"{unknown} does not apply to a scenario, which starts its own nodes; remove it", setting=unknown
+        )
+    explicit = tuple(sorted({"scenario", *values}))
+    own = {name: values.pop(name) for name in ScenarioConfig.__struct_fields__ if name in values}
+    scenario = convert({"test": test, **own}, ScenarioConfig)
+    fixed = {"system": test, "workload": SCENARIO_WORKLOAD, "scenario": scenario}
+    return Resolved(_build({"faults": (), **values, **fixed}, None), explicit)
+
+
+def _cluster_test_defaults(values: Mapping[str, Any]) -> dict[str, Any]:
+    limit_s = convert({"time_limit_s": values.get("time_limit_s", CLUSTER_TEST_S)}, Config).time_limit_s
+    return {
+        "cluster": "sim" if str(values["system"]).startswith(MAELSTROM) else "local",
+        "nodes": 3,
+        "faults": (),
+        "time_limit_s": limit_s,
+        "fault_interval_s": limit_s / FAULTS_OF_A_KIND,
+    }
+
+
+def located(config: Config, beside: Path | None = None) -> Config:
+    """Return the configuration with absolute paths for the user's files; raise `ConfigError` if it cannot run."""
+    config = normalize_types(config)
+    require_runnable(config)
+    return replace(
+        config,
+        faults=tuple(kind for kind in config.faults if kind != "none"),
+        system=absolute(config.system, beside),
+        workload=absolute(config.workload, beside),
+        checkers=tuple(absolute(name, beside) for name in config.checkers),
+        compose_file=file_beside(config.compose_file, beside) if config.compose_file else None,
+        binaries=_directory(config.binaries, config, beside),
+        upgrade_to=_directory(config.upgrade_to, config, beside),
+    )
+
+
+def _directory(path: str | None, config: Config, beside: Path | None) -> str | None:
+    """Return the absolute path of a directory with programs; for the cluster `ssh` it is one on the hosts."""
+    if path is None or config.cluster_kind.programs == "remote":
+        return path
+    return os.path.normpath(((beside or Path()) / Path(path).expanduser()).absolute())

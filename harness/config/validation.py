@@ -1,0 +1,156 @@
+"""Validates a configuration against the table of settings.
+
+Flags, files and decorators are rejected for any mistake (`validate`). Releases did not apply the limits to a `Config`
+that a program built, so there a mistake is a warning, unless no run is possible with it (`require_runnable`).
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import re
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+
+from splitbrain.harness.config.credentials.masking import mask_value
+from splitbrain.harness.config.model import Config, ScenarioConfig
+from splitbrain.harness.config.own_code import MAELSTROM
+from splitbrain.harness.config.table import (
+    FILE_NAME_BYTES_MAX,
+    OPERATIONS_MAX,
+    SCENARIO_SETTINGS,
+    SETTINGS,
+    Setting,
+)
+from splitbrain.harness.errors import TYPE_NAMES, ConfigError
+
+T = TypeVar("T", Config, ScenarioConfig)
+
+SIZE_TOLERANCE = 100  # the factor by which a program or a stored run may exceed the limit of a size
+_IMAGE = re.compile(r"[A-Za-z0-9][A-Za-z0-9._/:@-]*")
+
+_TYPE_NAMES = TYPE_NAMES | {tuple: "a list", dict: "names with their values"}
+_IMPORT_SPECS = {
+    "system": "a name, or your own as FILE.py:CLASS",
+    "workload": "a name, or your own as FILE.py:CLASS",
+    "checkers": "a list of names, or of your own as FILE.py:CLASS",
+}
+
+
+def convert(values: Mapping[str, Any], struct: type[T], *, strict: bool = False) -> T:
+    """Build a struct of settings, or raise `ConfigError` for an unknown name or a value of the wrong type."""
+    try:
+        return msgspec.convert(values, struct, strict=strict)
+    except msgspec.ValidationError as error:
+        name = setting_in(str(error))
+        if name is None or name not in struct.__struct_fields__:
+            raise ConfigError(
+                f"{error}; known settings: {', '.join(struct.__struct_fields__)}", setting=name
+            ) from None
+    row, value = SETTINGS[name], mask_value(name, values[name])
+    expected = _IMPORT_SPECS.get(name) or " or ".join(row.choices) or _TYPE_NAMES[row.type]
+    example = f", as [{value!r}]" if row.type is tuple and isinstance(value, str) else ""
+    raise ConfigError(f"{name} is {value!r}; give {expected}{example}", setting=name)
+
+
+def setting_in(message: str) -> str | None:
+    """Find the name of the setting that a message of msgspec is about."""
+    match = re.search(r" - at `\$\.(\w+)|unknown field `([^`]*)`", message)
+    return match and (match[1] or match[2])
+
+
+def normalize_types(config: Config) -> Config:
+    """Convert a program's values to the types that are stored, such as a list to a tuple; or raise `ConfigError`."""
+    values = {}
+    for name, value in msgspec.structs.asdict(config).items():
+        try:
+            values[name] = msgspec.to_builtins(value, enc_hook=_path_as_text)
+        except TypeError:
+            expected = _IMPORT_SPECS.get(name, "numbers and words, which can be stored")
+            raise ConfigError(f"{name} is {mask_value(name, value)!r}; give {expected}") from None
+    return convert(values, Config, strict=True)
+
+
+def _path_as_text(value: Any) -> str:
+    if isinstance(value, Path):
+        return str(value)
+    raise TypeError
+
+
+def validate(config: Config) -> Config:
+    """Return the configuration, or raise the `ConfigError` of its first mistake."""
+    require_runnable(config)
+    for error in mistakes(config):
+        raise error
+    return config
+
+
+def require_runnable(config: Config) -> None:
+    """Raise `ConfigError` for a value with which no run can be planned or stored."""
+    kind = config.cluster_kind
+    for row, value in _values(config):
+        if row.is_path and any(
+            len(os.fsencode(part)) > FILE_NAME_BYTES_MAX for part in (value or "").split("/")
+        ):
+            message = (
+                f"{row.name} has a file name of more than {FILE_NAME_BYTES_MAX} bytes; give a shorter one"
+            )
+            raise ConfigError(message, setting=row.name)
+        if isinstance(value, float) and not math.isfinite(value):
+            raise _not_allowed(row, value)
+        if row.is_size and row.limits and not 0 < value <= SIZE_TOLERANCE * row.limits[1]:
+            raise _not_allowed(row, value)
+    if config.image is not None and "image" in kind.settings and not _IMAGE.fullmatch(config.image):
+        raise ConfigError(
+            f"image is {config.image!r}; give an image name such as postgres:15", setting="image"
+        )
+
+
+def mistakes(config: Config) -> Iterator[ConfigError]:
+    """Yield an error for each value that is outside its limits, or does not go with the cluster or another setting."""
+    for row, value in _values(config):
+        if not row.allows(value):
+            yield _not_allowed(row, value)
+        elif row.clusters and config.cluster not in row.clusters and value != row.default:
+            yield ConfigError(
+                f"{row.name} ({row.flag}) is set, but cluster {config.cluster!r} does not support it; remove it, or "
+                f"use --cluster {' or '.join(row.clusters)}",
+                setting=row.name,
+            )
+    for name in ("shuffled_wakeups", "random_commands"):
+        if getattr(config, name) and not (config.repeats_itself and config.depth == "fast"):
+            yield ConfigError(
+                f"{name} is set, but only the simulator with --depth fast supports it; remove the setting",
+                setting=name,
+            )
+    if config.online and not config.unique_values:
+        yield ConfigError(
+            "--online needs each value to be written only once; add --unique-values", setting="online"
+        )
+    if config.rate_hz * config.time_limit_s > OPERATIONS_MAX:
+        yield ConfigError(
+            f"a rate of {config.rate_hz:.12g} for {config.time_limit_s:g} s makes more than "
+            f"{OPERATIONS_MAX} operations; lower the rate or the time limit"
+        )
+
+
+def _values(config: Config) -> Iterator[tuple[Setting, Any]]:
+    """Yield each value to which a row's rules apply."""
+    values = msgspec.structs.asdict(config)
+    if config.system.startswith(MAELSTROM):
+        del values["hosts"]  # they are only the names of the nodes
+        if (
+            config.rate_hz == 0 and not config.liveness
+        ):  # Maelstrom's tutorial watches an election without load
+            del values["rate_hz"]
+    yield from ((SETTINGS[name], value) for name, value in values.items())
+    for name, row in SCENARIO_SETTINGS.items():
+        if hasattr(config.scenario, name):
+            yield row, getattr(config.scenario, name)
+
+
+def _not_allowed(row: Setting, value: Any) -> ConfigError:
+    return ConfigError(f"{row.label} is {value!r}; give {row.allowed}", setting=row.name)

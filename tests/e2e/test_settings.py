@@ -1,0 +1,222 @@
+"""Every entry point takes its settings from one table, and the rerun command draws the same plan."""
+
+import functools
+import json
+import re
+import shlex
+from pathlib import Path
+from random import Random
+
+import pytest
+
+import splitbrain
+from splitbrain.harness.cli import parser
+from splitbrain.harness.commands import run
+from splitbrain.harness.config import Config, ScenarioConfig, flags
+from splitbrain.harness.config.table import GROUPS, SCENARIO_SETTINGS, SETTINGS
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.subjects import settings, single_run, subject_of
+from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.fitting import fitted
+
+CODE = """
+import splitbrain
+
+class Db(splitbrain.System):
+    port, failover_s, restart_s = 1, 6.0, 2.0
+    unfelt = {"kill": "it forgets everything"}
+
+    def start(self, node): ...
+    def read(self, db, key): ...
+    def write(self, db, key, value): ...
+    def cas(self, db, key, old, new): ...
+
+@splitbrain.simulate(system="raft", cluster="sim", keys=2, unique_values=True, faults=["kill"], require_effect=True)
+async def on_cluster(sim): ...
+
+@splitbrain.simulate(faults=["kill"], search=1)
+async def scenario(sim): ...
+"""
+SUBJECTS = [
+    {}, {}, {}, {"system": "subjects.py:Db", "cluster": "local"}, {"system": "subjects.py:Db", "cluster": "docker"},
+    {"cluster": "ssh", "hosts": ["a", "me@b:22", "c"]}, {"scenario": "subjects.py:on_cluster"},
+    {"system": "maelstrom:./subjects.py -v 'a b'", "workload": "maelstrom:lin-kv"},
+]  # fmt: skip
+#: Values to try beside the default, for settings whose row does not imply any.
+VALUES = {
+    "faults": [[], ["kill"], ["mix(kill,pause)", "loss"]], "workload": ["append", "lease"], "bug": ["stale-read"],
+    "workload_options": [{"cas": False}], "system_options": [{"pre_vote": False}], "checkers": [["answered:share=0.5"]],
+    "ssh_key": ["-a key"], "ssh_known_hosts": ["hosts"], "image": ["db:1"], "binaries": ["bin"], "arg": ["", "-x y"],
+}  # fmt: skip
+SHORT = {"time_limit_s": 1, "rate_hz": 30, "faults": (), "nodes": 3, "seed": 1}
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("settings")
+    (folder / "subjects.py").write_text(CODE)
+    (folder / "subjects.py").chmod(0o755)
+    (folder / "faults.json").write_text("[]")
+    return folder
+
+
+@pytest.fixture(autouse=True)
+def in_folder(folder, monkeypatch):
+    monkeypatch.chdir(folder)
+
+
+def parse(command, parser_of=functools.cache(parser)):  # noqa: B008 - one parser for all cases
+    words = shlex.split(command)[1:]
+    return parser_of((words[0],)).parse_args(words)
+
+
+def random_settings(rng, rows, share):
+    """Yield settings; many are explicit although they equal their default."""
+    for row in rows:
+        values = [True, False] if row.type is bool else [*VALUES.get(row.name, row.choices)]
+        if row.limits:
+            values.append(row.type(row.limits[0] + rng.uniform(1, 6)))
+        if values and rng.random() < share:
+            yield row.name, rng.choice([row.default, rng.choice(values)])
+
+
+def random_plan(rng):
+    """Return the plan of random settings as `run` or `sweep` draws it, and its fault plan."""
+    options = {"rate_hz": 0.5, "failover_s": rng.choice([None, 5.0])} | rng.choice(SUBJECTS)
+    rows = [row for row in SETTINGS.values() if row.scope != "scenario" and row.name not in options]
+    rows = [row for row in rows if not row.clusters or options.get("cluster", "sim") in row.clusters]
+    seed = rng.randrange(10_000)
+    config, explicit = settings.load(None, dict(random_settings(rng, rows, 0.2)) | options | {"seed": seed})
+    if rng.random() < 0.5:
+        fault_plan = rng.choice([None, None, Path("faults.json")])
+        return single_run.draw(config, explicit, fault_plan), fault_plan
+    mode = rng.choice([{}, {"swarm": True}, {"stated": explicit}])
+    return subject_of(config).draw(Task(fitted(config, explicit), seed, **mode)), None
+
+
+@pytest.mark.parametrize("count", [200, pytest.param(3000, marks=pytest.mark.long)])
+def test_for_any_settings_the_rerun_command_draws_the_same_plan(count):
+    accepted = 0
+    for seed in range(count):
+        try:
+            plan, fault_plan = random_plan(Random(seed))
+        except ConfigError:
+            continue
+        accepted += 1
+        command = settings.rerun_command(plan.config, plan.seed, fault_plan)
+        again, printed = run.plan_of(parse(command))
+        assert again.config == plan.config, command
+        assert (again, printed) == (plan, command)
+    assert accepted > count / 2
+
+
+def test_the_rerun_command_of_a_scenario_overrides_its_decorator():
+    for seed in range(40):
+        options = dict(random_settings(Random(seed), SCENARIO_SETTINGS.values(), 0.5))
+        plan = single_run.draw(
+            *settings.load(None, options | {"scenario": "subjects.py:scenario", "seed": seed})
+        )
+        args = parse(settings.rerun_command(plan.config, seed))
+        assert single_run.draw(*settings.load(None, flags.options_of(args, SCENARIO_SETTINGS))) == plan
+
+
+def test_python_keeps_an_explicit_setting_that_equals_its_default():
+    given = {"seed": 1, "nodes": 3, "rate_hz": 1, "time_limit_s": 2, "failover_s": 8, "op_timeout_ms": 1000}
+    plan = splitbrain.run(Config(**given)).plan
+    assert plan.config.op_timeout_ms == 1000
+    assert plan == single_run.draw(*settings.load(None, given))
+
+
+def test_a_flag_keeps_the_checkers_of_the_file_and_can_turn_off_a_switch():
+    Path("a.toml").write_text('checkers = ["revisions"]\nliveness = true\nrate_hz = 1')
+    plan, _ = run.plan_of(parse("splitbrain run --config a.toml --checker answered --no-liveness"))
+    assert (plan.config.checkers, plan.liveness) == (("revisions", "answered"), None)
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["run --config a.toml", "sweep --config a.toml", "sweep --as-stated --config a.toml", "nightly b.toml"],
+)
+@pytest.mark.parametrize(
+    ("text", "named"),
+    [
+        ("online = true\nunique_values = true", "cas=false"),
+        ("online = true\nunique_values = true\nworkload = 'bank'", "only registers"),
+        ("via = 'leeder'", "leeder"),
+        ("node_cpus = 1", "--cluster local or docker"),
+    ],
+)
+def test_a_mistake_is_rejected_before_any_seed(cli, tmp_path, command, text, named):
+    (tmp_path / "a.toml").write_text(f"time_limit_s = 1\n{text}")
+    (tmp_path / "b.toml").write_text(f"[suites.s]\ntime_limit_s = 1\n{text}")
+    result = cli(*command.split(), cwd=tmp_path)
+    assert (result.returncode, named in result.stderr) == (254, True)
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["a.toml", "b.toml"]
+
+
+def test_a_seed_of_a_sweep_stops_at_a_violation_as_its_stored_run_does():
+    config = Config(
+        bug="stale-read", online=True, unique_values=True, workload_options={"cas": False}, time_limit_s=10
+    )
+    results = (subject_of(config).run(Task(config, seed)) for seed in range(1, 30))
+    failure = next(result for result in results if result.valid == "invalid")
+    stored = splitbrain.read_run(failure.run_dir)
+    assert (failure.ops, failure.signature) == (stored.ops, stored.signature)
+
+
+def test_a_sweep_draws_enough_nodes_for_those_to_be_damaged():
+    config, explicit = settings.load(None, {"damaged_nodes": 5, "rate_hz": 1})
+    assert (
+        min(len(subject_of(config).draw(Task(config, seed, stated=explicit)).nodes) for seed in range(10))
+        == 5
+    )
+
+
+@pytest.mark.parametrize(
+    "wrong", [{"via": "leeder"}, {"ops_per_key": 10**9}, {"node_cpus": 1}, {"seed": -1}], ids=str
+)
+def test_a_program_gets_a_warning_and_its_stored_run_opens(cli, wrong):
+    ((name, value),) = wrong.items()
+    with pytest.warns(UserWarning, match=name.replace("_", ".")) as caught:
+        stored = splitbrain.run(Config(**SHORT | wrong))
+    assert [warning.filename for warning in caught] == [__file__]
+    assert getattr(stored.plan.config, name) == value
+    result = cli("replay", stored.directory)
+    assert result.returncode == 0
+    assert str(caught[0].message) in result.stdout + result.stderr
+
+
+def test_the_help_of_sweep_omits_what_it_rejects_and_groups_the_flags_of_the_raft_store(cli):
+    general, _, raft = cli("sweep", "--help").stdout.partition("built-in Raft store only:")
+    assert not re.search(r"--(fault-plan|seed|bug|with-log)\b", general)
+    assert {"--bug", "--with-log", "--session-ttl"} <= set(re.findall(r"--[\w-]+", raft))
+
+
+def test_each_field_has_a_row():
+    assert {*Config.__struct_fields__, *ScenarioConfig.__struct_fields__} - {"test", "on_cluster"} == set(
+        SETTINGS
+    )
+
+
+def test_the_reference_page_is_the_table(golden):
+    shared = ", ".join(
+        f"`{name}`" for name, row in SETTINGS.items() if row.scope == "both" and name != "scenario"
+    )
+    lines = [
+        "# Settings\n\n<!-- Generated from harness/config/table.py; see CONTRIBUTING.md. -->\n",
+        "Files, nightly suites and `splitbrain.Config` use the names; [commands](commands.md#settings) use the flags.",
+        f"A [scenario](simulator.md) takes only the last group and {shared}.",
+        "For a run on a cluster, `--fault-plan` exists only as a flag.",
+    ]
+    for title, rows in GROUPS.items():
+        lines += [
+            f"\n## {title[0].upper()}{title[1:]}\n",
+            "| name | flag | default | values | meaning |",
+            "|---" * 5 + "|",
+        ]
+        for row in rows:
+            default = "" if row.default is None else f"`{json.dumps(row.default)}`"
+            meaning = (f"with --cluster {' or '.join(row.clusters)}: " if row.clusters else "") + row.help
+            meaning = re.sub(r"docs/([\w-]+\.md)", r"[\1](\1)", meaning)
+            lines.append(f"| `{row.name}` | `{row.flag}` | {default} | {row.allowed} | {meaning} |")
+    golden("docs/settings.md", "\n".join(lines) + "\n")
