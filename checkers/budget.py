@@ -7,6 +7,7 @@ thread, and Windows has no such timer; there only the searches are bounded.
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager
 import math
 import os
 import signal
@@ -21,6 +22,9 @@ from types import FrameType
 OUT_OF_MEMORY = "the check ran out of memory; free some, raise ulimit -v, or check the history in parts"
 #: The default limit on memory grows by so much for each event of the history.
 BYTES_PER_EVENT = 1 << 10
+
+#: Explaining or confirming a violation may take so much longer than the time limit.
+OVERTIME_S = 1.0
 
 #: The guard leaves this margin to a search, whose own message says more.
 _MARGIN_S, _MARGIN_BYTES = 0.2, 8 << 20
@@ -90,6 +94,11 @@ def now_s() -> float:
 
 class OverBudget(BaseException):
     """Raised by `guarded` wherever the check is; no ``except Exception`` catches it. The message is for the verdict."""
+
+
+def overtime(budget: Budget, patience_s: float = 0.0) -> AbstractContextManager[None]:
+    """Guard work on a verdict that already stands: it gets the remaining time, and `OVERTIME_S` more."""
+    return guarded(replace(budget, bytes_max=sys.maxsize), 0, OVERTIME_S + patience_s)
 
 
 @contextmanager

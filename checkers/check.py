@@ -11,6 +11,7 @@
 
 from __future__ import annotations
 
+from splitbrain.checkers.budget import overtime
 import copy
 import json
 import re
@@ -224,10 +225,10 @@ def judge(
             "field with --field process=FIELD",
         )
     validity = judged.verdict(history, needs_reads=False).valid
-    return _classified(judged.noting(settle(history, validity, recheck)))
+    return _classified(judged.noting(settle(history, validity, recheck)), request.budget)
 
 
-def _classified(judged: Judgement) -> Judgement:
+def _classified(judged: Judgement, budget: Budget) -> Judgement:
     """Name the anomalies of the first keys that violate a built-in model; a user's model is not run again."""
     model, history = judged.model, judged.history
     first, *others = judged.verdicts
@@ -238,7 +239,11 @@ def _classified(judged: Judgement) -> Judgement:
         return judged
     from splitbrain.checkers.linear import anomalies  # noqa: PLC0415 - only for invalid histories
 
-    found = anomalies.anomalies_of(first, history, model, keys)
+    try:
+        with overtime(budget):
+            found = anomalies.anomalies_of(first, history, model, keys)
+    except OverBudget:
+        return judged
     return replace(judged, verdicts=[anomalies.with_names(first, found), *others])
 
 

@@ -8,6 +8,7 @@ Rules of this module
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
@@ -61,6 +62,8 @@ class Confirmation:
         'a second, independent checker reached the same verdict on 2 of 3 failing keys, and confirmed the counterexample; on the other keys its search reached its limit'
         """  # noqa: E501 - one line of output
         total = counted(self.keys, "key" if self.scope == "all" else "failing key")
+        if self.counterexample and not self.confirmed_keys:
+            return "a second, independent checker confirmed the counterexample, but not the state from which it starts"
         if self.keys and not self.confirmed_keys:
             return f"a second, independent checker could not confirm the verdict: on {total} {self.reason}"
         example = {
@@ -99,6 +102,7 @@ class Verdict:
         figure: for ``invalid``, a diagram of the counterexample, if there is one.
         failing_index: the `Op.index` of the invocation whose result makes the `figure` impossible, if one is known.
         confirmation: the result of an independent recheck by the graph checker; None if it did not run.
+        core: for that recheck, and None after it: the counterexample's possible first states, and its operations.
     """
 
     valid: Validity
@@ -122,6 +126,7 @@ class Verdict:
     figure: Figure | None = field(default=None, repr=False, compare=False)
     failing_index: int | None = field(default=None, repr=False, compare=False)
     confirmation: Confirmation | None = None
+    core: tuple[Sequence[Any], Sequence[Any]] | None = field(default=None, repr=False, compare=False)
 
     @property
     def has_disagreement(self) -> bool:

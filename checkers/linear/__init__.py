@@ -104,11 +104,11 @@ def check_linearizable(
         # The graph checker takes one key at a time, so it cannot see a cycle through several.
         spans_keys = verdict.algorithm == "process-order" and len(verdict.failing_keys) > 1
         if confirm == "none" or algorithm == "graph" or not is_wanted or spans_keys:
-            return verdict
+            return replace(verdict, core=None)  # a user's states may not survive pickling
         from splitbrain.checkers.linear.confirmation import confirmed  # noqa: PLC0415 - imports networkx
 
         with collector_paused(), returning(model, budget.seconds):
-            return confirmed(verdict, history, model, confirm)
+            return replace(confirmed(verdict, history, model, confirm, budget), core=None)
     except HistoryError:
         raise
     except NewTraitError:  # at most once for each trait: the model remembers it

@@ -8,6 +8,7 @@ Rules of this module
 
 from __future__ import annotations
 
+from splitbrain.checkers.budget import overtime
 from array import array
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import replace
@@ -25,7 +26,7 @@ from splitbrain.checkers.linear.columns import ObjectColumns, columns_of, from_e
 from splitbrain.checkers.linear.intervals import Stale, refute
 from splitbrain.checkers.linear.problem import Levels, Meter, Problem, compile_problem, groups_of
 from splitbrain.checkers.linear.registers import OrderError, solve
-from splitbrain.checkers.linear.search import Outcome, search
+from splitbrain.checkers.linear.search import EASY_PER_OPERATION, Outcome, search
 from splitbrain.checkers.linear.witness import WitnessError, replay, verify
 from splitbrain.checkers.models import Model, Register, by_key, reaches_of, uses_revisions
 from splitbrain.checkers.models.descriptions import described
@@ -51,6 +52,10 @@ _PLAIN_SHARE = 4_000
 _USER_MODEL_PATIENCE_S = 3.0
 #: The clash of a key with more operations is cut out before it is explained.
 _EXPLAINED_WHOLE_MAX = 4_000
+
+#: Once a key has failed, the searches of all other keys share so many configurations.
+_AFTER_FAILURE = 10_000
+_STRAIGHT_PER_OPERATION = 4
 
 _ORDERS = {"wgl-dfs": ("dfs",), "jit-bfs": ("bfs",)}
 _BOTH = ("dfs", "bfs")
@@ -119,7 +124,7 @@ class Check:
                 key: Outcome(None, 0, 0, "none") for key in self.keys if key not in self.failing
             }
         look_back(self.model)
-        explanation = self._explanation() if self.explain and self.failing else None
+        explanation = self._timely_explanation(patience_s) if self.explain and self.failing else None
         valid: Validity = (
             "invalid" if self.failing else "unknown" if self.undecided or self.overrun else "valid"
         )
@@ -136,6 +141,7 @@ class Check:
             evidence=explanation.lines if explanation else (),
             figure=explanation.figure if explanation else None,
             failing_index=explanation.failing_index if explanation else None,
+            core=explanation.core if explanation else None,
             notes=(*self.history.notes, *self.notes, *remarks_of(self.model)),
         )
 
@@ -167,11 +173,41 @@ class Check:
             self.search_all(self._by_quick_search(left) if is_auto else left)
 
     def search_all(self, keys: Iterable[Hashable]) -> None:
-        """Searches these keys, the hard ones last."""
+        """Searches these keys, the hard ones last, and those only while no key has failed."""
+        spare = _AFTER_FAILURE
         for key in keys:
-            self._search(key, *self._first_search(key))
+            if self.failing and self.algorithm == "auto":
+                spare -= self._search_briefly(key, spare)
+            elif not self._is_straight(key):
+                self._search(key, *self._first_search(key))
         for key in list(self.undecided):
-            self._search_hard(key)
+            if not self.failing or self.algorithm != "auto":
+                self._search(key, self.budget.configurations, self.compiled)
+
+    def _search_briefly(self, key: Hashable, configurations: int) -> int:
+        """Search a key that cannot change the verdict, and return the configurations that this took."""
+        before = self.spent
+        self.undecided[key] = Outcome(None, 0, 0, "none")
+        if configurations > (len(self.groups[key]) if self.columns is None else self.columns.size(key)):
+            self._search(key, min(configurations, _PLAIN_SHARE), self._plain)
+        return self.spent - before
+
+    def _is_straight(self, key: Hashable) -> bool:
+        """For a user's model, whose steps are slow, try to find an order with few of them."""
+        if self.algorithm != "auto" or not isinstance(self.model, UserModel) or reaches_of(self.model):
+            return False
+        from splitbrain.checkers.linear.process_order import straight_order  # noqa: PLC0415  (rule 2)
+
+        operations = self.operations(key)
+        meter = self._meter(key, min(_STRAIGHT_PER_OPERATION * len(operations), self.budget.configurations // 2))
+        if meter is None:
+            return False
+        order = straight_order(operations, self.model, meter)
+        self.spent += meter.used
+        if order is not None:
+            self._settle(key, Outcome(True, 0, meter.used, "wgl-dfs"))
+            self._prove(key, order)
+        return order is not None
 
     def _by_zones(self) -> list[Hashable]:
         """The keys that it cannot decide: not registers with values written once."""
@@ -306,25 +342,17 @@ class Check:
 
     def _first_search(self, key: Hashable) -> tuple[int, Callable[[Problem, Meter], Outcome]]:
         """Return the configurations and the search of a key's first attempt."""
-        if (
-            reaches_of(self.model) is not None
-        ):  # too many states for a table, and the plain search looks ahead
-            return self.budget.configurations, self._plain
         count = len(self.operations(key))
+        if isinstance(self.model, UserModel) or reaches_of(self.model):  # a table would be slow, or infinite
+            return _PLAIN_SHARE + 4 * EASY_PER_OPERATION * count, self._plain
         return (_PLAIN_SHARE, self._plain) if count < _PLAIN_SHARE else (2 * count, self.compiled)
-
-    def _search_hard(self, key: Hashable) -> None:
-        """Search a key again, with all that is left of the budget."""
-        if self.undecided[key].cause == NOT_THIS or reaches_of(self.model) is not None:
-            return
-        self._search(key, self.budget.configurations, self.compiled)
 
     def _plain(self, problem: Problem, meter: Meter) -> Outcome:
         return search(problem, meter, self.orders)
 
     def compiled(self, problem: Problem, meter: Meter) -> Outcome:
         """Use the compiled search, or the plain one without compiled kernels and for what does not fit into it."""
-        if not IS_COMPILED or problem.grows is not None:
+        if not IS_COMPILED or reaches_of(self.model) is not None:
             return search(problem, meter, self.orders)
         from splitbrain.checkers.linear import compiled_search  # noqa: PLC0415 - only for hard keys
 
@@ -353,12 +381,15 @@ class Check:
         self.spent += meter.used
         self._settle(key, outcome)
         if outcome.valid:
-            self.proofs[key] = replay(problem, Levels(problem), outcome.trail)
-            try:
-                verify(self.proofs[key], operations, self.model)
-            except WitnessError:
-                look_back(self.model)  # the fault may be the model's
-                raise
+            self._prove(key, replay(problem, Levels(problem), outcome.trail))
+
+    def _prove(self, key: Hashable, order: Sequence[Operation]) -> None:
+        self.proofs[key] = order
+        try:
+            verify(order, self.operations(key), self.model)
+        except WitnessError:
+            look_back(self.model)  # the fault may be the model's
+            raise
 
     def _settle(self, key: Hashable, outcome: Outcome) -> None:
         self.undecided.pop(key, None)
@@ -370,6 +401,15 @@ class Check:
             self.failing[key] = outcome
 
     # -- what is told of what is not valid ---------------------------------------------------------------------------
+
+    def _timely_explanation(self, patience_s: float) -> Explanation:
+        from splitbrain.checkers.linear.explain import Explanation  # noqa: PLC0415  (rule 2)
+
+        try:
+            with overtime(self.budget, patience_s):
+                return self._explanation()
+        except OverBudget as error:
+            return Explanation((f"no counterexample was built, because the check {error}",))
 
     def _explanation(self) -> Explanation:  # noqa: PLR0911 - one for each algorithm
         """Of the first key that is wrong."""

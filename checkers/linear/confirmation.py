@@ -1,7 +1,8 @@
 """The second opinion on a linearizability verdict: the graph checker decides the same keys again.
 
 Invariants
-    1. The bounds count steps and estimated bytes, never seconds, so the same history gives the same text.
+    1. The bounds count steps and estimated bytes, so the same history gives the same text unless the check's time
+       limit is reached.
     2. Where a bound is reached the fast verdict stands, and the `Confirmation` says how much was confirmed.
     3. A disagreement makes the verdict ``unknown``: one of the checkers has a bug, and neither result can be used.
 
@@ -16,11 +17,14 @@ Theory of operation
 
     Every linearization of the history contains one of the window, so a window without one refutes the history. The
     counterexample only chooses the window: a wrong one cannot be confirmed. If the window is linearizable, an earlier
-    anchor is tried, and at last the whole history.
+    anchor is tried, and at last the whole history. If that takes too long, only the counterexample itself is checked,
+    from the states that the fast checker found before it.
 """
 
 from __future__ import annotations
 
+from splitbrain.checkers.budget import Budget, OverBudget, overtime
+import sys
 import math
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -38,17 +42,30 @@ from splitbrain.checkers.verdict import KEY_CHARS, Confirmation, ConfirmationSco
 STEPS_PER_OPERATION = 20
 #: Further steps that all keys share, and that the key of the counterexample has for itself.
 SHARED_STEPS, COUNTEREXAMPLE_STEPS = 200_000, 1_000_000
+#: Where only invalid keys are confirmed, a user waits for a verdict that is known. Each stage then has so many steps.
+BRIEF_STEPS = 10_000
 BYTES_MAX = 1 << 28
 #: In a long history, the first windows are looked for among so many operations before the counterexample.
-EXCERPT_OPERATIONS = 1_000
+EXCERPT_OPERATIONS, EXCERPT_STEPS = 1_000, 20_000
 
 
-def confirmed(verdict: Verdict, history: History, model: Model, scope: ConfirmationScope) -> Verdict:
+def confirmed(verdict: Verdict, history: History, model: Model, scope: ConfirmationScope, budget: Budget | None = None) -> Verdict:
     """The verdict with its `Verdict.confirmation`; ``unknown`` if the graph checker contradicts it.
 
     Raises:
         ImpureError: a user's model is not deterministic, so that no verdict stands.
     """
+    if budget is None or scope == "all":
+        return _confirmed(verdict, history, model, scope)
+    try:
+        with overtime(budget):
+            return _confirmed(verdict, history, model, scope)
+    except OverBudget as error:
+        keys = max(1, len(verdict.failing_keys))
+        return replace(verdict, confirmation=Confirmation(keys, 0, scope=scope, reason=f"it {error}"))
+
+
+def _confirmed(verdict: Verdict, history: History, model: Model, scope: ConfirmationScope) -> Verdict:
     shown = {box.index for box in verdict.figure.boxes} if verdict.figure else set()
     if scope == "counterexample" and by_key(model):
         if _is_refuted_by_an_excerpt(verdict, history, model, shown):
@@ -67,7 +84,9 @@ def confirmed(verdict: Verdict, history: History, model: Model, scope: Confirmat
         objects = {key: objects[key] for key in objects if key in suspects}
     example_keys = [key for key in objects if any(op.invoke_index in shown for op in objects[key])]
     try:
-        results = _decide(objects, model, example_keys[:1], shown)
+        results = _decide(objects, model, example_keys[:1], shown, is_brief=scope != "all")
+        is_refuted = any(results[key] is False for key in example_keys or suspects)
+        is_refuted = is_refuted or _is_core_refuted(verdict, model)
     except (ImpureError, NewTraitError):
         raise
     except Exception as error:  # noqa: BLE001 - as where a bound is reached
@@ -85,7 +104,7 @@ def confirmed(verdict: Verdict, history: History, model: Model, scope: Confirmat
         len(objects),
         decided,
         scope=scope,
-        counterexample=any(results[key] is False for key in example_keys or suspects) if suspects else None,
+        counterexample=is_refuted if suspects else None,
         reason="" if decided == len(objects) else "its search reached its limit",
     )
     return replace(verdict, confirmation=confirmation)
@@ -106,17 +125,20 @@ def _decide(
     model: Model,
     example_keys: Collection[Hashable],
     shown: Collection[int],
+    *,
+    is_brief: bool,
 ) -> dict[Hashable, bool | None]:
     """Whether each object is linearizable; None where the bound was reached."""
     results: dict[Hashable, bool | None] = {}
-    shared = SHARED_STEPS
+    cap = BRIEF_STEPS if is_brief else sys.maxsize
+    shared, extra = min(SHARED_STEPS, cap), min(COUNTEREXAMPLE_STEPS, cap)
     for key, operations in objects.items():
-        own = STEPS_PER_OPERATION * len(operations)
+        own = min(STEPS_PER_OPERATION * len(operations), cap // len(objects))
         if key in example_keys:
-            if _is_refuted_by_a_window(operations, model, shown):
+            if _is_refuted_by_a_window(operations, model, shown, extra):
                 results[key] = False
                 continue
-            own += COUNTEREXAMPLE_STEPS
+            own += extra
         # One hard key leaves half of the shared steps to the keys after it.
         result = search(
             Window.whole(operations, model), model, steps_max=own + shared // 2, bytes_max=BYTES_MAX
@@ -124,6 +146,15 @@ def _decide(
         shared -= max(0, result.steps - own)
         results[key] = result.is_linearizable
     return results
+
+
+def _is_core_refuted(verdict: Verdict, model: Model) -> bool:
+    if verdict.core is None:
+        return False
+    starts, operations = verdict.core
+    whole, steps = Window.whole(operations, model), min(BRIEF_STEPS, COUNTEREXAMPLE_STEPS)
+    results = (search(replace(whole, start=one), model, steps_max=steps, bytes_max=BYTES_MAX) for one in starts)
+    return all(result.is_linearizable is False for result in results)
 
 
 def _is_refuted_by_an_excerpt(
@@ -135,16 +166,15 @@ def _is_refuted_by_an_excerpt(
     )
     excerpt = part_before(history, shown, EXCERPT_OPERATIONS) if is_worth_it else None
     return excerpt is not None and any(
-        _is_refuted_by_a_window(operations, model, shown, excerpt[1])
+        _is_refuted_by_a_window(operations, model, shown, EXCERPT_STEPS, excerpt[1])
         for key, operations in operations_by_object(excerpt[0], model).items()
         if show(key, KEY_CHARS) in verdict.failing_keys
     )
 
 
 def _is_refuted_by_a_window(
-    operations: Sequence[Operation], model: Model, shown: Collection[int], first_index: float = -math.inf
+    operations: Sequence[Operation], model: Model, shown: Collection[int], steps_left: int, first_index: float = -math.inf
 ) -> bool:
-    steps_left = COUNTEREXAMPLE_STEPS
     for window in _windows(operations, model, shown, first_index):
         result = search(window, model, steps_max=steps_left, bytes_max=BYTES_MAX)
         if not result.is_linearizable:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from splitbrain.checkers.budget import OVERTIME_S
 import math
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
@@ -71,9 +72,11 @@ class OrderCheck:
             notes=remarks_of(self._model),
         )
 
-    def explained(self, verdict: Verdict) -> Verdict:
+    def explained(self, verdict: Verdict, budget: Budget) -> Verdict:
         """Add the counterexample to an invalid verdict of `decide`."""
-        core = self._shrunk({key: self._groups[key] for key in self._conflict})
+        deadline_s = now_s() + max(0.0, budget.seconds_left()) + OVERTIME_S
+        core = self._one_process({key: self._groups[key] for key in self._conflict}, deadline_s)
+        core = self._shrunk(core, deadline_s)
         shown = [
             msgspec.structs.replace(op, f=f"{show(key, KEY_CHARS)}: {op.f}") if len(core) > 1 else op
             for key, operations in core.items()
@@ -86,7 +89,7 @@ class OrderCheck:
         explanation = explain_told(shown, self._model, key, verdict.operations, [why], summary=why)
         return replace(verdict, evidence=explanation.lines, figure=explanation.figure)
 
-    def _shrunk(self, core: Groups) -> Groups:
+    def _shrunk(self, core: Groups, deadline_s: float) -> Groups:
         """Weaken ever smaller chunks of operations, reads and late ones first, while the rest has no order."""
         firm = [op for operations in core.values() for op in operations if op.ret is not None]
         firm.sort(key=lambda op: (effect_of(self._model, op) is Effect.PURE, op.call))
@@ -94,16 +97,26 @@ class OrderCheck:
         while size > 1:
             size = (size + 1) // 2
             for start in reversed(range(0, len(firm), size)):
-                if steps_left <= 0:
+                if steps_left <= 0 or now_s() > deadline_s:
                     return core
                 chunk = {op.invoke_index for op in firm[start : start + size]}
                 candidate = {key: give_up(operations, chunk, self._model) for key, operations in core.items()}
                 count = sum(map(len, candidate.values()))
-                meter = Meter(_CANDIDATE_STEPS + 4 * count, Budget().bytes_max, math.inf)
+                meter = Meter(_CANDIDATE_STEPS + 4 * count, Budget().bytes_max, deadline_s)
                 if self._has_no_order(candidate, meter):
                     core = candidate
                     del firm[start : start + size]
                 steps_left -= count + meter.used
+        return core
+
+    def _one_process(self, core: Groups, deadline_s: float) -> Groups:
+        """Weaken all processes but one, if that one contradicts itself. Such a search is short."""
+        every = [op for operations in core.values() for op in operations]
+        for process in list(dict.fromkeys(op.process for op in every))[: _SHRINK_STEPS // len(every) // 4]:
+            others = {op.invoke_index for op in every if op.process != process}
+            candidate = {key: give_up(operations, others, self._model) for key, operations in core.items()}
+            if self._has_no_order(candidate, Meter(_CANDIDATE_STEPS, Budget().bytes_max, deadline_s)):
+                return candidate
         return core
 
     def _has_no_order(self, groups: Groups, meter: Meter) -> bool:

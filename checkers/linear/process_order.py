@@ -18,6 +18,7 @@ Theory of operation
 
 from __future__ import annotations
 
+from splitbrain.checkers.linear.problem import GENERAL, Exhausted
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -136,7 +137,8 @@ _Nodes = dict[tuple[_Cut, int], list[int]]
 
 
 def _covers(nodes: _Nodes, node: _Node) -> bool:
-    return any(not infos & ~node.infos for infos in nodes.get(node[:2], ()))
+    known = nodes.get(node[:2])
+    return known is not None and any(not infos & ~node.infos for infos in known)
 
 
 @dataclass(slots=True)
@@ -153,6 +155,7 @@ class _Object:
 
     Attributes:
         furthest: the operation with the latest completion that a search reached and did not pass.
+        first_order: the order that the search from `start` found.
     """
 
     def __init__(
@@ -168,6 +171,7 @@ class _Object:
         self.order = _Precedence(problem.operations, real_time=real_time)
         self.start = _Node(self.order.start, problem.initial, 0)
         self.furthest = next(iter(self.order.start.heads), _NONE)
+        self.first_order: list[Operation] = []
         self._meter = meter
         infos = (number for number, ret in enumerate(problem.ret) if ret == NEVER)
         self._bits = {number: 1 << bit for bit, number in enumerate(infos)}
@@ -176,6 +180,8 @@ class _Object:
         self._rank = [len(hint) + ret for ret in problem.ret]
         self._hinted_infos: dict[int, list[int]] = {}
         self._follow(hint)
+        #: Whether a step that keeps the state is tried first, as a read that the model may not have declared.
+        self._guesses_reads = not hint and PURE not in problem.effect
         self._values: dict[int, _Value] = {}
         self._index_values()
 
@@ -250,6 +256,9 @@ class _Object:
             if self.is_pure(number) and problem.next(problem.kind[number], node.state) != ILLEGAL:
                 yield from unseen(number)
                 return
+        for number in ready if len(ready) > 1 and self._guesses_reads else ():
+            if problem.next(problem.kind[number], node.state) == node.state:
+                yield from unseen(number)
         for number in sorted(ready, key=self._rank.__getitem__):
             for info in self._hinted_infos.get(number, ()):
                 yield from unseen(info) if self._is_available(node, info) else ()
@@ -279,6 +288,9 @@ class _Object:
             self._meter.spend(len(seen) + len(self._dead))
             number, node = move
             if not node.cut.heads or self.known_move(node) != _NONE:
+                if root is self.start:
+                    numbers = (*(step[0] for step in path[1:]), number)
+                    self.first_order = [self.problem.operations[one] for one in numbers]
                 for entered_by, earlier, _ in reversed(path):
                     self._viable.setdefault(earlier[:2], []).append((earlier.infos, number))
                     number = entered_by
@@ -287,6 +299,18 @@ class _Object:
         for core, infos in seen.items():
             self._dead.setdefault(core, []).extend(infos)
         return False
+
+
+def straight_order(operations: Sequence[Operation], model: Model, meter: Meter) -> list[Operation] | None:
+    """Return an unverified linearization of one object, if it is found within the budget.
+
+    This search tries one move at a time, so on an easy history it asks the model less than `checkers.linear.search`.
+    """
+    one = _Object(operations, model, (), meter, real_time=True)
+    try:
+        return one.first_order if one.is_viable(one.start) else None
+    except Exhausted:
+        return None
 
 
 class _Frame(NamedTuple):

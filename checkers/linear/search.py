@@ -22,6 +22,7 @@ Theory of operation
     R3  When an overwrite goes in, every other pending overwrite could have gone in just before it,
         unseen. It becomes *optional* (``opt``): it may return as if it were in, or still go in later.
     R4  A pending operation without effect in the current state could go in here: it becomes optional.
+        It is then not tried as a move until it returns, so reads cost little even if the model does not declare them.
         (An overwrite without effect may still be worth putting in, for what it absorbs by R3.)
     R5  An overwrite goes in only if it is the returning operation or if something pending that is no
         overwrite is possible right after it; and then such a thing must come next. Otherwise R3 would
@@ -58,6 +59,8 @@ from splitbrain.checkers.linear.lookahead import Lookahead
 from splitbrain.checkers.linear.problem import OVERWRITE, PURE, Exhausted, Levels, Meter, Problem
 
 _FIRST_SHARE = 2_000
+#: The first turn has so many configurations for each operation, so that an easy search need not start over.
+EASY_PER_OPERATION = 16
 _DOMINANCE_GROUP_MAX = 48
 _FRONTIER_MAX = 64
 _RECENT_LEVELS = 256
@@ -166,7 +169,7 @@ class Searcher:
         return [config for config, _, _ in work]
 
     def _settle(self, config: Config, level: int) -> tuple[Config, bool]:
-        """R1 and R4; also whether a pure operation went in."""
+        """R1 and R4; also whether an operation other than an overwrite went in or became optional."""
         problem, bits = self.problem, self.levels.bit
         state, used, opt = config.state, config.used, config.opt
         observed = False
@@ -181,6 +184,7 @@ class Searcher:
                 used |= bit
                 observed = True
             else:
+                observed = observed or (problem.effect[kind] != OVERWRITE and not opt & bit)
                 opt |= bit
         if used == config.used and opt == config.opt:
             return config, observed
@@ -202,7 +206,7 @@ class Searcher:
             if wrote and unseen:
                 continue
             state = problem.next(kind, config.state)
-            if state < 0:
+            if state < 0 or (state == config.state and not wrote and place != returning):
                 continue
             bit = levels.bit[place]
             opt = self._absorbed(config, level) if wrote else config.opt
@@ -373,8 +377,7 @@ def search(problem: Problem, meter: Meter, orders: Sequence[str] = ("dfs", "bfs"
     Where nothing is sure in the end, the outcome is that of the turn which got farthest, with what ran out in the last
     one: what the others ran out of were their shares.
     """
-    # Who looks ahead goes straight on, and need not start over.
-    share = _FIRST_SHARE if problem.grows is None else max(_FIRST_SHARE, 4 * len(problem.operations))
+    share = max(_FIRST_SHARE, EASY_PER_OPERATION * len(problem.operations))
     searcher = Searcher(problem, meter)
     total = meter.left
     spent = 0

@@ -50,4 +50,4 @@ def decide(
     if verdict.valid == "unknown" and budget.seconds_left() > 0:
         verdict = exact.decide(budget)
     verdict = replace(verdict, notes=loose.notes)
-    return exact.explained(verdict) if explain and verdict.valid == "invalid" else verdict
+    return exact.explained(verdict, budget) if explain and verdict.valid == "invalid" else verdict

@@ -4,7 +4,8 @@ Rules of this module
     1. A mistake in a model is never a pass: it raises `ModelError`, whose message names the model, the operation, the
        state and the remedy. What may be meant so is a remark.
     2. The models of this package are not wrapped: their tests are their proof.
-    3. A step is asked twice the same, since a step that is not pure makes any verdict worthless.
+    3. A step that is not pure makes any verdict worthless. The first steps of each kind of operation, and a sample of
+       the later ones, are therefore asked twice. Every step is checked for a mutated state and a wrong kind of result.
     4. What only models of users need is imported when there is one.
 """
 
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
 
 _SHOWN = 60
 _LOOKS = 16
+_REPEATED_FIRST, _REPEATED_EVERY = 500, 61
 _NEEDED = ("name", "initial", "step")
 _OPTIONAL = (
     "effect",
@@ -167,6 +169,7 @@ class UserModel:
         self._read: set[str] = set()
         self._watched = _watching(_DETAILS, self._read)
         self._has_effects = hasattr(model, "effect")
+        self._steps: dict[str, int] = {}
         self._written: dict[Any, State] = {}
         self._first: list[State] = []
         self._sample = Sample()
@@ -288,9 +291,18 @@ class UserModel:
         return after
 
     def _step(self, state: State, operation: Operation) -> State | Inconsistent:
-        at = _At(state, operation)
         before = hash(state)
-        after, again = self._ask(state, operation), self._ask(state, operation)
+        after = self._ask(state, operation)
+        steps = self._steps[operation.f] = self._steps.get(operation.f, 0) + 1
+        is_sampled = steps <= _REPEATED_FIRST or not steps % _REPEATED_EVERY
+        if hash(state) != before:
+            raise ImpureError(
+                f"step() of the model {self.name} mutated the state {_At(state, operation)}: return a new state instead"
+            )
+        if not (is_sampled or self._has_effects) and (after is state or type(after) is Inconsistent):
+            return after
+        at = _At(state, operation)
+        again = self._ask(state, operation) if is_sampled else after
         if isinstance(after, Inconsistent) and isinstance(again, Inconsistent):
             if self._says(operation) is Effect.OVERWRITE:
                 raise ModelError(
@@ -301,10 +313,6 @@ class UserModel:
             self._remember(state, operation, after)
             return after
         self._look_at(after, at)
-        if hash(state) != before:
-            raise ImpureError(
-                f"step() of the model {self.name} mutated the state {at}: return a new state instead"
-            )
         if after != again:
             changed = "" if self._kept is None else " and ".join(self._kept.changed())
             raise ImpureError(

@@ -64,4 +64,4 @@ def _named(name: str, history: History) -> Model:
 def _search(history: History, model: Model, budget: Budget, *, explain: bool) -> Verdict:
     check = OrderCheck(groups_of(history, model), model, real_time=False)
     verdict = check.decide(budget)
-    return check.explained(verdict) if explain and verdict.valid == "invalid" else verdict
+    return check.explained(verdict, budget) if explain and verdict.valid == "invalid" else verdict

@@ -151,6 +151,7 @@ class Explanation:
     lines: tuple[str, ...]
     figure: Figure | None = None
     failing_index: int | None = None
+    core: tuple[Sequence[State], Sequence[Operation]] | None = None
 
 
 def explain(
@@ -203,7 +204,7 @@ def explain(
     )
     rows = max(_OPERATIONS_MIN, min(_OPERATIONS_SHOWN, LINES_MAX - len(headline) - len(reasons)))
     lines = [*headline, *_table(shown, rows), *reasons]
-    return Explanation(tuple(lines[:LINES_MAX]), figure, failing.invoke_index)
+    return Explanation(tuple(lines[:LINES_MAX]), figure, failing.invoke_index, (window.starts, core))
 
 
 def _summary(why: _Reasons, operations: Mapping[int, Operation], failing: Operation) -> str:
