@@ -7,7 +7,6 @@ thread, and Windows has no such timer; there only the searches are bounded.
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager
 import math
 import os
 import signal
@@ -15,7 +14,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field, replace
 from types import FrameType
 

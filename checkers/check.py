@@ -11,7 +11,6 @@
 
 from __future__ import annotations
 
-from splitbrain.checkers.budget import overtime
 import copy
 import json
 import re
@@ -20,7 +19,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, OverBudget, guarded, now_s
+from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, OverBudget, guarded, now_s, overtime
 from splitbrain.checkers.choice import (
     Choice,
     Rival,

@@ -321,7 +321,7 @@ def _history_of(reading: Reading, source: str, order: str, mapping: FieldMapping
     """Build the history. If it lacks its processes or values, the error suggests the fields that may hold them."""
     try:
         history = reading.history(source, order, mapping)
-        if mapping.terms is None or history.unused:
+        if mapping.terms is None or (history.unused and all(op.value is None for op in history.samples)):
             _expect_values(history, source)
     except HistoryError as error:
         suggested = [] if reading.regular else suggest_missing(reading.lines, reading.extras)

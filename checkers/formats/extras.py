@@ -204,12 +204,16 @@ class _Fields(FieldTable):
         )
         for place, outcome in outcomes.items():
             op = lines[place]
+            if self.terms and (op.f, op.type, outcome) == ("cas", "ok", "ok") and op.value in (None, ""):
+                lines[place] = replace(op, value=True)
             if outcome == "ok" or op.type != "ok":
                 continue
             if outcome == "absent" and op.f in READS:
                 lines[place] = _with_result(op, None)
             elif op.f == "cas" and (outcome == "mismatch" or (outcome == "refused" and not is_general)):
-                lines[place] = replace(op, type="fail", error="mismatch")
+                lines[place] = (
+                    replace(op, value=False) if self.terms else replace(op, type="fail", error="mismatch")
+                )
             elif outcome == "info":
                 lines[place] = replace(op, type="info", error=op.error or name)
             else:

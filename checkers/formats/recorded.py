@@ -43,6 +43,7 @@ UNNAMED = "operation"
 _OUTPUTS = (*RESPONSES, "answer")
 _INPUTS = (*ARGUMENTS, *REQUESTS)
 _KEY_VALUE_FIELDS = frozenset({*NAMES, "key", *OLD, *NEW, *ERRORS})
+_OPT_OUT = "; to turn this off, set as_recorded = True in its class"
 _TIMEOUTS = frozenset({"timeout", "timed_out", "timedout"})
 
 Row = dict[str, Any]
@@ -57,8 +58,10 @@ class Values(NamedTuple):
     result: Any
 
 
-def take_from_spans(rows: Sequence[Row], terms: ModelTerms, form: str, source: str) -> list[Values]:
-    """Remove the values from records of whole operations, and return them.
+def take_from_spans(
+    rows: Sequence[Row], terms: ModelTerms, form: str, source: str, notes: dict[str, None]
+) -> list[Values]:
+    """Remove the values from records of whole operations, and return them. Shorthands are reported in `notes`.
 
     Raises:
         HistoryError: the model needs names, and the records have numeric codes of unknown meaning.
@@ -67,9 +70,16 @@ def take_from_spans(rows: Sequence[Row], terms: ModelTerms, form: str, source: s
     recorded = [name_field(row)[1] for row in rows]
     if not is_whole and int in map(type, recorded) and any(map(terms.mentions, CODES)):
         expect_usual_codes(rows, source)
+        notes[f"the model got the codes 0, 1 and 2 as get, put and append{_OPT_OUT}"] = None
         recorded = [CODES[f] if type(f) is int and 0 <= f < len(CODES) else f for f in recorded]
     names = [_name(row, f) for row, f in zip(rows, recorded, strict=True)]
     spellings, outputs = _spellings(set(names), terms), _Outputs(rows, names, terms, form)
+    if not is_whole and _inner_fields(rows, (*REQUESTS, *_OUTPUTS)):
+        notes[
+            f"the model names no field of the inputs and outputs, so it got only their values{_OPT_OUT}"
+        ] = None
+    for f, name in sorted(spellings.items()):
+        notes[f"the model got the operation {f} as {name}{_OPT_OUT}"] = None
     paired = {f for row, f in zip(rows, names, strict=True) if _has_pair(row)}
     found = []
     for row, f in zip(rows, names, strict=True):
@@ -123,6 +133,8 @@ def _is_key_value(rows: Sequence[Row], terms: ModelTerms) -> bool:
     """Whether inputs and outputs are only wrappers around a value, by rule 3."""
     inputs, outputs = _inner_fields(rows, REQUESTS), _inner_fields(rows, _OUTPUTS)
     if not all(terms.allows_shorthand_for(str(name)) for name in inputs | outputs):
+        return False
+    if any(isinstance(row.get(name), dict) for row in rows for name in ARGUMENTS):  # then maps are the values
         return False
     if name_field(rows[0])[1] is None and "type" not in rows[0]:
         return False

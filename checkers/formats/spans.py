@@ -118,7 +118,7 @@ def read_spans(
     calls, returns = _times(rows, source, where)
     notes: dict[str, None] = {}
     clients = [freeze(_client(row)) for row in rows]
-    values = None if terms is None else recorded.take_from_spans(rows, terms, form, source)
+    values = None if terms is None else recorded.take_from_spans(rows, terms, form, source, notes)
     rests = [_flattened(row) for row in rows]
     written = {
         value
@@ -277,6 +277,8 @@ def _recorded_span(values: recorded.Values, fields: dict[str, Any], where: Posit
     if outcome_of(error) == "absent" and values.argument in (None, ""):
         return Span(values.f, values.key, values.argument, revision=revision)
     if (error is None and is_refused) or (kind == "info" and outcome_of(error) == "mismatch"):
+        if values.f == "cas":
+            return Span(values.f, values.key, values.argument, result=False, revision=revision)
         kind, error = "fail", "mismatch"
     return Span(*values, kind, error, revision)
 

@@ -8,13 +8,12 @@ Rules of this module
 
 from __future__ import annotations
 
-from splitbrain.checkers.budget import overtime
 from array import array
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from splitbrain.checkers.budget import Budget, OverBudget, guarded, now_s
+from splitbrain.checkers.budget import Budget, OverBudget, guarded, now_s, overtime
 from splitbrain.checkers.compiled import IS_COMPILED
 from splitbrain.checkers.compiled.arrays import Column, full, take
 from splitbrain.checkers.compiled.pairing import REGISTERS
@@ -55,7 +54,8 @@ _EXPLAINED_WHOLE_MAX = 4_000
 
 #: Once a key has failed, the searches of all other keys share so many configurations.
 _AFTER_FAILURE = 10_000
-_STRAIGHT_PER_OPERATION = 4
+#: Steps beyond one for each operation that `Check._is_straight` may take, on a short key and on a long one.
+_DETOURS_PER_OPERATION, _DETOURS = 4, 8_000
 
 _ORDERS = {"wgl-dfs": ("dfs",), "jit-bfs": ("bfs",)}
 _BOTH = ("dfs", "bfs")
@@ -199,7 +199,8 @@ class Check:
         from splitbrain.checkers.linear.process_order import straight_order  # noqa: PLC0415  (rule 2)
 
         operations = self.operations(key)
-        meter = self._meter(key, min(_STRAIGHT_PER_OPERATION * len(operations), self.budget.configurations // 2))
+        detours = min(_DETOURS_PER_OPERATION * len(operations), _DETOURS + len(operations) // 2)
+        meter = self._meter(key, min(len(operations) + detours, self.budget.configurations // 2))
         if meter is None:
             return False
         order = straight_order(operations, self.model, meter)

@@ -23,12 +23,12 @@ Theory of operation
 
 from __future__ import annotations
 
-from splitbrain.checkers.budget import Budget, OverBudget, overtime
-import sys
 import math
+import sys
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from splitbrain.checkers.budget import Budget, OverBudget, overtime
 from splitbrain.checkers.events import PART_FROM, part_before, part_with_keys
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.linear.graph import Window, search
@@ -49,7 +49,9 @@ BYTES_MAX = 1 << 28
 EXCERPT_OPERATIONS, EXCERPT_STEPS = 1_000, 20_000
 
 
-def confirmed(verdict: Verdict, history: History, model: Model, scope: ConfirmationScope, budget: Budget | None = None) -> Verdict:
+def confirmed(
+    verdict: Verdict, history: History, model: Model, scope: ConfirmationScope, budget: Budget | None = None
+) -> Verdict:
     """The verdict with its `Verdict.confirmation`; ``unknown`` if the graph checker contradicts it.
 
     Raises:
@@ -153,7 +155,9 @@ def _is_core_refuted(verdict: Verdict, model: Model) -> bool:
         return False
     starts, operations = verdict.core
     whole, steps = Window.whole(operations, model), min(BRIEF_STEPS, COUNTEREXAMPLE_STEPS)
-    results = (search(replace(whole, start=one), model, steps_max=steps, bytes_max=BYTES_MAX) for one in starts)
+    results = (
+        search(replace(whole, start=one), model, steps_max=steps, bytes_max=BYTES_MAX) for one in starts
+    )
     return all(result.is_linearizable is False for result in results)
 
 
@@ -173,7 +177,11 @@ def _is_refuted_by_an_excerpt(
 
 
 def _is_refuted_by_a_window(
-    operations: Sequence[Operation], model: Model, shown: Collection[int], steps_left: int, first_index: float = -math.inf
+    operations: Sequence[Operation],
+    model: Model,
+    shown: Collection[int],
+    steps_left: int,
+    first_index: float = -math.inf,
 ) -> bool:
     for window in _windows(operations, model, shown, first_index):
         result = search(window, model, steps_max=steps_left, bytes_max=BYTES_MAX)

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from splitbrain.checkers.budget import OVERTIME_S
-import math
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
 
 import msgspec
 
-from splitbrain.checkers.budget import Budget, OverBudget, guarded, now_s
+from splitbrain.checkers.budget import OVERTIME_S, Budget, OverBudget, guarded, now_s
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.linear.explain import explain_told
 from splitbrain.checkers.linear.explain.weakening import give_up

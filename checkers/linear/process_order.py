@@ -18,17 +18,25 @@ Theory of operation
 
 from __future__ import annotations
 
-from splitbrain.checkers.linear.problem import GENERAL, Exhausted
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from splitbrain.checkers.history import Operation
-from splitbrain.checkers.linear.problem import ILLEGAL, NEVER, PURE, Meter, compile_problem
+from splitbrain.checkers.linear.problem import (
+    ILLEGAL,
+    NEVER,
+    PURE,
+    Exhausted,
+    Meter,
+    compile_problem,
+)
 from splitbrain.checkers.linear.witness import verify_interleaving
 from splitbrain.checkers.models import Model
 
 _NONE = -1
+#: Trying so many indeterminate operations counts as one step of the search.
+_INFOS_PER_STEP = 16
 
 
 class _Cut(NamedTuple):
@@ -265,6 +273,7 @@ class _Object:
             yield from unseen(number)
         # One of each kind, and all at once, so that nodes with few indeterminate operations cover those with more.
         infos = {problem.kind[info]: info for info in reversed(self._bits) if self._is_available(node, info)}
+        self._meter.count(len(self._bits) // _INFOS_PER_STEP)
         yield from [move for info in infos.values() for move in unseen(info)]
 
     def known_move(self, node: _Node) -> int:

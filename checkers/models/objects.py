@@ -69,7 +69,8 @@ class Machine:
         asked = operation.argument
         step = self.steps[operation.f][1]
         form = _RESULT_FORMS.get(step)
-        if form is not None and operation.status == "ok" and not form[1](operation.result):
+        is_echo = operation.result == asked and self.effect(operation) is not Effect.PURE
+        if form is not None and operation.status == "ok" and not is_echo and not form[1](operation.result):
             return f"{operation.f} must return {form[0]}, not {show(operation.result, _SHOWN)}"
         if step is _swap_number:
             is_pair = type(asked) is tuple and len(asked) == 2 and _is_count(asked[0]) and is_amount(asked[1])
@@ -334,6 +335,8 @@ _RESULT_FORMS: Mapping[Step, tuple[str, Callable[[Any], bool]]] = {
     _read: ("a list", lambda result: result is None or type(result) is tuple),
     _read_set: ("a list", lambda result: result is None or type(result) in (tuple, Set)),
     _read_number: ("a number", _is_count),
+    _lease: ("an integer token", lambda result: type(result) is int),
+    **{_REPORTING_SET[f][1]: ("true or false", (TRUE, FALSE, None).__contains__) for f in ("add", "remove")},
     **{step: ("a number", _is_count) for steps in _RETURNING.values() for _, step in steps.values()},
 }
 

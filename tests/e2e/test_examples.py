@@ -33,3 +33,8 @@ def test_the_straight_line_from_python():
     out = run_example("run_from_python.py")
     assert "verdict: INVALID" in out
     assert "read" in out
+
+
+def test_porcupine_model():
+    verdicts = run_example("porcupine_model.py").split("\n\n")
+    assert [verdict.partition(":")[0] for verdict in verdicts[:2]] == ["valid", "invalid"]

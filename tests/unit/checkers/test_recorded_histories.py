@@ -147,6 +147,24 @@ def test_a_model_of_an_earlier_release_keeps_its_shorthands(history):
     assert [outcome(history(seen), Released()) for seen in "ab"] == ["valid", "invalid"]
 
 
+class Flagged(Released):
+    def step(self, state, operation):
+        return state if bool(operation.result) == (operation.argument[0] == state.value) else NO
+
+
+@pytest.mark.parametrize(
+    "record",
+    [
+        lambda flag: {"f": "cas", "value": ["", "a"], "swapped": flag},
+        lambda flag: {"f": "cas", "value": ["", "a"], "success": flag},
+        lambda flag: {"Input": {"Op": "cas", "Old": "", "New": "a"}, "Output": {"Ok": flag}},
+    ],
+)
+def test_the_flag_of_a_cas_reaches_the_model(record):
+    assert [outcome(spans(record(flag)), Flagged()) for flag in (True, False)] == ["valid", "invalid"]
+    assert outcome(spans(record(False), {"f": "get", "result": ""}), Released()) == "valid"
+
+
 class Account:
     name = "account"
 
@@ -251,6 +269,13 @@ TENTHS = (("add", 0.1, 0.1), ("add", 0.2, 0.2))
         (spans(ADD, ADD), "set-with-results", "invalid"),
         (spans(ADD, ADD | {"f": "contains"}), "set", "valid"),
         (spans(ADD, ADD | {"f": "remove", "result": False}), None, "invalid"),
+        (events(("add", 5, 1), ("add", 5, 1)), "set-with-results", "rejected"),
+        (events(("acquire", None, "t1")), "lease", "rejected"),
+        (
+            spans({"f": "put", "value": {"value": 1}}, {"f": "get", "result": {"value": 1}}),
+            Released(),
+            "valid",
+        ),
         (events(WRITE, MISS), None, "invalid"),
         (events(WRITE, MISS), "strict-multi-register", "invalid"),
         (events(("txn", [["w", 1, 1]], [["w", 1, 2]])), None, "rejected"),
