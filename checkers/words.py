@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-#: Between a broken invariant and what the nodes did before, which differs from run to run.
+#: In results of version 0.3.0 and older: between a violated invariant and the events that preceded it.
 BEFORE = "; before it: "
 #: What the name of an anomaly means. ``CHECKER NAME`` is for a name that has another meaning in that checker.
 _MEANINGS = {
@@ -116,6 +116,15 @@ def definitions(checker: str, anomalies: Iterable[str], quote: str = "") -> list
     ['gap: a watch missed changes']
     """
     return [f"{quote}{name}{quote}: {text}" for name in anomalies if (text := meaning(checker, name))]
+
+
+def is_table_row(line: str, index: int, process: str) -> bool:
+    """Return whether a line is the row of this operation in the text table of a counterexample.
+
+    >>> is_table_row("  [3..7]  process 1  read -> 2  ok", 3, "1"), is_table_row("[3..7] saw process 1", 3, "1")
+    (True, False)
+    """
+    return line.lstrip().startswith((f"[{index}..", f"[{index}] ")) and f"  process {process}  " in line
 
 
 def notation(evidence: Iterable[str]) -> list[str]:

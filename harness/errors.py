@@ -18,7 +18,7 @@ EXIT_INTERNAL = 255
 Valid = Literal["valid", "invalid", "unknown"]
 EXIT_CODES: dict[Valid, int] = {"valid": EXIT_VALID, "invalid": EXIT_INVALID, "unknown": EXIT_UNKNOWN}
 #: How a verdict is written in JSON.
-JSON_VALID: dict[Valid, bool | str] = {"valid": True, "invalid": False, "unknown": "unknown"}
+JSON_VALID: dict[Valid, bool | Literal["unknown"]] = {"valid": True, "invalid": False, "unknown": "unknown"}
 VALID_OF_JSON: dict[bool | str, Valid] = {shown: valid for valid, shown in JSON_VALID.items()}
 #: How a message names the type that an option needs.
 TYPE_NAMES: dict[type, str] = {bool: "true or false", int: "a whole number", float: "a number", str: "a word"}

@@ -65,6 +65,8 @@ class NodeExit(msgspec.Struct, frozen=True):
         faults: those that had reached this incarnation.
         at_ns: when it was noticed.
         is_fatal: whether the process ended, and not only a task, a callback or a thread.
+        error: its exception or its last output, if `message` does not end with that on a line of its own.
+        function: where the exception was raised.
     """
 
     node: str
@@ -74,6 +76,8 @@ class NodeExit(msgspec.Struct, frozen=True):
     faults: tuple[Exposure, ...] = ()
     at_ns: int = 0
     is_fatal: bool = True
+    error: str = ""
+    function: str = ""
 
     @property
     def excuse(self) -> Exposure | None:

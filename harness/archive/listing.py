@@ -12,9 +12,10 @@ from typing import Literal
 
 import msgspec
 
-from splitbrain.harness.errors import VALID_OF_JSON, ConfigError
+from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.record import files
 from splitbrain.harness.record.files import PACKED
+from splitbrain.harness.record.results import read_results
 
 INDEX = ".index.json"
 VERSION = 2
@@ -60,28 +61,6 @@ class Row(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return f"{dt.datetime.fromtimestamp(self.started, dt.UTC):%Y-%m-%d %H:%M}"
 
 
-class _Check(msgspec.Struct):
-    valid: bool | str
-    lines: list[str] = []
-
-
-class _Results(msgspec.Struct):
-    """What a row needs of `results.json`; the rest is skipped."""
-
-    valid: bool | str
-    seed: int
-    checks: dict[str, _Check]
-    signature: str | None = None
-    ops: int = 0
-    faults: int = 0
-    sim_seconds: float = 0.0
-    wall_seconds: float = 0.0
-    system: str = ""
-    workload: str = ""
-    cluster: str = ""
-    bug: str | None = None
-
-
 #: The times of the directory and of its results, and the size of these.
 _Stamp = tuple[int, int, int]
 
@@ -95,7 +74,6 @@ class _Index(msgspec.Struct):
     rows: dict[str, tuple[_Stamp, Row]]
 
 
-_read_results = msgspec.json.Decoder(_Results).decode
 _read_index = msgspec.json.Decoder(_Index).decode
 
 
@@ -186,14 +164,14 @@ def _without_results(run_dir: Path) -> Row | None:
 def _row(run_dir: Path) -> Row:
     started, size = _started(run_dir), size_of(run_dir)
     try:
-        results = _read_results((run_dir / files.RESULTS).read_bytes())
-        verdict = VALID_OF_JSON[results.valid]
+        results = read_results(run_dir)
+        verdict = results.verdict
         signature = results.signature
         if signature is None:
             from splitbrain.harness.verdict import stored  # noqa: PLC0415 - slow to load, and only for old runs
 
             signature = "" if verdict == "valid" else stored.signature_of(run_dir)
-    except (OSError, ValueError, KeyError, RecursionError) as error:
+    except ConfigError as error:
         return Row(name=run_dir.name, state="damaged", started=started, size=size, why=str(error)[:WHY_CHARS])
     deciding = (check for check in results.checks.values() if check.valid == results.valid and signature)
     worst = next((check for check in deciding if check.lines), None)

@@ -9,10 +9,8 @@ from __future__ import annotations
 
 import hashlib
 import itertools
-import json
 from collections.abc import Generator, Iterator
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
@@ -23,7 +21,10 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.archive.listing import files_of
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.record import files, store
-from splitbrain.harness.record.results import run_of
+from splitbrain.harness.record.results import (
+    Results,
+    find_results,
+)
 
 FAULTS_MAX = 5
 _decode = msgspec.json.Decoder(Op).decode
@@ -39,7 +40,7 @@ def _faults(run_dir: Path) -> Iterator[str]:
         plans.read(run_dir / store.PLAN)
     except ConfigError as error:
         yield str(error)
-    results = yield from _results(run_dir / store.RESULTS)
+    results = yield from _results(run_dir)
     yield from _history(run_dir / store.HISTORY, results)
     if unpack.stored(run_dir / store.LOG).is_file():
         try:
@@ -52,23 +53,19 @@ def _faults(run_dir: Path) -> Iterator[str]:
             yield from _other(file)
 
 
-def _results(file: Path) -> Generator[str, None, Any]:
+def _results(run_dir: Path) -> Generator[str, None, Results | None]:
     try:
-        results: Any = json.loads(file.read_bytes())
-        run_of(results, file.parent)
-    except FileNotFoundError:
-        check = files.command("check", file.parent)
-        yield f"{file.name} is missing, since the run was killed; `{check}` checks its history"
-    except OSError as error:
-        yield f"{file.name}: {error.strerror}"
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
-        yield f"{file.name} holds no results of a run ({error})"
-    else:
-        return results
-    return None
+        results = find_results(run_dir)
+    except ConfigError as error:
+        yield str(error)
+        return None
+    if results is None:
+        check = files.command("check", run_dir)
+        yield f"{store.RESULTS} is missing, since the run was killed; `{check}` checks its history"
+    return results
 
 
-def _history(file: Path, results: Any) -> Iterator[str]:
+def _history(file: Path, results: Results | None) -> Iterator[str]:
     digest = hashlib.sha256()
     number = 0
     try:
@@ -88,7 +85,7 @@ def _history(file: Path, results: Any) -> Iterator[str]:
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         yield f"{file.name}: line {number} is not an operation ({error})"
     else:
-        noted = results.get("history_sha256") if results is not None else None
+        noted = results.history_sha256 if results is not None else None
         if noted and digest.hexdigest() != noted:
             yield f"{file.name} was modified after the run: its digest differs from that in {store.RESULTS}"
 

@@ -15,7 +15,6 @@ from __future__ import annotations
 import contextlib
 import functools
 import io
-import json
 import logging
 import tarfile
 import time
@@ -39,6 +38,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.process.interrupts import postponed
 from splitbrain.harness.record import files, store
 from splitbrain.harness.record import version as versions
+from splitbrain.harness.record.results import read_results
 from splitbrain.harness.report import page
 from splitbrain.harness.subjects.base import Result, Task
 
@@ -162,7 +162,8 @@ def _extract(archive: bytes, run_dir: Path) -> None:
 
 def _rename(run_dir: Path, old: str) -> None:
     """Replace the worker's temporary directory in the results and the report."""
-    results = json.loads((run_dir / files.RESULTS).read_bytes()) | {"run_dir": str(run_dir)}
+    results = read_results(run_dir)
+    results.run_dir = str(run_dir)
     report = (run_dir / files.REPORT).read_text(encoding="utf-8").removesuffix("\n")
     store.seal(
         run_dir, results, report.replace(files.command("replay", old), files.command("replay", run_dir))

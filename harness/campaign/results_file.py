@@ -132,7 +132,7 @@ def _migrated(results: Sequence[Result], system: str) -> tuple[Result, ...]:
         if name and name != DISAGREEMENT and not name.endswith(f" ({short(system)})"):
             name = f"{name} ({short(system)})"
             if result.run_dir is not None:
-                with contextlib.suppress(OSError, ValueError, KeyError):  # the run may have been removed
+                with contextlib.suppress(ConfigError):  # the run may have been removed
                     name = signature_of(Path(result.run_dir))
         migrated.append(msgspec.structs.replace(result, signature=name))
     return tuple(migrated)

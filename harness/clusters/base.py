@@ -14,6 +14,7 @@ from splitbrain.harness.record.facts import LogMatch, Recovery
 from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.systems.base import CommittedRequests
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.node_exits import NodeExit
 from splitbrain.nemesis.target import Target
@@ -53,7 +54,7 @@ class Cluster(Target, Protocol):
     def exits(self) -> list[NodeExit]:
         """Return the nodes that ended although the nemesis did not kill them."""
 
-    def violations(self) -> Sequence[str] | None:
+    def violations(self) -> Sequence[InvariantViolation] | None:
         """Invariants of the system that its nodes were seen to break; None where nobody can look at them."""
 
     def facts(self) -> dict[str, Any]:

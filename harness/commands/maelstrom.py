@@ -10,7 +10,7 @@ import argparse
 import dataclasses
 import re
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -32,6 +32,7 @@ from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.config.seeds import fresh_seed
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.record.results import Results
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import settings
 from splitbrain.harness.subjects.base import Result, Task
@@ -217,7 +218,7 @@ def main(args: argparse.Namespace) -> int:
             if args.log_stderr:
                 _show_logs(execution.run_dir, console)
             print_summary(_to_the_point(execution), console, command_of(plan.config, seed))
-            console.print(_efficiency(execution.result), highlight=False, soft_wrap=True)
+            console.print(_efficiency(execution.results), highlight=False, soft_wrap=True)
         return summarize(execution)
 
     campaign = Campaign(
@@ -239,9 +240,9 @@ def _show_logs(run_dir: Path, console: Console) -> None:
                 console.print(f"{log.stem}  {line.rstrip()}", highlight=False, markup=False, soft_wrap=True)
 
 
-def _efficiency(result: Mapping[str, Any]) -> str:
+def _efficiency(result: Results) -> str:
     """The figures that the tasks of Maelstrom's learners ask for."""
-    facts, latency_ms = result["facts"], result["latency_ms"]
+    facts, latency_ms = result.facts, result.latency_ms
     per_op = facts["messages_per_op"]
     if per_op is None:
         return "no message rate or latency is reported, because the nodes' timers ran too fast"

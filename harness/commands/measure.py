@@ -144,9 +144,9 @@ def _run(task: Task, say: Say) -> Result:
                 raise
             say(f"  {config.workload} {config.bug or NONE} seed {seed}: {error}; trying again")
             continue
-        if execution.result["interrupted"]:
+        if execution.results.interrupted:
             raise Interrupted("interrupted")
-        return msgspec.structs.replace(summarize(execution), wall_seconds=execution.result["wall_seconds"])
+        return msgspec.structs.replace(summarize(execution), wall_seconds=execution.results.wall_seconds)
     raise AssertionError("the last attempt returns or raises")
 
 

@@ -5,12 +5,10 @@ from __future__ import annotations
 import argparse
 import sys
 from pathlib import Path
-from typing import Any
 
-import msgspec
-
-from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.record import store
+from splitbrain.harness.record.legacy import upgraded
+from splitbrain.harness.record.results import read_results
 from splitbrain.harness.report import plot
 
 
@@ -28,17 +26,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def main(args: argparse.Namespace) -> int:
     """Draw it, and say where."""
     file: Path = args.output or args.run_dir / store.PLOT
-    plot.save(args.run_dir, _results(args.run_dir / store.RESULTS), file)
+    plot.save(args.run_dir, upgraded(read_results(args.run_dir), args.run_dir), file)
     sys.stdout.write(f"{file}\n")
     return 0
-
-
-def _results(file: Path) -> dict[str, Any]:
-    try:
-        return msgspec.json.decode(file.read_bytes(), type=dict[str, Any])
-    except OSError as error:
-        raise ConfigError(
-            f"run {file.parent}: {file.name}: {error.strerror}; give the directory of a run"
-        ) from None
-    except msgspec.MsgspecError as error:
-        raise ConfigError(f"{file}: {error}; it is not the result of a run") from None

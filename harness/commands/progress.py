@@ -18,7 +18,6 @@ from rich.text import Text
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record.recorder import Recorder
-from splitbrain.nemesis.plan.descriptions import describe_injection
 
 PLAIN_INTERVAL_S = 5.0  # wall seconds between plain lines
 FAULTS_SHOWN = 4
@@ -37,7 +36,7 @@ class PlainProgress:
         if time.monotonic() - self._last_s < PLAIN_INTERVAL_S:
             return
         self._last_s = time.monotonic()
-        faults = "; ".join(map(describe_injection, faults_in_force[:FAULTS_SHOWN])) or "none"
+        faults = "; ".join(faults_in_force[:FAULTS_SHOWN]) or "none"
         self._console.print(
             (
                 f"at {now_s:6.1f} s (load ends at {self._plan.config.time_limit_s:g} s)  {_counts(recorder)}  "
@@ -80,8 +79,7 @@ class LiveProgress:
             _counts(recorder),
         )
         faults: list[Text] = [
-            Text(f"  fault: {describe_injection(fault)}", style="red")
-            for fault in faults_in_force[:FAULTS_SHOWN]
+            Text(f"  fault: {fault}", style="red") for fault in faults_in_force[:FAULTS_SHOWN]
         ]
         more = len(faults_in_force) - FAULTS_SHOWN
         if more > 0:

@@ -26,7 +26,6 @@ from splitbrain.harness.record import store, version
 from splitbrain.harness.record.legacy import same_values
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects.cluster import summarize
-from splitbrain.harness.verdict import report
 from splitbrain.harness.verdict.signature import describe
 
 TRIES_MAX = 100_000
@@ -91,7 +90,7 @@ def main(args: argparse.Namespace) -> int:
     if saved is not None or args.tries is not None:
         _print(console, f"replay: {replay.conclusion}")
     if args.json:
-        summary = {name: execution.result[name] for name in report.SUMMARY_FIELDS}
+        summary = execution.results.summary()
         summary |= {"identical": identical, "same_version": is_same_version if is_run else None}
         summary |= {"valid": JSON_VALID[replay.valid], "tries": replay.tries, "reproduced": replay.reproduced}
         sys.stdout.write(json.dumps(summary) + "\n")

@@ -14,9 +14,9 @@ from splitbrain.harness.commands import check
 from splitbrain.harness.commands.check import one
 from splitbrain.harness.errors import EXIT_INTERNAL, EXIT_VALID, ConfigError
 from splitbrain.harness.record import files, store
+from splitbrain.harness.record.results import find_results
 from splitbrain.harness.report import page, trace
 from splitbrain.harness.report.page import judged
-from splitbrain.harness.report.page.source import results_of
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -67,7 +67,7 @@ def _report_run(args: argparse.Namespace, run_dir: Path) -> int:
                 f"--{name} applies only to a history file, but {run_dir} is a run, whose report shows the "
                 f"stored verdict; leave the option out, or give {run_dir / store.HISTORY}"
             )
-    results = results_of(run_dir)
+    results = find_results(run_dir)
     try:
         is_changed = judged.is_another(run_dir, results)
     except OSError as error:

@@ -46,10 +46,12 @@ def main(args: argparse.Namespace) -> int:
         execution = run_with_progress(plan, run_dir, console)
         print_summary(execution, console, again)
         if args.json:
-            summary = {name: execution.result[name] for name in report.SUMMARY_FIELDS}
-            summary["explanation"] = [line for check in execution.checks for line in check.lines]
+            summary = execution.results.summary()
+            summary["explanation"] = [
+                line for check in execution.checks for line in report.explanation(check)
+            ]
             sys.stdout.write(json.dumps(summary) + "\n")
-        return EXIT_CODES[report.exit_verdict(execution.result)]
+        return EXIT_CODES[execution.results.verdict]
 
 
 def plan_of(args: argparse.Namespace) -> tuple[Plan, str]:
@@ -94,8 +96,8 @@ def run_with_progress(plan: Plan, run_dir: Path, console: Console) -> Execution:
 
 def print_summary(execution: Execution, console: Console, again: str = "") -> None:
     """Print the verdict and its evidence, the command that repeats a failure, the run directory, and the seed last."""
-    result = execution.result
-    verdict = report.exit_verdict(result)
+    result = execution.results
+    verdict = result.verdict
     times = (
         "{:.1f} s simulated in {:.1f} s"
         if execution.plan.config.cluster_kind.is_simulated
@@ -108,20 +110,20 @@ def print_summary(execution: Execution, console: Console, again: str = "") -> No
         console.print(line, highlight=False, markup=False, soft_wrap=True)
     console.print()
     console.print(
-        f"[{STYLES[verdict]}]{verdict.upper()}[/]  {result['ops']} ops: {result['ok']} ok, {result['fail']} fail, "
-        f"{result['info']} info (outcome unknown); {counted(result['faults'], 'fault')}; "
-        + times.format(result["sim_seconds"], result["wall_seconds"]),
+        f"[{STYLES[verdict]}]{verdict.upper()}[/]  {result.ops} ops: {result.ok} ok, {result.fail} fail, "
+        f"{result.info} info (outcome unknown); {counted(result.faults, 'fault')}; "
+        + times.format(result.sim_seconds, result.wall_seconds),
         highlight=False,
         soft_wrap=True,
     )
-    if verdict == "invalid":
+    if verdict == "invalid" and result.signature:
         console.print(
-            f"failure: {one_line(describe_and_quote(result['signature']))}",
+            f"failure: {one_line(describe_and_quote(result.signature))}",
             highlight=False,
             markup=False,
             soft_wrap=True,
         )
     if verdict != "valid" and again:
         console.print(f"to rerun this seed: {again}", highlight=False, markup=False, soft_wrap=True)
-    console.print(f"stored in {one_line(result['run_dir'])}", highlight=False, markup=False, soft_wrap=True)
-    console.print(f"this run used random [bold]seed {result['seed']}[/]", highlight=False)
+    console.print(f"stored in {one_line(result.run_dir)}", highlight=False, markup=False, soft_wrap=True)
+    console.print(f"this run used random [bold]seed {result.seed}[/]", highlight=False)

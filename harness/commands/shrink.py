@@ -25,7 +25,6 @@ from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.shrink.driver import Step
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import SHRINK_MAELSTROM_S, SHRINK_REAL_S, SHRINK_S, Reduction, StoredRun
-from splitbrain.harness.verdict import report
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -86,7 +85,7 @@ def main(args: argparse.Namespace) -> int:
         display.result(plan, reduction, execution, args.tries)
         if args.json:
             sys.stdout.write(json.dumps(_summary(reduction, execution)) + "\n")
-        return EXIT_CODES[report.exit_verdict(execution.result)]
+        return EXIT_CODES[execution.results.verdict]
 
 
 def _read_plan(run_dir: Path) -> Plan:
@@ -134,7 +133,7 @@ class _Display:
         before, after = counted(len(original.faults), "fault"), counted(len(reduction.plan.faults), "fault")
         if not original.config.is_scenario:
             before = f"{counted(len(original.ops) + len(original.final), 'operation')} and {before}"
-            after = f"{counted(execution.result['ops'], 'operation')} and {after}"
+            after = f"{counted(execution.results.ops, 'operation')} and {after}"
         self.print(f"\n{reduction.story}")
         self.print(
             f"shrunk from {before} to {after} in {counted(search.attempts, 'attempt')} "
@@ -147,9 +146,9 @@ class _Display:
 
 def _summary(reduction: Reduction, execution: Execution) -> dict[str, object]:
     search = reduction.search
-    return {name: execution.result[name] for name in report.SUMMARY_FIELDS} | {
+    return execution.results.summary() | {
         "run_dir": str(execution.run_dir),
-        "operations": execution.result["ops"],
+        "operations": execution.results.ops,
         "faults": len(reduction.plan.faults),
         "seconds": round(search.seconds, 3),
         "attempts": search.attempts,

@@ -130,11 +130,11 @@ def _show(args: argparse.Namespace) -> int:
 def _changed(run_dir: Path) -> list[str]:
     """What to say first where the report is of another history; `verify` tells of files that cannot be read."""
     from splitbrain.checkers import HistoryError  # noqa: PLC0415 - a list is to be quick
+    from splitbrain.harness.record.results import find_results  # noqa: PLC0415 - as above
     from splitbrain.harness.report.page import judged  # noqa: PLC0415 - as above
-    from splitbrain.harness.report.page.source import results_of  # noqa: PLC0415 - as above
 
     try:
-        is_changed = judged.is_another(run_dir, results_of(run_dir))
+        is_changed = judged.is_another(run_dir, find_results(run_dir))
     except (OSError, HistoryError, ConfigError):
         return []
     return [judged.warning(run_dir), ""] if is_changed else []

@@ -29,8 +29,8 @@ from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCa
 from splitbrain.harness.nightly.recheck import Recheck
 from splitbrain.harness.nightly.settings import Settings, Suite
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.performed import performed
-from splitbrain.harness.record import files, store
+from splitbrain.harness.record import store
+from splitbrain.harness.record.performed import performed
 from splitbrain.harness.record.version import checkout_commit
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task
@@ -422,7 +422,7 @@ def _reproduction(task: Task, result: Result) -> tuple[Plan, str]:
     """Return the plan to save for a failing run. A run on real nodes is not shrunk; its story is the counterexample."""
     plan = subject_of(task.config).draw(task)
     if result.run_dir is not None:
-        plan = performed(plan, Path(result.run_dir) / files.RESULTS)
+        plan = performed(plan, Path(result.run_dir))
     return plan, "" if plan.config.cluster_kind.is_simulated else "".join(
         f"{line}\n" for line in result.evidence
     )

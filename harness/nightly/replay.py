@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import enum
-import json
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -16,17 +15,18 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.words import counted
 from splitbrain.harness import plan as plans
-from splitbrain.harness.errors import Valid
+from splitbrain.harness.errors import ConfigError, Valid
 from splitbrain.harness.nightly import corpus, trials
 from splitbrain.harness.nightly.corpus import Failure, Saved
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.performed import performed
 from splitbrain.harness.record import files, store
+from splitbrain.harness.record.performed import performed
+from splitbrain.harness.record.results import read_results
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import run_task, single_run, subject_of
 from splitbrain.harness.subjects.base import CRASH_SIGNATURE, Result
 from splitbrain.harness.subjects.cluster import summarize
-from splitbrain.harness.verdict import report, stored
+from splitbrain.harness.verdict import stored
 
 #: They show a bug of one run in ten 99 times in 100 on real nodes, and one of 2 % as surely in the simulator.
 TRIES_REAL, TRIES_SIMULATED = 44, 228
@@ -95,7 +95,7 @@ class Replay:
             plan = subject_of(task.config).draw(task)
         execution = execute(plan)
         result = summarize(execution)
-        self._is_interrupted = execution.result["interrupted"]
+        self._is_interrupted = execution.results.interrupted
         self._keep(self._rank(result), execution)
         return result
 
@@ -124,7 +124,7 @@ class Replay:
     @property
     def valid(self) -> Valid:
         """The verdict of the run that is shown. A shrunk run counts as valid if the check that had failed passes."""
-        verdict = report.exit_verdict(self.shown.result)
+        verdict = self.shown.results.verdict
         is_saved = self.saved is not None and not self.is_run
         return "valid" if verdict == "unknown" and is_saved and self.clean == self.tries else verdict
 
@@ -150,14 +150,14 @@ def _read_plan(source: Path) -> tuple[Plan, Saved | None]:
 
 
 def _read_run(run_dir: Path) -> tuple[Plan, Saved | None]:
-    plan = performed(plans.read(run_dir / files.PLAN, allow_code=True), run_dir / files.RESULTS)
-    with contextlib.suppress(OSError, ValueError, KeyError):  # the run was killed
+    plan = performed(plans.read(run_dir / files.PLAN, allow_code=True), run_dir)
+    with contextlib.suppress(ConfigError):  # the run was killed
         signature = stored.signature_of(run_dir)
-        results = json.loads((run_dir / files.RESULTS).read_bytes())
-        if signature.startswith(CRASH_SIGNATURE) or results["valid"] is False:
+        results = read_results(run_dir)
+        if signature.startswith(CRASH_SIGNATURE) or results.valid is False:
             failure = Failure(
                 suite="", signature=signature, since="", found_by="", version=corpus.VERSION,
-                server_version=results.get("facts", {}).get("server_version"),
+                server_version=results.facts.get("server_version"),
             )  # fmt: skip
             return plan, Saved(run_dir, failure, plan)
     return plan, None

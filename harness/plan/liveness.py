@@ -41,7 +41,6 @@ from splitbrain.harness.config.seeds import Streams, pick
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
 from splitbrain.harness.workloads.base import OpTuple, Workload, own_key
 from splitbrain.nemesis.draws import shuffled
-from splitbrain.nemesis.plan.descriptions import describe_injection
 from splitbrain.nemesis.plan.faults import Fault, Kill, Partition, Pause
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -78,23 +77,6 @@ class LivenessRecord:
             for client, count in self.answered.items()
             if count < self.plan.needed or client in self.silent
         }
-
-    def lines(self) -> list[str]:
-        """What went wrong, for people; empty where nothing did."""
-        if not self.stuck:
-            return []
-        bound_s = self.plan.bound_ms / 1000
-        worst = min(self.stuck, key=lambda client: (self.stuck[client], client))
-        outside = "; ".join(map(describe_injection, self.outside)) or "none"
-        return [
-            (
-                f"no progress: {len(self.stuck)} of {len(self.answered)} clients of a healthy majority did not get "
-                f"{self.plan.needed} operations answered within {bound_s:g} s"
-            ),
-            f"healthy nodes: {', '.join(self.plan.core)}; faults still active on the other nodes: {outside}",
-            f"client {worst} completed {self.stuck[worst]} operations in that time"
-            + (f"; every {self.silent[worst]} request failed or timed out" if worst in self.silent else ""),
-        ]
 
 
 def draw(config: Config, nodes: Sequence[str], streams: Streams, longer: Sequence[OpTuple]) -> LivenessPlan:

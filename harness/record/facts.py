@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.nemesis.live.proof import NOTHING, Evidence
 from splitbrain.nemesis.node_exits import NodeExit, unexcused
 from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of
@@ -24,7 +25,8 @@ class FaultRecord:
 
     Attributes:
         event: the fault; for a reactive one that was set off, with the times of that.
-        description: one line, with the nodes it hit.
+        description: the short label that the history has.
+        text: the same as a sentence; empty unless it was injected.
         started_ns, stopped_ns: when it was in force.
         evidence: what proved that it was.
         caused: what the cluster did meanwhile and shortly after, by kind.
@@ -48,6 +50,7 @@ class FaultRecord:
     leader: str | None = None
     hit_leader: bool = False
     killed: tuple[str, ...] = ()
+    text: str = ""
 
     @property
     def kind(self) -> str:
@@ -129,7 +132,7 @@ class RunRecord:
     interrupted: bool = False
     stopped: bool = False
     end_ns: int = 0
-    violations: Sequence[str] | None = None
+    violations: Sequence[InvariantViolation] | None = None
     violated_ns: int | None = None
     facts: dict[str, Any] = field(default_factory=dict)
     liveness: LivenessRecord | None = None

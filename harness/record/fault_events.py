@@ -2,28 +2,60 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Iterator
+import contextlib
+from collections import defaultdict, deque
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+
+import msgspec
 
 from splitbrain.checkers.history import Op
 from splitbrain.harness.record.events import NEMESIS, Event
-from splitbrain.nemesis.plan.descriptions import describe_heal, describe_injection
+from splitbrain.nemesis.plan.descriptions import FaultText, describe
+from splitbrain.nemesis.plan.faults import Fault
+
+
+class FaultJournal:
+    """Follows the lines that our nemesis records. An injection has two: the fault, and then its details.
+
+    Attributes:
+        texts: of all faults so far, by the id of their event.
+    """
+
+    def __init__(self) -> None:
+        self.texts: dict[str, FaultText] = {}
+        self._active: dict[str, FaultText] = {}
+        self._requested: defaultdict[str, deque[Any]] = defaultdict(deque)
+
+    def add(self, f: str, value: Any) -> str | None:
+        """Take a line, and return its row of a timeline if it completes an injection or a heal."""
+        if (event := event_id(value)) is None:
+            self._requested[f].append(value)
+            return None
+        if f.startswith("start-"):
+            text = self.texts[event] = self._active[event] = self._describe(f, value)
+            return f"inject: {text.injection}"
+        healed = self._active.pop(event, None)
+        return f"heal: {healed.heal_among(self._active.values()) if healed else value['description']}"
+
+    def _describe(self, f: str, details: Mapping[str, Any]) -> FaultText:
+        with contextlib.suppress(
+            ValueError, LookupError, TypeError, AttributeError
+        ):  # the history may be edited
+            fault = msgspec.convert(self._requested[f].popleft(), Fault)
+            if "hit" in details or "grudge" in details:  # else it was not injected
+                return describe(fault, details)
+        return FaultText(str(details["description"]), str(details["description"]))
+
+
+def event_id(value: Any) -> str | None:
+    """Return the id of the fault whose injection or heal a line with this value completes, if it does."""
+    return str(value.get("event")) if isinstance(value, Mapping) and "description" in value else None
 
 
 def fault_events(ops: Iterable[Op]) -> Iterator[Event]:
     """Yield an event for each injection and heal that the nemesis recorded in a history."""
-    active: Counter[str] = Counter()
+    journal = FaultJournal()
     for op in ops:
-        if isinstance(op.process, int) or not op.value or "description" not in op.value:
-            continue
-        description = str(op.value["description"]).removeprefix("healed ")
-        is_injection = op.f.startswith("start-")
-        active[description] += 1 if is_injection else -1
-        yield Event(op.time_ns, NEMESIS, fault_text(description, +active, is_injection=is_injection))
-
-
-def fault_text(description: str, active: Iterable[str], *, is_injection: bool) -> str:
-    """Describe an injection or a heal; `active` are the descriptions of the faults that are active after it."""
-    if is_injection:
-        return f"inject: {describe_injection(description)}"
-    return f"heal: {describe_heal(description, active)}"
+        if not isinstance(op.process, int) and (text := journal.add(op.f, op.value)):
+            yield Event(op.time_ns, NEMESIS, text)

@@ -1,13 +1,76 @@
-"""Whether a run that is repeated says what an older version has recorded of it.
+"""Reads what earlier releases stored. Their messages are parsed only here.
 
 Version 0.1.0 wrote 5 where a fault has 5.0, gave one time to all that happened in one microsecond, and recorded
-revisions of registers only.
+revisions of registers only. Up to 0.3.0, results had no findings and no sentences for faults.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
+from collections.abc import Iterable
+from pathlib import Path
 from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from splitbrain.checkers.formats.unpack import open_lines
+from splitbrain.checkers.history import Op
+from splitbrain.checkers.words import BEFORE
+from splitbrain.harness.record import files
+from splitbrain.harness.record.fault_events import FaultJournal
+from splitbrain.harness.record.results import Results, StoredFault
+from splitbrain.harness.systems.invariants import INVARIANTS, InvariantViolation
+
+
+def upgraded(results: Results, run_dir: Path) -> Results:
+    """Add what the results of an earlier release lack for display: findings of invariants, and sentences for faults."""
+    details = dict(results.details)
+    if (check := results.checks.get("invariants")) is not None and check.lines and not check.findings:
+        violation = violation_in(check.lines[0])
+        if violation.invariant in INVARIANTS:
+            lines = [*violation.lines(), *check.lines[1:]]
+            details["invariants"] = {
+                "valid": check.valid,
+                "lines": lines,
+                "findings": [msgspec.to_builtins(violation)],
+            }
+    lacks_text = any(fault.start_s is not None and not fault.text for fault in results.fault_events)
+    texts = _fault_texts(run_dir) if lacks_text else {}
+    faults = tuple(
+        replace(fault, trigger=fault.trigger or fault.description.partition(" on ")[2])
+        if fault.is_armed
+        else replace(fault, text=fault.text or texts.get(fault.id, fault.description))
+        for fault in results.fault_events
+    )
+    return replace(results, details=details, fault_events=faults)
+
+
+def violation_in(message: str) -> InvariantViolation:
+    """Parse a violated invariant, as releases up to 0.3.0 stored it.
+
+    >>> violation = violation_in("Log Matching: n1 differs; before it: n1 votes; n2 leads")
+    >>> violation.invariant, violation.event, violation.preceding
+    ('Log Matching', 'n1 differs', ('n1 votes', 'n2 leads'))
+    """
+    sentence, _, before = message.partition(BEFORE)
+    name, _, event = sentence.partition(":" if ":" in sentence else ",")
+    return InvariantViolation(name, event.strip(), preceding=tuple(filter(None, before.split("; "))))
+
+
+def _fault_texts(run_dir: Path) -> dict[str, str]:
+    """Describe the faults of a run's history by their ids, as far as it can be read."""
+    journal = FaultJournal()
+    with (
+        contextlib.suppress(OSError, ValueError, RecursionError),
+        open_lines(run_dir / files.HISTORY) as lines,
+    ):
+        for line in lines:
+            if b'"process":"nemesis"' in line:
+                op = msgspec.json.decode(line, type=Op)
+                journal.add(op.f, op.value)
+    return {event: text.injection for event, text in journal.texts.items()}
 
 
 def same_values(recorded: bytes, replayed: bytes) -> bool:
@@ -42,3 +105,14 @@ def _is_alike(old: dict[str, Any], new: dict[str, Any]) -> bool:
 
 def _is_of_revisions(checker: Any) -> bool:
     return isinstance(checker, dict) and checker.get("name") == "revisions"
+
+
+def deaths_of(faults: Iterable[StoredFault], nodes: Iterable[str]) -> list[tuple[str, int]]:
+    """Return each killed node with the time in microseconds; up to 0.3.0, kills were not among the node events."""
+    names = set(nodes)
+    return [
+        (node, int(fault.start_s * 1e6))
+        for fault in faults
+        if fault.description.startswith("kill ") and fault.start_s is not None
+        for node in names.intersection(fault.description.split())
+    ]

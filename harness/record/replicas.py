@@ -14,18 +14,28 @@ Rules of this module
 ('replicas were not compared: no two nodes reported their state at the same position; the last were n1 at entry 7',)
 >>> replicas.take("n2", {"entry 7": {"key x": "a1", "clock": "0"}}, 0)
 >>> replicas.take("n3", {"entry 7": {"key x": "b2", "clock": "0"}}, 4_200_000_000)
->>> replicas.lines
-('n3 holds another state than n1, n2 at entry 7, seen at 4.200 s', 'they differ in: key x')
+>>> replicas.difference
+Difference(nodes=('n3',), others=('n1', 'n2'), position='entry 7', detected_s=4.2, parts=('key x',))
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import NamedTuple
 
 from splitbrain.harness.systems.base import Digest, Digests
 
 POSITIONS_MAX = 100
-PARTS_SHOWN = 5
+
+
+class Difference(NamedTuple):
+    """The nodes whose data differs from that of the largest group, and the names of the parts that differ."""
+
+    nodes: tuple[str, ...]
+    others: tuple[str, ...]
+    position: str
+    detected_s: float
+    parts: tuple[str, ...]
 
 
 class Replicas:
@@ -72,10 +82,13 @@ class Replicas:
         return not self.compared and bool(self._held or self.trouble)
 
     @property
+    def difference(self) -> Difference | None:
+        """The first difference, if there is one."""
+        return None if self._broken is None else _difference(*self._broken)
+
+    @property
     def lines(self) -> tuple[str, ...]:
-        """Sentences: on the first difference, or on why there was nothing to compare."""
-        if self._broken is not None:
-            return _difference(*self._broken)
+        """Why nothing was compared; empty if something was."""
         if self.compared:
             return ()
         if self._held:
@@ -91,7 +104,7 @@ class Replicas:
         )
 
 
-def _difference(position: str, there: Mapping[str, Digest], at_ns: int) -> tuple[str, ...]:
+def _difference(position: str, there: Mapping[str, Digest], at_ns: int) -> Difference:
     groups: list[tuple[Digest, list[str]]] = []
     for node, digest in sorted(there.items()):
         alike = next((nodes for other, nodes in groups if other == digest), None)
@@ -102,13 +115,9 @@ def _difference(position: str, there: Mapping[str, Digest], at_ns: int) -> tuple
     groups.sort(key=lambda group: -len(group[1]))
     (most, agreed), *others = groups
     alone = [node for _, nodes in others for node in nodes]
-    holds = "holds another state" if len(alone) == 1 else "hold other states"
-    said = f"{', '.join(alone)} {holds} than {', '.join(agreed)} at {position}, seen at {at_ns / 1e9:.3f} s"
-    parts = _differing(most, others[0][0])
-    if not parts:
-        return (said,)
-    more = f" and {len(parts) - PARTS_SHOWN} more" if len(parts) > PARTS_SHOWN else ""
-    return said, f"they differ in: {', '.join(parts[:PARTS_SHOWN])}{more}"
+    return Difference(
+        tuple(alone), tuple(agreed), position, at_ns / 1e9, tuple(_differing(most, others[0][0]))
+    )
 
 
 def _differing(one: Digest, other: Digest) -> list[str]:

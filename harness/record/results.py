@@ -1,25 +1,32 @@
-"""The results of a run as typed values: what `results.json` of its directory holds.
+"""`results.json` as a typed value, `Results`, with its one reader; and `Run`, its view in the Python API.
 
-Rules of this module
-    1. `run_of` reads what `harness.verdict.report.results` makes, and the files of every earlier version. A field that
-       an older file does not have gets its default; one that is not known here is left out.
-    2. History, plan and report are read from the run directory when they are asked for.
+The reader takes the files of every release. A missing field gets its default, and an unknown one is ignored.
 """
 
 from __future__ import annotations
 
-import json
-from collections.abc import Mapping
+from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
-from splitbrain.checkers import History, read_history
-from splitbrain.harness import plan as plans
+from splitbrain.checkers.formats import read_history
+from splitbrain.checkers.formats.unpack import read_document, stored
+from splitbrain.checkers.history import History, HistoryError
 from splitbrain.harness.errors import VALID_OF_JSON, ConfigError, Valid
-from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import store
+from splitbrain.harness.record import files
+from splitbrain.harness.systems.invariants import InvariantViolation
+
+if TYPE_CHECKING:
+    from splitbrain.harness.plan import Plan
+
+_FILE_BYTES_MAX = 1 << 30
+SUMMARY_FIELDS = (
+    "valid", "seed", "ops", "ok", "fail", "info", "faults", "run_dir", "sim_seconds", "wall_seconds", "history_sha256",
+    "signature",
+)  # fmt: skip
 
 
 class CheckResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -29,11 +36,14 @@ class CheckResult(msgspec.Struct, frozen=True, kw_only=True):
         name: the name of the check, such as `linearizable`, `stats` or `harness`; docs/verdicts.md lists them.
         valid: `valid`, `invalid` or `unknown`.
         lines: the human-readable explanation.
+        code: the stable code of its first finding, such as `node-crashed`; docs/store.md lists them. Empty if there is
+            none, and for a run stored by an earlier release.
     """
 
     name: str
     valid: Valid
     lines: tuple[str, ...] = ()
+    code: str = ""
 
 
 class FaultResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -58,6 +68,124 @@ class FaultResult(msgspec.Struct, frozen=True, kw_only=True):
     proof: str = ""
     evidence: tuple[str, ...] = ()
     caused: dict[str, int] = {}
+
+
+class StoredFault(FaultResult, frozen=True, kw_only=True):
+    """An entry of `fault_events`; docs/store.md describes the fields."""
+
+    text: str = ""
+    overlapped_by_outcome: dict[str, int] = {}
+    overlapped_indexes: tuple[int, ...] = ()
+    is_late: bool = False
+    requested_ms: tuple[int, int] | None = None
+    leader: str | None = None
+    trigger: str | None = None
+    set_off: int | UnsetType = UNSET
+
+    @property
+    def is_armed(self) -> bool:
+        """Whether it only waited for its trigger; each injection then has an entry of its own."""
+        return self.set_off is not UNSET
+
+
+class StoredCheck(msgspec.Struct, frozen=True):
+    """The fields that the entries of `checks` share; each check adds figures of its own."""
+
+    valid: bool | Literal["unknown"]
+    lines: tuple[str, ...] = ()
+    findings: tuple[dict[str, Any], ...] = ()
+    anomaly: str = ""
+    evidence: tuple[str, ...] = ()
+    cause: str | None = None
+    figure: dict[str, Any] | None = None
+
+    def __post_init__(self) -> None:
+        self.violations()  # raises for a damaged one
+
+    @property
+    def verdict(self) -> Valid:
+        """The field `valid` as a word."""
+        return VALID_OF_JSON[self.valid]
+
+    @property
+    def code(self) -> str:
+        """The code of the first finding; empty if there is none."""
+        return str(self.findings[0].get("code", "")) if self.findings else ""
+
+    def violations(self) -> list[InvariantViolation]:
+        """Return the findings that are violated invariants."""
+        code = InvariantViolation.__struct_config__.tag
+        return [msgspec.convert(one, InvariantViolation) for one in self.findings if one.get("code") == code]
+
+
+class Results(msgspec.Struct, kw_only=True, dict=True):
+    """The content of `results.json`; docs/store.md describes the fields.
+
+    Attributes:
+        signature: None if an early release stored the run; see `harness.verdict.stored`.
+        details: the field `checks`, with all figures of each check.
+        wrong_s: unset if an early release stored the run.
+    """
+
+    valid: bool | Literal["unknown"]
+    seed: int
+    signature: str | None = None
+    ops: int
+    ok: int
+    fail: int
+    info: int
+    faults: int = 0
+    run_dir: str = ""
+    sim_seconds: float = 0.0
+    wall_seconds: float = 0.0
+    history_sha256: str = ""
+    system: str = ""
+    workload: str = ""
+    cluster: str = ""
+    bug: str | None = None
+    skipped: int = 0
+    interrupted: bool = False
+    by_f: dict[str, dict[str, int]] = {}
+    latency_ms: dict[str, float] = {}
+    availability: dict[str, Any] = {}
+    details: dict[str, dict[str, Any]] = msgspec.field(name="checks")
+    fault_events: tuple[StoredFault, ...] = ()
+    facts: dict[str, Any] = {}
+    wrong_s: float | UnsetType | None = UNSET
+
+    @property
+    def verdict(self) -> Valid:
+        """The field `valid` as a word."""
+        return VALID_OF_JSON[self.valid]
+
+    @cached_property
+    def checks(self) -> dict[str, StoredCheck]:
+        """The typed part of each check, by its name."""
+        return msgspec.convert(self.details, dict[str, StoredCheck])
+
+    def summary(self) -> dict[str, Any]:
+        """Return the fields that `--json` prints."""
+        return {name: getattr(self, name) for name in SUMMARY_FIELDS}
+
+
+def read_results(run_dir: Path) -> Results:
+    """Read the results of a run, or raise `ConfigError` if they are missing or damaged."""
+    file = run_dir / files.RESULTS
+    try:
+        results = msgspec.json.decode(read_document(stored(file), str(file), _FILE_BYTES_MAX), type=Results)
+        _ = results.checks  # raises for a damaged one
+    except OSError as error:
+        raise ConfigError(
+            f"{file}: {error.strerror}; give the directory of a run that has finished"
+        ) from None
+    except (ValueError, HistoryError, RecursionError) as error:
+        raise ConfigError(f"{file} holds no results of a run ({error}); give another run directory") from None
+    return results
+
+
+def find_results(run_dir: Path) -> Results | None:
+    """Like `read_results`, but return None for a run that was killed or is still running."""
+    return read_results(run_dir) if stored(run_dir / files.RESULTS).exists() else None
 
 
 class Run(msgspec.Struct, frozen=True, kw_only=True):
@@ -99,17 +227,19 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def history(self) -> History:
         """The history of client operations, read from the run directory."""
-        return read_history(self.directory / store.HISTORY)
+        return read_history(self.directory / files.HISTORY)
 
     @property
     def plan(self) -> Plan:
         """The plan that was executed, read from the run directory."""
-        return plans.read(self.directory / store.PLAN)
+        from splitbrain.harness import plan as plans  # noqa: PLC0415 - slow to load
+
+        return plans.read(self.directory / files.PLAN)
 
     @property
     def report(self) -> str:
         """The human-readable report, read from the run directory."""
-        return (self.directory / store.REPORT).read_text(encoding="utf-8")
+        return (self.directory / files.REPORT).read_text(encoding="utf-8")
 
 
 def read_run(directory: str | Path) -> Run:
@@ -118,25 +248,19 @@ def read_run(directory: str | Path) -> Run:
     Raises:
         ConfigError: the directory does not contain a finished run.
     """
-    file = Path(directory) / store.RESULTS
-    try:
-        return run_of(json.loads(file.read_bytes()), Path(directory))
-    except OSError as error:
-        raise ConfigError(f"{file}: {error.strerror}; give the directory of a finished run") from None
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise ConfigError(f"{file} holds no results of a run ({error}); give another run directory") from None
+    return run_of(read_results(Path(directory)), Path(directory))
 
 
-def run_of(results: Mapping[str, Any], directory: Path) -> Run:
-    """The typed form of results."""
-    checks = [
-        {"name": name, "valid": VALID_OF_JSON[check["valid"]], "lines": check["lines"]}
-        for name, check in results["checks"].items()
-    ]
-    known = {
-        "valid": VALID_OF_JSON[results["valid"]],
+def run_of(results: Results, directory: Path) -> Run:
+    """Return the view of results that the Python API offers."""
+    fields = msgspec.structs.asdict(results) | {
+        "valid": results.verdict,
         "directory": directory,
-        "faults": results["fault_events"],
-        "checks": checks,
+        "signature": results.signature or "",
+        "faults": [msgspec.structs.asdict(fault) for fault in results.fault_events],
+        "checks": [
+            CheckResult(name=name, valid=check.verdict, lines=check.lines, code=check.code)
+            for name, check in results.checks.items()
+        ],
     }
-    return msgspec.convert({**results, **known}, Run, strict=False)
+    return msgspec.convert(fields, Run)

@@ -27,7 +27,6 @@ import os
 import shutil
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
@@ -50,6 +49,7 @@ from splitbrain.harness.record.files import (
     is_under_way,
     under_way,
 )
+from splitbrain.harness.record.results import Results
 from splitbrain.nemesis.target import ClusterEvent
 
 __all__ = [
@@ -169,7 +169,7 @@ def save_events(run_dir: Path, events: Sequence[ClusterEvent]) -> None:
     save(run_dir, EVENTS, node_events.encode(node_events.of_simulation(events)))
 
 
-def seal(run_dir: Path, results: dict[str, Any], report: str) -> None:
+def seal(run_dir: Path, results: Results, report: str) -> None:
     """Save the results and the report."""
     save(run_dir, RESULTS, msgspec.json.format(msgspec.json.encode(results), indent=2) + b"\n")
     save(run_dir, REPORT, report + "\n")

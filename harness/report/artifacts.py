@@ -15,6 +15,6 @@ def present(execution: Execution) -> None:
     from splitbrain.harness.report import page, plot, trace  # noqa: PLC0415 - most seeds of a campaign are not stored
 
     run_dir = execution.run_dir
-    plot.save(run_dir, execution.result, run_dir / store.PLOT)
-    trace.save(run_dir, execution.plan, execution.result)
+    plot.save(run_dir, execution.results, run_dir / store.PLOT)
+    trace.save(run_dir, execution.plan, execution.results)
     page.save(run_dir)

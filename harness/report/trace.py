@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
@@ -25,6 +24,7 @@ from splitbrain.harness.record import files, store
 from splitbrain.harness.record.events import Message, Trace
 from splitbrain.harness.record.legacy import same_line
 from splitbrain.harness.record.recorder import MemoryRecorder
+from splitbrain.harness.record.results import Results
 from splitbrain.harness.report.timeline.observer import MESSAGES_MAX, ClusterObserver, truncate
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.progress import QuietProgress
@@ -105,19 +105,20 @@ def recorded(run_dir: Path, wrong_s: float | None) -> list[Message]:
     return sorted(kept)
 
 
-def save(run_dir: Path, plan: Plan, result: Mapping[str, Any]) -> None:
+def save(run_dir: Path, plan: Plan, result: Results) -> None:
     """Write trace.json for a failing run, or for one that recorded its messages."""
+    wrong_s = None if result.wrong_s is msgspec.UNSET else result.wrong_s
     if stored(run_dir / files.MESSAGES).exists():
-        _write(run_dir, Trace(recorded(run_dir, result.get("wrong_s"))))
-    elif result.get("wrong_s") is not None:
-        _write(run_dir, trace(plan, run_dir / files.HISTORY, result["wrong_s"]))
+        _write(run_dir, Trace(recorded(run_dir, wrong_s)))
+    elif wrong_s is not None:
+        _write(run_dir, trace(plan, run_dir / files.HISTORY, wrong_s))
 
 
-def save_again(run_dir: Path, plan: Plan, result: Mapping[str, Any]) -> None:
+def save_again(run_dir: Path, plan: Plan, result: Results) -> None:
     """Write trace.json for a stored run of any version; an old one is checked again to get its figures."""
-    if result["valid"] is not False:
+    if result.valid is not False:
         return
-    if "wrong_s" in result:
+    if result.wrong_s is not msgspec.UNSET:
         save(run_dir, plan, result)
         return
     ops = read_history(stored(run_dir / files.HISTORY)).lines
@@ -125,9 +126,7 @@ def save_again(run_dir: Path, plan: Plan, result: Mapping[str, Any]) -> None:
     wrong_s = report.wrong_s(ops, spans_of(ops), checks, None)
     found = trace(plan, run_dir / files.HISTORY, wrong_s)
     found.wrong_s = found.wrong_s if wrong_s is None else wrong_s
-    found.checks = {
-        check.name: {"valid": False, "lines": list(check.lines), **check.details} for check in checks
-    }
+    found.checks = {check.name: report.stored_check(check) for check in checks}
     _write(run_dir, found)
 
 

@@ -27,6 +27,7 @@ from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import files, node_events, store
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.record.results import Results
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.by_test import Conductor
 from splitbrain.harness.run.progress import Progress
@@ -42,10 +43,15 @@ class Execution:
     """A run that is over and sealed."""
 
     run_dir: Path
-    result: dict[str, Any]
+    results: Results
     checks: Sequence[Check]
     report: str
     plan: Plan
+
+    @property
+    def result(self) -> dict[str, Any]:
+        """The results as plain JSON, which is how release 0.1.0 offered them."""
+        return msgspec.json.decode(msgspec.json.encode(self.results), type=dict[str, Any])
 
 
 def execute(plan: Plan, run_dir: Path, progress: Progress, *, live: Any = None) -> Execution:

@@ -28,6 +28,7 @@ from splitbrain.harness.run.roles import Roles
 from splitbrain.nemesis.live.nemesis import Nemesis, NemesisError
 from splitbrain.nemesis.live.proof import Begun, Evidence, Prover, Verdict, merge
 from splitbrain.nemesis.live.reactive import Reactor
+from splitbrain.nemesis.plan.descriptions import describe
 from splitbrain.nemesis.plan.faults import name_of
 from splitbrain.nemesis.plan.impacts import Impact
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -217,7 +218,7 @@ class Injector:
 
     def in_force(self) -> list[str]:
         """Descriptions of what is in force."""
-        return [r.description for r in self.faults if r.started_ns is not None and r.stopped_ns is None]
+        return [r.text for r in self.faults if r.started_ns is not None and r.stopped_ns is None]
 
     # -- one fault --------------------------------------------------------------------------------------------
 
@@ -230,12 +231,15 @@ class Injector:
         self._note(injected.errors)
         if not injected.errors:
             record.started_ns = self._cluster.now_ns()
+            record.text = describe(event.fault, injected.details).injection
             if injected.impact is not None:
                 self._begun[event.id] = self._prover.begin(injected.impact)
                 record.killed = (*injected.impact.killed, *injected.impact.dies_at_end)
                 self._note_kills(injected.impact.killed)
                 record.hit_leader = _is_cut_off(self._leader, injected.impact, self._cluster.nodes)
-            record.evidence = _told(injected.details)
+            record.evidence = _told(
+                injected.details, is_transfer=bool(injected.impact and injected.impact.transfer_to)
+            )
         value = {"event": event.id, "description": injected.description, **injected.details}
         self._recorder.record("nemesis", "info", f, value=value)
 
@@ -315,7 +319,7 @@ def _is_cut_off(node: str | None, impact: Impact, nodes: Sequence[str]) -> bool:
     return node is not None and 2 * len(unreached) > len(nodes)
 
 
-def _told(details: object) -> Evidence:
+def _told(details: object, *, is_transfer: bool) -> Evidence:
     """What the injection itself said of what it did once."""
     assert isinstance(details, dict), "details are JSON"
     verdicts: dict[str, Verdict] = {
@@ -325,7 +329,14 @@ def _told(details: object) -> Evidence:
         "refuted": "refuted",
     }
     return merge(
-        Evidence(verdict, (f"{node}: {line}",))
+        Evidence(
+            verdict,
+            (
+                f"the transfer to {node} failed: {line}"
+                if is_transfer and outcome == "refused"
+                else f"{node}: {line}",
+            ),
+        )
         for outcome, verdict in verdicts.items()
         for node, line in details.get(outcome, {}).items()
     )

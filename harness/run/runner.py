@@ -335,9 +335,7 @@ class _Runner:
         ops: dict[int, list[PlannedOp]] = {}
         for op in wanted.ops:
             ops.setdefault(op.worker, []).append(op)
-        record = self.result.liveness = LivenessRecord(
-            wanted, outside=tuple(self.injector.nemesis.in_force.values())
-        )
+        record = self.result.liveness = LivenessRecord(wanted, outside=tuple(self.injector.in_force()))
         answers = await asyncio.gather(
             *(workers[index].progress(mine, wanted, until_us) for index, mine in ops.items())
         )

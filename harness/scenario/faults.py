@@ -13,7 +13,7 @@ import msgspec
 
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.record.events import NEMESIS
-from splitbrain.harness.record.fault_events import fault_text
+from splitbrain.harness.record.fault_events import FaultJournal
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.scenario.context import Test
 from splitbrain.harness.scenario.effects import CountingProver
@@ -103,16 +103,13 @@ class ScenarioFaults:
         self._world = world
         self._choose = choose
         self._observer = observer
+        self._journal = FaultJournal()
         self.injector: Injector | None = None
 
     def record(self, _process: str, _type: str, f: str, /, *, value: Any) -> None:
         """Pass a completed injection or heal to the observer."""
-        if self._observer is not None and self.injector is not None and "description" in value:
-            description = value["description"].removeprefix("healed ")
-            self._observer(
-                NEMESIS,
-                fault_text(description, self.injector.in_force(), is_injection=f.startswith("start-")),
-            )
+        if self._observer is not None and (text := self._journal.add(f, value)):
+            self._observer(NEMESIS, text)
 
     async def run_test(self, test: Test) -> None:
         """Run the test to its end."""

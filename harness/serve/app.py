@@ -23,17 +23,18 @@ from splitbrain.checkers.formats import unpack
 from splitbrain.checkers.text import printable
 from splitbrain.harness.archive import listing
 from splitbrain.harness.archive.listing import STATES, shown_size
-from splitbrain.harness.errors import SplitbrainError
+from splitbrain.harness.errors import ConfigError, SplitbrainError
 from splitbrain.harness.nightly import reports
 from splitbrain.harness.record import files
+from splitbrain.harness.record.legacy import upgraded
+from splitbrain.harness.record.results import Results, read_results
 from splitbrain.harness.report.page import POLICY as REPORT_POLICY
 from splitbrain.harness.report.page import page_of
 from splitbrain.harness.serve import history
 from splitbrain.harness.serve.site import NIGHTS_SHOWN, Run, Site
 from splitbrain.harness.serve.trends import charts
-from splitbrain.harness.verdict.invariants import describe_violation
 from splitbrain.harness.verdict.signature import describe
-from splitbrain.nemesis.plan.descriptions import describe_injection, describe_proof
+from splitbrain.nemesis.plan.descriptions import describe_proof
 
 POLICY = (
     "default-src 'none'; style-src 'self'; img-src 'self' data:; form-action 'self'; base-uri 'none'; "
@@ -129,8 +130,6 @@ class _Pages:
         )  # fmt: skip
         self.templates.filters["size"] = shown_size
         self.templates.filters["failure"] = describe
-        self.templates.filters["violation"] = describe_violation
-        self.templates.filters["fault"] = describe_injection
         self.templates.filters["proof"] = describe_proof
         self.templates.filters["in_short"] = lambda story: "\n".join(reports.in_short(story.splitlines()))
         # Of a long history it takes seconds; a row is another one as soon as the run is.
@@ -323,13 +322,12 @@ def _chunks(file: Path) -> Any:
             yield chunk
 
 
-def _results(run: Run) -> dict[str, Any]:
-    """All that the run has noted; empty where it has not come to its end, or is damaged."""
+def _results(run: Run) -> Results | None:
+    """Return the results of a run; None if it has not finished, or they are damaged."""
     try:
-        found = json.loads((run.directory / files.RESULTS).read_bytes())
-    except (OSError, ValueError, RecursionError):
-        return {}
-    return found if isinstance(found, dict) and run.row.state != "damaged" else {}
+        return upgraded(read_results(run.directory), run.directory)
+    except ConfigError:
+        return None
 
 
 def _settings(run: Run) -> dict[str, Any]:
@@ -347,18 +345,16 @@ def _facts(run: Run) -> dict[str, str]:
     """Settings and figures, for people to compare."""
     results = _results(run)
     facts: dict[str, Any] = {"verdict": run.row.state, "started": run.row.day, "what failed": run.row.why}
-    facts |= {
-        name: results.get(name, "") for name in ("ops", "ok", "fail", "info", "sim_seconds", "wall_seconds")
-    }
-    facts["faults injected"] = results.get("faults", "")
-    facts |= {f"latency {name} (ms)": value for name, value in results.get("latency_ms", {}).items()}
-    facts |= {f"check {name}": _word(check["valid"]) for name, check in results.get("checks", {}).items()}
+    if results is not None:
+        facts |= {
+            name: getattr(results, name)
+            for name in ("ops", "ok", "fail", "info", "sim_seconds", "wall_seconds")
+        }
+        facts["faults injected"] = results.faults
+        facts |= {f"latency {name} (ms)": value for name, value in results.latency_ms.items()}
+        facts |= {f"check {name}": check.verdict for name, check in results.checks.items()}
     settings = {name: value for name, value in _settings(run).items() if value not in (None, [], {}, "")}
     return {name: _text(value) for name, value in (facts | settings).items()}
-
-
-def _word(valid: Any) -> str:
-    return {True: "valid", False: "invalid"}.get(valid, "unknown")
 
 
 def _text(value: Any) -> str:

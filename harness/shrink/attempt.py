@@ -14,8 +14,8 @@ from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import MemoryRecorder
 from splitbrain.harness.run.in_memory import MemoryRun, run_in_memory
 from splitbrain.harness.sim.messages.host import Observer, SimHost
-from splitbrain.harness.verdict.checks import Check
-from splitbrain.harness.verdict.signature import CRASH, anomaly_of, crash_anomaly
+from splitbrain.harness.verdict.findings import NodeCrashed
+from splitbrain.harness.verdict.signature import CRASH
 from splitbrain.harness.verdict.violations import (
     INVARIANT,
     LIVENESS,
@@ -115,12 +115,12 @@ def _internal_violations(run: MemoryRun, crash_ns: int | None) -> Iterator[Viola
             None, next((op.index for op in ops if op.time_ns > at_ns), len(ops)), at_ns, what, anomaly
         )
 
-    for message in record.violations or ():
-        name = anomaly_of(Check("invariants", "invalid", (message,)))
+    for violation in record.violations or ():
         yield located(
-            run.cluster.violated_ns() if isinstance(run.cluster, Insight) else None, INVARIANT + name
+            run.cluster.violated_ns() if isinstance(run.cluster, Insight) else None,
+            INVARIANT + violation.invariant,
         )
     if ops and record.liveness is not None and record.liveness.stuck:
         yield Violation(None, ops[-1].index, end_ns, LIVENESS)
-    if deaths := unexcused(run.cluster.exits()):
-        yield located(crash_ns, CRASH, crash_anomaly(deaths[0]))
+    if crashes := [one for one in run.cluster.exits() if one.excuse is None]:
+        yield located(crash_ns, CRASH, NodeCrashed.of(crashes[0]).anomaly())

@@ -12,7 +12,7 @@ its key stays too.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from splitbrain.checkers import Op
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.record.results import Results
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.verdict.violations import Violation
 
@@ -27,7 +28,7 @@ REACH_BACK_MS = 20_000  # how long a fault may be over before the first operatio
 
 
 def candidates(
-    plan: Plan, lines: Sequence[Op], result: Mapping[str, Any], violation: Violation
+    plan: Plan, lines: Sequence[Op], result: Results | None, violation: Violation
 ) -> Iterator[tuple[str, Plan]]:
     """Yield much smaller plans with their descriptions, the smallest first."""
     done = planned_by_index(plan, lines)
@@ -89,9 +90,9 @@ def planned_by_index(plan: Plan, lines: Sequence[Op]) -> dict[int, PlannedOp]:
     return found
 
 
-def contradicting(result: Mapping[str, Any]) -> list[int]:
+def contradicting(result: Results | None) -> list[int]:
     """Return the indexes of the invocations in the counterexamples."""
-    figures = (check.get("figure") or {} for check in result["checks"].values())
+    figures = (check.figure or {} for check in (result.checks.values() if result else ()))
     return [box["index"] for figure in figures for box in figure.get("boxes", ())]
 
 

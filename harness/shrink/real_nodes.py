@@ -10,16 +10,17 @@ Operations and faults keep their distances in time, since the bug may depend on 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Self
+from typing import Self
 
 from msgspec.structs import replace
 
 from splitbrain.checkers import Op, read_history
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
+from splitbrain.harness.record.results import Results
 from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.shrink import counterexample, edits
@@ -43,29 +44,29 @@ class FailingRun:
     """A stored run with the violation to keep; `execution` is None for the original."""
 
     ops: Sequence[Op] = field(repr=False)
-    results: Mapping[str, Any] = field(repr=False)
+    results: Results | None = field(repr=False)
     violation: Violation
     execution: Execution | None = None
 
     @classmethod
     def find(
-        cls, plan: Plan, ops: Sequence[Op], results: Mapping[str, Any], like: Violation | None = None
+        cls, plan: Plan, ops: Sequence[Op], results: Results | None, like: Violation | None = None
     ) -> Self | None:
         """Return the run with its first violation, or the first of the same kind as `like`, if it has one."""
         violations = [*violations_of(ops, plan.config, configurations=STORED_CONFIGURATIONS_MAX)]
-        if (crash := results["checks"].get("harness", {}).get("anomaly")) and ops:
+        if results and (crash := results.details.get("harness", {}).get("anomaly")) and ops:
             violations.append(Violation(None, ops[-1].index, ops[-1].time_ns, CRASH, crash))
         violations += _of_nodes(ops, results)
         first = next((one for one in violations if like is None or one.is_like(like)), None)
         return None if first is None else cls(ops, results, first)
 
 
-def _of_nodes(ops: Sequence[Op], results: Mapping[str, Any]) -> list[Violation]:
+def _of_nodes(ops: Sequence[Op], results: Results | None) -> list[Violation]:
     """Return the failures that are not in the history; they count as happening at its end."""
     return [
-        Violation(None, ops[-1].index, ops[-1].time_ns, name, check.get("anomaly", ""))
-        for name, check in results["checks"].items()
-        if name in NODE_CHECKS and check["valid"] is False and ops
+        Violation(None, ops[-1].index, ops[-1].time_ns, name, check.anomaly)
+        for name, check in (results.checks.items() if results else ())
+        if name in NODE_CHECKS and check.valid is False and ops
     ]
 
 
@@ -100,12 +101,12 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         obsolete: Path | None = run_dir
         try:
             execution = execute(candidate, run_dir, QuietProgress())
-            if execution.result["interrupted"]:  # the run has consumed the signal
+            if execution.results.interrupted:  # the run has consumed the signal
                 raise KeyboardInterrupt
-            if execution.result["valid"] is True:
+            if execution.results.valid is True:
                 return None
             ops = read_history(run_dir / store.HISTORY).lines
-            run = FailingRun.find(candidate, ops, execution.result, like=self.best_run.violation)
+            run = FailingRun.find(candidate, ops, execution.results, like=self.best_run.violation)
             if run is None:
                 return None
             obsolete = self.best_run.execution.run_dir if self.best_run.execution else None

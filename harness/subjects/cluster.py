@@ -16,7 +16,13 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.base import Cluster, Insight
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.requirements import fault_kinds, for_campaign
-from splitbrain.harness.errors import JSON_VALID, DisagreementError, InternalError, SetupError, Valid
+from splitbrain.harness.errors import (
+    JSON_VALID,
+    DisagreementError,
+    InternalError,
+    SetupError,
+    Valid,
+)
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.profiles import profiled
 from splitbrain.harness.plan.search import varied
@@ -108,15 +114,15 @@ def config_of(task: Task) -> Config:
 
 def summarize(execution: Execution) -> Result:
     """Reduce a stored run to its result."""
-    figures = execution.result
+    figures = execution.results
     return replace(
         _result_of(execution.plan, execution.checks),
         run_dir=str(execution.run_dir),
-        ops=figures["ops"],
-        answered=figures["ok"],
-        faults=figures["faults"],
-        sim_seconds=figures["sim_seconds"],
-        server_version=figures["facts"].get("server_version"),
+        ops=figures.ops,
+        answered=figures.ok,
+        faults=figures.faults,
+        sim_seconds=figures.sim_seconds,
+        server_version=figures.facts.get("server_version"),
     )
 
 
@@ -169,10 +175,10 @@ def _store_failure(plan: Plan, verdict: Valid) -> tuple[str | None, tuple[str, .
             if run_dir is not None:
                 store.discard(run_dir)
             return None, (f"the run is not stored: {error}",)
-        if execution.result["interrupted"]:
+        if execution.results.interrupted:
             store.discard(run_dir)
             return None, ("the run is not stored: it was interrupted",)
-        if execution.result["valid"] != JSON_VALID[verdict]:
+        if execution.results.valid != JSON_VALID[verdict]:
             raise InternalError(f"run {run_dir}: it was {verdict}, but not when it was run again")
         try:
             present(execution)

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
-from pathlib import Path
-from typing import Any
 
 from splitbrain.checkers import Op, read_history
 from splitbrain.checkers.formats import unpack
@@ -15,6 +12,7 @@ from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.record import files, store
+from splitbrain.harness.record.results import find_results
 from splitbrain.harness.report.timeline.cluster import ClusterTimeline
 from splitbrain.harness.report.timeline.observer import ClusterObserver, recorded_events
 from splitbrain.harness.run.in_memory import run_in_memory
@@ -42,11 +40,12 @@ def shrink(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduc
     """Shrink a plan; without a stored run, only in the simulator."""
     if stored is None:
         return _in_simulator(plan, seconds, None) if plan.config.cluster_kind.is_simulated else None
-    results = _results(stored.run_dir)
+    results = find_results(stored.run_dir)
     has_real_timers = (
         plan.config.system.startswith(MAELSTROM)
         and isinstance(tracer_of(plan), str)
-        and results.get("wall_seconds", 0) > REAL_TIME_SHARE * results.get("sim_seconds", 0)
+        and results is not None
+        and results.wall_seconds > REAL_TIME_SHARE * results.sim_seconds
     )
     if plan.config.cluster_kind.is_simulated and not has_real_timers:
         return _in_simulator(plan, seconds, stored)
@@ -114,11 +113,3 @@ def _on_real_nodes(plan: Plan, seconds: float | None, stored: StoredRun, origina
 
 def _result(plan: Plan) -> Result:
     return result_of(plan.seed, run_in_memory(plan).checks(), plan.config.system)
-
-
-def _results(run_dir: Path) -> dict[str, Any]:
-    """Read results.json; a run that was killed has none."""
-    try:
-        return dict(json.loads((run_dir / files.RESULTS).read_bytes()))
-    except (OSError, ValueError):
-        return {"checks": {}}

@@ -71,4 +71,4 @@ def run(test: Config | Plan, *, store_in: str | Path | None = None, generator: A
     plan = prepare(test)
     run_dir = store.create(Path(store_in if store_in is not None else plan.config.store), plan)
     subject = subject_of(plan.config) if generator is None else ClusterSubject(generator)
-    return run_of(subject.execute(plan, run_dir, QuietProgress()).result, run_dir)
+    return run_of(subject.execute(plan, run_dir, QuietProgress()).results, run_dir)

@@ -22,6 +22,7 @@ import msgspec
 
 from splitbrain.harness.config.seeds import HasRandom
 from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.abilities import OF_ADAPTERS
 from splitbrain.nemesis.target import CrashPoint, Members
@@ -234,14 +235,14 @@ class Watch(Protocol):
     """Sees what no client sees: whether the nodes keep the system's own invariants.
 
     Attributes:
-        violations: sentences.
+        violations: the first one, if there was any.
         violated_us: when the first of them was seen, on the clock of the simulation.
         on_violated: is called at that moment.
         opened_us: when the run began, on that clock; sentences tell times from there on. 0 until then.
         is_idle: it looks at nothing, which makes a run faster; to be set before the nodes start.
     """
 
-    violations: list[str]
+    violations: list[InvariantViolation]
     violated_us: int | None
     on_violated: Callable[[], None] | None
     opened_us: int

@@ -273,7 +273,7 @@ def _run_on_cluster(scenario: Any, config: Config, seeds: int) -> BaseException 
         plan = subject.draw(task)
         subject.validate(plan)
         execution = subject.execute(plan, store.create(Path(config.store), plan), QuietProgress())
-        if execution.result["interrupted"]:
+        if execution.results.interrupted:
             raise Interrupted(f"interrupted; the run is stored in {execution.run_dir}")
         report[:] = [*execution.report.splitlines(), f"stored in {execution.run_dir}"]
         return summarize(execution)

@@ -22,7 +22,6 @@ import msgspec
 
 from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.verdict.effect import NEVER_NS, Span
-from splitbrain.nemesis.plan.descriptions import describe_injection
 
 # Chosen so that runs of the simulator pass with all workloads and mixes of faults.
 SHARE_OUT_MAX = 0.7  # of the time under load, for one outage
@@ -91,7 +90,7 @@ def too_little(
     else:
         return []
     shares = {fault.event.id: _share_ns(fault, those) / sum(map(_length, those)) for fault in faults}
-    names = {fault.event.id: describe_injection(fault.description or fault.kind) for fault in faults}
+    names = {fault.event.id: fault.text or fault.kind for fault in faults}
     worst = sorted((one for one in shares if shares[one] > 0), key=lambda one: -shares[one])[:FAULTS_NAMED]
     return [
         what,

@@ -4,9 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Protocol
 
 from splitbrain.harness.errors import Valid
+
+
+class Finding(Protocol):
+    """What a check found: a struct whose tag `code` and whose fields are stored in `results.json`, and never change."""
+
+    def lines(self) -> tuple[str, ...]:
+        """Describe the finding. The wording may change."""
+
+    def anomaly(self) -> str:
+        """Return the finding's part of the failure signature. Saved failures are matched by it, so it never changes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -14,14 +24,21 @@ class Check:
     """One check's verdict, with its reasons as lines for people.
 
     Attributes:
-        signature_text: what the failure signature is made from, if not from the first line. It must never change.
+        details: figures for `results.json`; for a checker of histories, its whole verdict.
+        findings: the reasons as values; the first gives the failure signature.
     """
 
     name: str
     valid: Valid
     lines: tuple[str, ...] = ()
     details: dict[str, Any] = field(default_factory=dict)
-    signature_text: str = ""
+    findings: tuple[Finding, ...] = ()
+
+    @classmethod
+    def of(cls, name: str, valid: Valid, findings: Sequence[Finding], **details: Any) -> Check:
+        """Create a check whose lines are those of its findings."""
+        lines = tuple(line for finding in findings for line in finding.lines())
+        return cls(name, valid, lines, details, tuple(findings))
 
     @property
     def is_disagreement(self) -> bool:

@@ -11,21 +11,18 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any, NamedTuple
+from typing import NamedTuple
+
+from msgspec import UNSET
 
 from splitbrain.checkers import History, Op
 from splitbrain.checkers.history import paired_places
-from splitbrain.harness.config.requirements import TEST_WAS_OVER
 from splitbrain.harness.record.facts import FaultRecord
+from splitbrain.harness.record.results import StoredFault
+from splitbrain.harness.verdict.findings import FaultWithoutEffect, Reason
 
 NEVER_NS = 2**63
 INDEXES_MAX = 1_000
-NOT_PLANNED = "none was planned: the run is too short for it, or has too few nodes"
-#: Reasons are part of failure signatures, and must not change. These are shown in their place.
-SHOWN_REASONS = {
-    NOT_PLANNED: "it was never scheduled (the run is too short, has too few nodes, or was shrunk)",
-    "the cluster was too slow for it": "the cluster was so slow that the fault's scheduled time had passed",
-}
 
 
 class Span(NamedTuple):
@@ -103,13 +100,13 @@ def without_effect(
     overlaps: Overlaps | None,
     *,
     is_test_driven: bool = False,
-) -> dict[str, str]:
+) -> dict[str, FaultWithoutEffect]:
     """Return the kinds that had no effect, each with the reason.
 
     A user's test may wait while a fault is active, and look afterwards at what is left. So in a run that a test drives,
     a fault counts as active until the end. A scenario need not record operations, and has no `overlaps`.
     """
-    missing: dict[str, str] = {}
+    missing: dict[str, FaultWithoutEffect] = {}
     for kind in kinds:
         mine = [fault for fault in faults if fault.kind == kind]
         if is_test_driven:
@@ -117,55 +114,48 @@ def without_effect(
         injected = [fault for fault in mine if fault.started_ns is not None]
         overlapped = [fault for fault in injected if overlaps is None or overlaps.count(fault)]
         if is_test_driven and not overlapped:
-            missing[kind] = "the test made no request after it was injected" if injected else TEST_WAS_OVER
+            missing[kind] = FaultWithoutEffect(kind, "no-request" if injected else "test-ended")
         elif not mine:
-            missing[kind] = NOT_PLANNED
+            missing[kind] = FaultWithoutEffect(kind, "not-planned")
         elif not injected:
-            missing[kind] = _why_not_injected(mine)
+            missing[kind] = FaultWithoutEffect(kind, _why_not_injected(mine))
         elif not overlapped:
-            missing[kind] = "no operation overlapped it"
+            missing[kind] = FaultWithoutEffect(kind, "no-overlap")
         elif all(fault.evidence.verdict != "proved" for fault in overlapped):
-            missing[kind] = _why_unproved(overlapped)
+            evidence = (line for fault in overlapped for line in fault.evidence.lines)
+            missing[kind] = FaultWithoutEffect(kind, "unconfirmed", next(evidence, ""))
     return missing
 
 
-def _why_not_injected(faults: Sequence[FaultRecord]) -> str:
+def _why_not_injected(faults: Sequence[FaultRecord]) -> Reason:
     if all(fault.event.when is not None for fault in faults):
-        return "it was never triggered"
-    return (
-        "the cluster was too slow for it"
-        if all(fault.is_late for fault in faults)
-        else "it could not be injected"
-    )
+        return "not-triggered"
+    return "too-late" if all(fault.is_late for fault in faults) else "not-injected"
 
 
-def _why_unproved(faults: Sequence[FaultRecord]) -> str:
-    lines = [line for fault in faults for line in fault.evidence.lines]
-    return f"no probe confirmed that it was active{f' ({lines[0]})' if lines else ''}"
-
-
-def to_json(fault: FaultRecord, overlaps: Overlaps) -> dict[str, Any]:
+def stored_fault(fault: FaultRecord, overlaps: Overlaps) -> StoredFault:
     """What became of a fault, for the results."""
     overlap = overlaps.of(fault)
-    shown: dict[str, Any] = {
-        "id": fault.event.id,
-        "kind": fault.kind,
-        "description": fault.description,
-        "start_s": _seconds(fault.started_ns),
-        "stop_s": _seconds(fault.stopped_ns),
-        "overlapped_ops": overlap.total,
-        "overlapped_by_outcome": overlap.by_outcome,
-        "overlapped_indexes": list(overlap.indexes),
-        "proof": fault.evidence.verdict,
-        "evidence": list(fault.evidence.lines),
-        "caused": fault.caused,
-        "is_late": fault.is_late,
-        "requested_ms": fault.requested_ms,
-        "leader": fault.leader,
-    }
-    if fault.event.when is not None:
-        shown["set_off"] = fault.set_off
-    return shown
+    trigger = fault.event.when
+    return StoredFault(
+        id=fault.event.id,
+        kind=fault.kind,
+        description=fault.description,
+        start_s=_seconds(fault.started_ns),
+        stop_s=_seconds(fault.stopped_ns),
+        overlapped_ops=overlap.total,
+        overlapped_by_outcome=overlap.by_outcome,
+        overlapped_indexes=overlap.indexes,
+        proof=fault.evidence.verdict,
+        evidence=fault.evidence.lines,
+        caused=fault.caused,
+        is_late=fault.is_late,
+        requested_ms=fault.requested_ms,
+        leader=fault.leader,
+        text=fault.text,
+        trigger=trigger.on if trigger else None,
+        set_off=fault.set_off if trigger else UNSET,
+    )
 
 
 def _seconds(at_ns: int | None) -> float | None:

@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from splitbrain.harness.record.node_events import Leadership, NodeEvent, leaderships
+from splitbrain.harness.systems.invariants import InvariantViolation
 
 TERM_LAG_S = 1.0
 
 
-def violations(events: Iterable[NodeEvent]) -> list[str] | None:
+def violations(events: Iterable[NodeEvent]) -> list[InvariantViolation] | None:
     """Report the first term that had several leaders, if there is one; None if no leader reported a term."""
     leaders: dict[int, dict[str, Leadership]] = {}
     for period in filter(_is_reliable, leaderships(events)):
@@ -24,12 +25,12 @@ def violations(events: Iterable[NodeEvent]) -> list[str] | None:
         return [] if leaders else None
     periods = leaders[shared[0]].values()
     shown = ", ".join(f"{period.node} from {max(0, period.start_s):.3f} s" for period in periods)
-    message = f"Election Safety: term {shared[0]} had {len(periods)} leaders: {shown}"
+    message = f"term {shared[0]} had {len(periods)} leaders: {shown}"
     if len(shared) > 1:
         message += f"; so had {len(shared) - 1} other terms"
     if any(period.is_polled for period in periods):
         message += "; if the system allows that, set has_unique_terms = False in its adapter"
-    return [message]
+    return [InvariantViolation("Election Safety", message)]
 
 
 def _is_reliable(period: Leadership) -> bool:

@@ -23,7 +23,6 @@ Merged as invalid > unknown > valid. A checker that crashes is ``unknown``, and 
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -49,6 +48,7 @@ from splitbrain.harness.verdict import availability, effect, exercise
 from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.exercise_figures import exercise_of
+from splitbrain.harness.verdict.findings import IncompleteLog, NoProgress, ReplicasDiffer
 from splitbrain.harness.verdict.linearizable import check_model, crashed, details
 from splitbrain.harness.verdict.recovery import check_recovery
 from splitbrain.harness.verdict.run_checks import (
@@ -140,8 +140,7 @@ def check_log(
         return ()
     log = log_of(record)
     if isinstance(log, str):
-        line = f"--with-log needs the system's complete committed log, but {log}"
-        return (Check(CHECKER, "unknown", (line,), signature_text=f"there is no complete log: {log}"),)
+        return (Check.of(CHECKER, "unknown", [IncompleteLog(log)]),)
     try:
         verdict = check_with_log(History.of(ops), model, log, budget=Budget(), confirm=confirm)
     except Exception as error:  # noqa: BLE001 - whatever a checker dies of, the answer is unknown
@@ -167,10 +166,9 @@ def check_invariants(record: RunRecord) -> tuple[Check, ...]:
     """Did the nodes keep the invariants of their protocol? Nothing where nobody could look."""
     if record.violations is None:
         return ()
-    lines = [*record.violations]
-    if record.stopped:
-        lines.append(f"  the run was stopped at this violation, after {record.end_ns / 1e9:.3f} s")
-    return (Check("invariants", "invalid" if record.violations else "valid", tuple(lines)),)
+    check = Check.of("invariants", "invalid" if record.violations else "valid", record.violations)
+    note = f"  the run was stopped at this violation, after {record.end_ns / 1e9:.3f} s"
+    return (replace(check, lines=(*check.lines, note)) if record.stopped else check,)
 
 
 def check_replicas(record: RunRecord) -> tuple[Check, ...]:
@@ -178,13 +176,10 @@ def check_replicas(record: RunRecord) -> tuple[Check, ...]:
     replicas = record.replicas
     if replicas is None:
         return ()
-    valid: Valid = "invalid" if replicas.is_broken else "unknown" if replicas.is_unknown else "valid"
-    lines = tuple(
-        re.sub(r"(holds?) (?:another state|other states) than", r"\1 data different from", line)
-        for line in replicas.lines
-    )
     figures = {"positions_compared": replicas.compared}
-    return (Check("replicas", valid, lines, figures, signature_text="".join(replicas.lines[:1])),)
+    if (difference := replicas.difference) is not None:
+        return (Check.of("replicas", "invalid", [ReplicasDiffer(*difference)], **figures),)
+    return (Check("replicas", "unknown" if replicas.is_unknown else "valid", replicas.lines, figures),)
 
 
 def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
@@ -259,10 +254,14 @@ def check_liveness(record: LivenessRecord) -> Check:
     """Did a healthy majority answer in time?"""
     if not record.stuck:
         return Check("liveness", "valid", (), liveness.details(record))
-    signature_text, *particulars = record.lines()
-    headline = (
-        f"no progress after a majority was healed: each of its clients must complete {record.plan.needed} operations "
-        f"within {record.plan.bound_ms / 1000:g} s, with a response for every kind of operation, but "
-        f"{len(record.stuck)} of {len(record.answered)} did not"
+    plan = record.plan
+    finding = NoProgress(
+        healthy=plan.core,
+        clients=len(record.answered),
+        needed=plan.needed,
+        bound_s=plan.bound_ms / 1000,
+        stuck=dict(record.stuck),
+        unanswered=record.silent,
+        faults=record.outside,
     )
-    return Check("liveness", "invalid", (headline, *particulars), liveness.details(record), signature_text)
+    return Check.of("liveness", "invalid", [finding], **liveness.details(record))

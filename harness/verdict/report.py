@@ -7,24 +7,26 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from splitbrain.checkers import Op
 from splitbrain.checkers.text import one_message
-from splitbrain.checkers.words import BEFORE, counted
+from splitbrain.checkers.words import counted
 from splitbrain.harness.config import paths
 from splitbrain.harness.config.credentials.settings import concealed_system
-from splitbrain.harness.errors import JSON_VALID, VALID_OF_JSON, Valid
+from splitbrain.harness.errors import JSON_VALID, Valid
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.record.results import Results, StoredFault
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.verdict import exercise
 from splitbrain.harness.verdict.checks import Check, merged
-from splitbrain.harness.verdict.effect import NEVER_NS, Overlaps, Span, spans_of, to_json
-from splitbrain.harness.verdict.invariants import describe_violation
-from splitbrain.harness.verdict.signature import describe_and_quote, signature
+from splitbrain.harness.verdict.effect import NEVER_NS, Overlaps, Span, spans_of, stored_fault
+from splitbrain.harness.verdict.signature import anomaly_of, describe_and_quote, signature
 from splitbrain.nemesis.plan.descriptions import (
     describe_events,
-    describe_injection,
     describe_proof,
     describe_trigger,
 )
@@ -47,47 +49,54 @@ _PURPOSES = {
     "liveness": "a majority of nodes, once free of faults, serves its clients within --liveness-bound",
 }
 
-SUMMARY_FIELDS = (
-    "valid", "seed", "ops", "ok", "fail", "info", "faults", "run_dir", "sim_seconds", "wall_seconds", "history_sha256",
-    "signature",
-)  # fmt: skip
-
 
 def results(
     plan: Plan, recorder: Recorder, record: RunRecord, checks: Sequence[Check], run_dir: Path, wall_s: float
-) -> dict[str, Any]:
-    """Everything about a run as plain JSON; `SUMMARY_FIELDS` are what `--json` promises."""
+) -> Results:
+    """Gather the verdict and the figures of a run."""
     spans = spans_of(recorder.ops)
     overlaps = Overlaps(spans)
+    return Results(
+        valid=JSON_VALID[merged(checks)],
+        seed=plan.seed,
+        signature=signature(checks, plan.config.system),
+        ops=len(spans),
+        ok=recorder.count("ok"),
+        fail=recorder.count("fail"),
+        info=len(spans) - recorder.count("ok") - recorder.count("fail"),
+        faults=sum(1 for fault in record.faults if fault.started_ns is not None),
+        run_dir=str(run_dir),
+        sim_seconds=round(record.end_ns / 1e9, 3),
+        wall_seconds=round(wall_s, 3),
+        history_sha256=recorder.sha256,
+        system=paths.map_name(concealed_system(plan.config.system), paths.from_here),
+        workload=plan.config.workload,
+        cluster=plan.config.cluster,
+        bug=plan.config.bug,
+        skipped=record.skipped,
+        interrupted=record.interrupted,
+        by_f=_by_f(recorder),
+        latency_ms=_latency(spans),
+        availability=next((check.details for check in checks if check.name == "availability"), {}),
+        details={check.name: stored_check(check) for check in checks},
+        fault_events=tuple(stored_fault(fault, overlaps) for fault in record.faults),
+        facts=record.facts,
+        wrong_s=wrong_s(recorder.ops, spans, checks, record.violated_ns),
+    )
+
+
+def stored_check(check: Check) -> dict[str, Any]:
+    """Return a check's entry in the results. One that is not valid always has a finding."""
+    findings = msgspec.to_builtins(check.findings)
+    if not findings and check.valid == "invalid":
+        findings = [{"code": "anomaly", "name": anomaly_of(check)}]
+    elif not findings and check.valid == "unknown":
+        findings = [{"code": "inconclusive"}]
     return {
-        "valid": JSON_VALID[merged(checks)],
-        "seed": plan.seed,
-        "signature": signature(checks, plan.config.system),
-        "ops": len(spans),
-        "ok": recorder.count("ok"),
-        "fail": recorder.count("fail"),
-        "info": len(spans) - recorder.count("ok") - recorder.count("fail"),
-        "faults": sum(1 for fault in record.faults if fault.started_ns is not None),
-        "run_dir": str(run_dir),
-        "sim_seconds": round(record.end_ns / 1e9, 3),
-        "wall_seconds": round(wall_s, 3),
-        "history_sha256": recorder.sha256,
-        "system": paths.map_name(concealed_system(plan.config.system), paths.from_here),
-        "workload": plan.config.workload,
-        "cluster": plan.config.cluster,
-        "bug": plan.config.bug,
-        "skipped": record.skipped,
-        "interrupted": record.interrupted,
-        "by_f": _by_f(recorder),
-        "latency_ms": _latency(spans),
-        "availability": next((check.details for check in checks if check.name == "availability"), {}),
-        "checks": {
-            check.name: {"valid": JSON_VALID[check.valid], "lines": list(check.lines), **check.details}
-            for check in checks
-        },
-        "fault_events": [to_json(fault, overlaps) for fault in record.faults],
-        "facts": record.facts,
-        "wrong_s": wrong_s(recorder.ops, spans, checks, record.violated_ns),
+        "valid": JSON_VALID[check.valid],
+        "lines": list(check.lines),
+        "findings": findings,
+        **check.details,
     }
 
 
@@ -105,11 +114,6 @@ def wrong_s(
             ]
             found += [max(known)] if (known := [end_ns for end_ns in shown if end_ns < NEVER_NS]) else []
     return round(min(found) / 1e9, 6) if found else None
-
-
-def exit_verdict(result: dict[str, Any]) -> Valid:
-    """The verdict in a result value."""
-    return VALID_OF_JSON[result["valid"]]
 
 
 def _by_f(recorder: Recorder) -> dict[str, dict[str, int]]:
@@ -135,10 +139,8 @@ def told(check: Check) -> list[str]:
     ['invalid: no progress', '  healthy: n1, n2']
     >>> told(Check("faults", "valid", ("fault loss had no effect",)))
     ['note: fault loss had no effect']
-    >>> told(Check("invariants", "invalid", ("Log Matching: n1 differs; before it: 1 s: n1 votes; 2 s: n2 leads",)))
-    ['invalid: Raft invariant "Log Matching" violated: n1 differs', '  preceding events:', '    1 s: n1 votes', '    2 s: n2 leads']
-    """  # noqa: E501 - one line of output
-    lines = [one_message(line) for one in check.lines for line in _steps(one)]
+    """
+    lines = [one_message(line) for line in explanation(check)]
     if not lines or lines[0].startswith(f"{check.valid}: "):
         return lines
     if check.valid == "valid":
@@ -161,21 +163,14 @@ def told_in_run(check: Check, verdict: Valid) -> list[str]:
     return lines
 
 
-def proofs(result: dict[str, Any]) -> list[str]:
-    """For a real cluster: how many faults of each kind a probe proved, and what injects network faults.
-
-    >>> events = [{"kind": "latency", "start_s": 1.0, "proof": proof} for proof in ("proved", "unproved")]
-    >>> proofs({"fault_events": events, "facts": {"network_backend": {"blocked": "tc", "shapes": "netem"}}})
-    ['faults confirmed by a probe: latency 1 of 2', '  partitions are injected with tc, latency with tc netem']
-    """
-    backend = result["facts"].get("network_backend")
-    injected = [
-        event for event in result["fault_events"] if event["start_s"] is not None and "set_off" not in event
-    ]
+def proofs(result: Results) -> list[str]:
+    """For a real cluster: how many faults of each kind a probe proved, and what injects network faults."""
+    backend = result.facts.get("network_backend")
+    injected = [event for event in result.fault_events if event.start_s is not None and not event.is_armed]
     if backend is None or not injected:
         return []
-    total = Counter(event["kind"] for event in injected)
-    proved = Counter(event["kind"] for event in injected if event["proof"] == "proved")
+    total = Counter(event.kind for event in injected)
+    proved = Counter(event.kind for event in injected if event.proof == "proved")
     lines = [
         "faults confirmed by a probe: "
         + ", ".join(f"{kind} {proved[kind]} of {total[kind]}" for kind in sorted(total))
@@ -187,21 +182,21 @@ def proofs(result: dict[str, Any]) -> list[str]:
     return lines
 
 
-def coverage(result: dict[str, Any], checks: Sequence[Check]) -> list[str]:
+def coverage(result: Results, checks: Sequence[Check]) -> list[str]:
     """Return lines on what was tested: the version of the server, and what the run exercised."""
-    version, figures = result["facts"].get("server_version"), exercise.of_checks(checks)
+    version, figures = result.facts.get("server_version"), exercise.of_checks(checks)
     changes = ", ".join(
         f"{change['node']} to {change['version']} at {change['at_s']:.1f} s"
-        for change in result["facts"].get("node_versions", ())
+        for change in result.facts.get("node_versions", ())
         if change["at_s"]
     )
-    roles = ", ".join(f"{node} {role}" for node, role in result["facts"].get("roles", {}).items())
+    roles = ", ".join(f"{node} {role}" for node, role in result.facts.get("roles", {}).items())
     lines = [
         version and f"server version: {version}",
         changes and f"version changes: {changes}",
         roles and f"roles: {roles}",
         figures and figures.summary(),
-        *node_time(result["facts"]),
+        *node_time(result.facts),
     ]
     return [one_message(line) for line in lines if line]
 
@@ -240,53 +235,55 @@ def node_time(facts: dict[str, Any]) -> list[str]:
     return lines
 
 
-def _steps(line: str) -> list[str]:
-    what, before, steps = line.partition(BEFORE)
-    what = describe_violation(what)
-    return [what, "preceding events:", *(f"  {step}" for step in steps.split("; "))] if before else [what]
+def explanation(check: Check) -> list[str]:
+    """Return the lines of a check, with the events that preceded a violated invariant."""
+    steps = [
+        f"  {step}" for one in check.findings if isinstance(one, InvariantViolation) for step in one.preceding
+    ]
+    return [*check.lines[:1], *["preceding events:"] * bool(steps), *steps, *check.lines[1:]]
 
 
-def text(result: dict[str, Any], checks: Sequence[Check]) -> str:
+def text(result: Results, checks: Sequence[Check]) -> str:
     """The report for people."""
-    lines = [f"verdict: {exit_verdict(result).upper()}", ""]
-    if result["valid"] is False:
-        lines.insert(1, f"failure: {describe_and_quote(result['signature'])}")
+    lines = [f"verdict: {result.verdict.upper()}", ""]
+    if result.valid is False and result.signature:
+        lines.insert(1, f"failure: {describe_and_quote(result.signature)}")
     for check in checks:
         if check.lines:
             is_note = check.valid == "valid" and not check.lines[0].startswith("valid: ")
-            shown = (f"{'note: ' * is_note}{line}" for one in check.lines for line in _steps(one))
+            shown = (f"{'note: ' * is_note}{line}" for line in explanation(check))
             lines += [f'check "{check.name}": {check.valid}', *(f"  {line}" for line in shown), ""]
         else:
             purpose = f" (the rule: {_PURPOSES[check.name]})" if check.name in _PURPOSES else ""
             omitted = "; its details are in results.json" if check.valid != "valid" else ""
             lines.append(f'check "{check.name}": {check.valid}{purpose}{omitted}')
-    lines += ["", *_figures(result), *coverage(result, checks), "", *_fault_lines(result["fault_events"])]
+    lines += ["", *_figures(result), *coverage(result, checks), "", *_fault_lines(result.fault_events)]
     lines += [
         "",
-        f"to replay the stored run: {files.command('replay', result['run_dir'])}",
-        f"this run used random seed {result['seed']}",
+        f"to replay the stored run: {files.command('replay', result.run_dir)}",
+        f"this run used random seed {result.seed}",
     ]
     return "\n".join(map(one_message, lines))
 
 
-def _figures(result: dict[str, Any]) -> list[str]:
+def _figures(result: Results) -> list[str]:
     lines = [
         (
-            f"operations: {result['ops']}, of which {result['ok']} ok, {result['fail']} fail, "
-            f"{result['info']} info (outcome unknown)"
+            f"operations: {result.ops}, of which {result.ok} ok, {result.fail} fail, "
+            f"{result.info} info (outcome unknown)"
         )
     ]
-    width = max([8, *map(len, result["by_f"])])
+    width = max([8, *map(len, result.by_f)])
     lines += [
         f"  {f:<{width}} {n['ok']:>7} ok {n['fail']:>7} fail {n['info']:>7} info"
-        for f, n in result["by_f"].items()
+        for f, n in result.by_f.items()
     ]
-    if result["skipped"]:
-        lines.append(f"generated operations that had not started when the run ended: {result['skipped']}")
-    if result["latency_ms"]:
-        shown = "  ".join(f"{name} {value:g}" for name, value in result["latency_ms"].items())
-        lines.append(f"latency of successful operations, in ms: {shown}")
-    if shown := result["availability"]:
+    if result.skipped:
+        lines.append(f"generated operations that had not started when the run ended: {result.skipped}")
+    if result.latency_ms:
+        latencies = "  ".join(f"{name} {value:g}" for name, value in result.latency_ms.items())
+        lines.append(f"latency of successful operations, in ms: {latencies}")
+    if shown := result.availability:
         recovery_s = shown["recovery_s"]
         availability = f"availability: {shown['share_ok']:.1%} of operations got a response"
         if outage_s := round(shown["longest_outage_s"], 2):
@@ -299,39 +296,39 @@ def _figures(result: dict[str, Any]) -> list[str]:
                 f"recovery: whenever all faults were healed, a response came within {recovery_s:.2f} s"
             )
     lines.append(
-        f"time: the run lasted {result['sim_seconds']:g} s of cluster time (virtual time in the simulator); with the "
-        f"checks, it took {result['wall_seconds']:g} s of wall time"
+        f"time: the run lasted {result.sim_seconds:g} s of cluster time (virtual time in the simulator); with the "
+        f"checks, it took {result.wall_seconds:g} s of wall time"
     )
-    lines.append(f"history sha256: {result['history_sha256']}")
+    lines.append(f"history sha256: {result.history_sha256}")
     return lines
 
 
-def _fault_lines(events: Sequence[dict[str, Any]]) -> list[str]:
+def _fault_lines(events: Sequence[StoredFault]) -> list[str]:
     if not events:
         return ["faults: none"]
     lines = ["faults:"]
-    set_off: Counter[str] = Counter()
+    set_off: Counter[tuple[str, str | None]] = Counter()
     for event in events:
-        if "set_off" in event:
-            set_off[event["description"] or event["kind"]] += event["set_off"]
-    lines += [f"  {describe_trigger(description, count)}" for description, count in set_off.items()]
-    events = [event for event in events if "set_off" not in event]
+        if event.is_armed:
+            set_off[event.kind, event.trigger] += event.set_off or 0
+    lines += [f"  {describe_trigger(kind, trigger, count)}" for (kind, trigger), count in set_off.items()]
+    events = [event for event in events if not event.is_armed]
     for event in events[:FAULTS_LISTED]:
-        if event["start_s"] is None:
-            why = ", because its scheduled time had passed" if event["is_late"] else ""
-            lines.append(f"  a planned {event['kind']} fault was not injected{why}")
+        if event.start_s is None:
+            why = ", because its scheduled time had passed" if event.is_late else ""
+            lines.append(f"  a planned {event.kind} fault was not injected{why}")
             continue
-        stop = f"{event['stop_s']:.2f} s" if event["stop_s"] is not None else "the end"
+        stop = f"{event.stop_s:.2f} s" if event.stop_s is not None else "the end"
         lines += [
-            f"  {event['start_s']:.2f} s to {stop}: {describe_injection(event['description'])}",
+            f"  {event.start_s:.2f} s to {stop}: {event.text}",
             (
-                f"    {describe_proof(event['proof'], event['evidence'])}; "
-                f"{counted(event['overlapped_ops'], 'operation')} overlapped the fault"
+                f"    {describe_proof(event.proof, event.evidence)}; "
+                f"{counted(event.overlapped_ops, 'operation')} overlapped the fault"
             ),
         ]
-        if event["caused"]:
+        if event.caused:
             lines.append(
-                f"    cluster events during and shortly after the fault: {describe_events(event['caused'])}"
+                f"    cluster events during and shortly after the fault: {describe_events(event.caused)}"
             )
     if len(events) > FAULTS_LISTED:
         lines.append(f"  and {len(events) - FAULTS_LISTED} more faults, which results.json lists")

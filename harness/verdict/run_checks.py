@@ -8,9 +8,8 @@ from splitbrain.checkers.history import History, Op
 from splitbrain.checkers.workloads.stats import check_stats
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.record.facts import RunRecord
-from splitbrain.harness.verdict import effect
 from splitbrain.harness.verdict.checks import Check
-from splitbrain.harness.verdict.signature import crash_anomaly
+from splitbrain.harness.verdict.findings import FaultWithoutEffect, NodeCrashed, NoSuccess
 
 PROBLEMS_SHOWN = 10
 
@@ -20,17 +19,14 @@ def check_operations(ops: Sequence[Op]) -> Check:
     verdict = check_stats(History.of(ops))
     if verdict.cause is None:
         return Check("stats", verdict.valid)
-    return Check("stats", verdict.valid, (verdict.cause,), signature_text=verdict.lines()[0])
+    return Check.of("stats", verdict.valid, [NoSuccess(verdict.operations, verdict.cause)])
 
 
-def check_faults(missing: Mapping[str, str], *, is_required: bool) -> Check:
+def check_faults(missing: Mapping[str, FaultWithoutEffect], *, is_required: bool) -> Check:
     """Report the kinds of fault that had no effect; the run is unknown if an effect is required."""
-    lines = tuple(f"fault {kind} had no effect: {why}" for kind, why in missing.items())
     valid: Valid = "unknown" if missing and is_required else "valid"
-    shown = tuple(
-        f"fault {kind} had no effect: {effect.SHOWN_REASONS.get(why, why)}" for kind, why in missing.items()
-    )
-    return Check("faults", valid, shown, {"without_effect": missing}, signature_text="".join(lines[:1]))
+    reasons = {kind: finding.explanation() for kind, finding in missing.items()}
+    return Check.of("faults", valid, [*missing.values()], without_effect=reasons)
 
 
 def check_harness(record: RunRecord) -> Check:
@@ -42,5 +38,8 @@ def check_harness(record: RunRecord) -> Check:
         problems.insert(
             0, f"interrupted at {record.end_ns / 1e9:.1f} s; what was recorded up to there was checked"
         )
-    crash = {"anomaly": crash_anomaly(record.crashes[0])} if record.crashes and problems else {}
-    return Check("harness", "unknown" if problems else "valid", tuple(problems), crash)
+    crashes = tuple(NodeCrashed.of(one) for one in record.exits if one.excuse is None and problems)[
+        :PROBLEMS_SHOWN
+    ]
+    details = {"anomaly": crashes[0].anomaly()} if crashes else {}
+    return Check("harness", "unknown" if problems else "valid", tuple(problems), details, crashes)

@@ -17,10 +17,10 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from splitbrain.checkers.words import BEFORE, meaning
+from splitbrain.checkers.words import meaning
 from splitbrain.harness.config.own_code import short
+from splitbrain.harness.systems.invariants import INVARIANTS
 from splitbrain.harness.verdict.checks import Check
-from splitbrain.harness.verdict.invariants import RULES
 
 ANOMALY_CHARS = 160
 #: Beside the names of failed checks: a node ended by itself.
@@ -30,7 +30,6 @@ UNCLASSIFIED = "not linearizable"
 
 _OUTCOMES = {"linearizable": UNCLASSIFIED, "invariants": "violated invariant"}
 _FOLDERS = re.compile(r"(?<![\w/])(?:[A-Za-z]:\\|~?/)(?:[^\s/\\'\"]+[/\\])+")
-_DETAIL = re.compile(r" \(.*\)(?=['\"]\)$)")  # ends an exception's message, and varies with the data
 _NUMBERS = re.compile(r"\b0x[0-9a-f]+\b|\b(?=[0-9a-f-]*\d)[0-9a-f][0-9a-f-]{7,}\b|\d+(?:\.\d+)*")
 
 
@@ -65,8 +64,8 @@ def describe(text: str) -> str:
     if parts is None:
         return text
     check, anomaly = parts[1], parts[2].replace("#", "N")
-    if check == "invariants" and anomaly in RULES:
-        return f'Raft invariant "{anomaly}" violated (the rule: {RULES[anomaly]})'
+    if check == "invariants" and anomaly in INVARIANTS:
+        return f'Raft invariant "{anomaly}" violated (the rule: {INVARIANTS[anomaly].rule})'
     if check == "liveness" and anomaly.startswith("no progress"):
         anomaly = "a healthy majority made no progress"
     if check == "harness" and anomaly.startswith("crash: "):
@@ -102,11 +101,11 @@ def by_relevance(checks: Sequence[Check]) -> list[Check]:
 def anomaly_of(check: Check) -> str:
     """Name what a check that is not valid has found.
 
-    >>> anomaly_of(Check("invariants", "invalid", ("Log Matching: n1 and n2 differ at 7",)))
-    'Log Matching'
     >>> anomaly_of(Check("set", "invalid", (), {"anomalies": {"lost": 2}, "evidence": ["lost (2): 4, 9"]}))
     'lost'
     """
+    if check.findings:
+        return check.findings[0].anomaly()
     details = check.details
     if "anomaly" in details:
         return str(details["anomaly"])
@@ -119,30 +118,7 @@ def anomaly_of(check: Check) -> str:
                 return str(name)
     if check.valid == "invalid" and details.get("model"):
         return UNCLASSIFIED
-    reason = next(
-        filter(None, (check.signature_text, details.get("cause"), *evidence, *check.lines)), check.valid
-    )
-    reason = reason.partition(BEFORE)[0]
-    if check.name == "invariants":
-        name, colon, _ = reason.partition(":")
-        return name if colon else normalize(reason.partition(",")[0])
-    return normalize(reason)
-
-
-def crash_anomaly(message: str) -> str:
-    """Name the crash of a node by its exception, or else by the last line of its log.
-
-    >>> crash_anomaly("n2 died of KeyError(7) at 1.500 s in apply, line 80 of kv.py")
-    'crash: KeyError(#) in apply'
-    >>> crash_anomaly("n2 died of BadSnapshot('cannot decode (expected a list)') at 1.5 s in restore, line 9 of kv.py")
-    "crash: BadSnapshot('cannot decode') in restore"
-    >>> crash_anomaly("n1 ended with exit code 3, last output: 12:00:01 started / panic: /srv/db/wal is corrupt")
-    'crash: panic: wal is corrupt'
-    """
-    if exception := re.search(r" died of (.*) at [\d.]+ s (in \S+),", message):
-        return f"crash: {normalize(_DETAIL.sub('', exception[1]))} {exception[2]}"
-    last_line = re.split(r" / |\n|its last words: |last output: ", message.strip())[-1]
-    return f"crash: {normalize(last_line)}"
+    return normalize(next(filter(None, (details.get("cause"), *evidence, *check.lines)), check.valid))
 
 
 def normalize(text: str) -> str:

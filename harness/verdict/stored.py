@@ -7,27 +7,31 @@ import json
 from pathlib import Path
 
 from splitbrain.checkers import model_by_name, read_history
-from splitbrain.harness.errors import VALID_OF_JSON, ConfigError
+from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.record import files
+from splitbrain.harness.record.legacy import violation_in
+from splitbrain.harness.record.results import read_results
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.linearizable import check_model
-from splitbrain.harness.verdict.signature import signature
+from splitbrain.harness.verdict.signature import normalize, signature
 
 
 def signature_of(run_dir: Path) -> str:
     """Return the run's signature. The violation of an older run is classified from its history; no user code runs.
 
     Raises:
-        OSError, ValueError, KeyError: the results are missing or damaged.
+        ConfigError: the results are missing or damaged.
     """
-    results = json.loads((run_dir / files.RESULTS).read_bytes())
-    if "signature" in results:
-        return str(results["signature"])
+    results = read_results(run_dir)
+    if results.signature is not None:
+        return results.signature
     checks = {
-        name: Check(name, VALID_OF_JSON[check["valid"]], tuple(check.get("lines", ())), check)
-        for name, check in results["checks"].items()
+        name: Check(name, check.verdict, check.lines, results.details[name])
+        for name, check in results.checks.items()
     }
+    if (invariants := checks.get("invariants")) is not None and invariants.lines:
+        invariants.details["anomaly"] = normalize(violation_in(invariants.lines[0]).invariant)
     linearizable = checks.get("linearizable")
     if linearizable is not None and linearizable.valid == "invalid":
         # With a user's model or a damaged file the violation stays unclassified.
@@ -41,4 +45,4 @@ def signature_of(run_dir: Path) -> str:
             )
             if rechecked.valid == "invalid":
                 checks["linearizable"] = rechecked
-    return signature(list(checks.values()), results.get("system", ""))
+    return signature(list(checks.values()), results.system)

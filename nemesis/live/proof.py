@@ -59,6 +59,16 @@ STATE_LOOKS_MAX, STATE_PAUSE_S = 40, 0.02  # a sync on a busy disk takes that lo
 PACKETS_PER_PROBE = 3  # one on each way, and one more that was sent again
 CLOCK_SAMPLES_MAX = 20
 LINES_MAX = 8
+#: What each counter of a node counts.
+_COUNTERS: Mapping[str, str] = {
+    "sync_delay_ms": "delayed fsync",
+    "sync_error": "failed fsync",
+    "write_error": "failed write",
+    "stalled": "stalled disk call",
+    "lying_sync": "skipped fsync",
+    "misdirect": "misdirected write",
+    "slow": "short pause",
+}
 
 
 class Evidence(msgspec.Struct, frozen=True):
@@ -220,16 +230,19 @@ class Prover:
         there, back = _both_ways(rules, link)
         own = _both_ways(begun.impact.rules.links, link)
         if (there.blocked or back.blocked) and not any(rule.blocked for rule in own):
-            return Evidence("unproved", (f"{src}->{dst}: another fault blocked the probe",))
+            return Evidence("unproved", (f"another fault blocked the probe from {src} to {dst}",))
         count = _probes_for(there, back)
         begun.probes_sent += count
         found = await probes.probe_link(src, dst, count)
         if self._nemesis.rules.links != rules or not (was_written and self._nemesis.is_network_written):
-            return Evidence("unproved", (f"{src}->{dst}: the network changed while it was probed",))
-        together = judge_link(f"{src}->{dst}", there, back, found)
+            return Evidence(
+                "unproved",
+                (f"the set of active faults changed while the link from {src} to {dst} was probed",),
+            )
+        together = judge_link(link, there, back, found)
         if together.verdict != "proved":
             return together
-        alone = judge_link(f"{src}->{dst}", *own, found)
+        alone = judge_link(link, *own, found)
         return alone if alone.verdict == "proved" else NOTHING
 
     # -- processes and clocks ---------------------------------------------------------------------------------
@@ -251,7 +264,7 @@ class Prover:
             return await self._strobe(probes, node, wanted, ahead_ms)
         if not rule.offset_ms:
             return NOTHING  # a drift shows with time
-        line = f"the clock of {node} is ahead by {ahead_ms:g} ms"
+        line = f"the clock of {node} is {'behind' if ahead_ms < 0 else 'ahead'} by {abs(ahead_ms):g} ms"
         off_ms = abs(ahead_ms - wanted.offset_ms)
         moved_ms = abs(wanted.strobe_ms) + abs(wanted.drift_ppm) * (self._now_ms() - begun.at_ms) / 1_000_000
         if off_ms <= CLOCK_TOLERANCE_MS + moved_ms:
@@ -259,7 +272,7 @@ class Prover:
             return Evidence("proved" if without_ms > max(off_ms, moved_ms) else "unproved", (line,))
         if moved_ms or self._nemesis.wanted(aspects.CLOCK, node) != wanted:
             return NOTHING
-        return Evidence("refuted", (f"{line}, and should be by {wanted.offset_ms:g} ms",))
+        return Evidence("refuted", (f"{line}, but its offset should be {wanted.offset_ms:g} ms",))
 
     async def _strobe(self, probes: ProbeTarget, node: str, wanted: ClockRule, first_ms: float) -> Evidence:
         """Looks until the clock has jumped."""
@@ -298,7 +311,7 @@ class Prover:
             return Evidence("unproved", ("another fault blocked all of its links",))
         met = sum(max(0, now.get(link, 0) - begun.met.get(link, 0)) for link in links)
         if met > PACKETS_PER_PROBE * begun.probes_sent:
-            return Evidence("proved", (f"{met} packets met it",))
+            return Evidence("proved", (f"it affected {met} packet{'s' * (met != 1)}",))
         return Evidence("unproved", (f"{met} packets were affected, including probes",))
 
     async def _drift(self, probes: ProbeTarget, *, node: str, rule: ClockRule, begun: Begun) -> Evidence:
@@ -308,14 +321,16 @@ class Prover:
         # Each change of a clock lets its drift begin anew: then less is there than was asked for.
         certain_ms = min(DRIFT_MS_CERTAIN, DRIFT_SHARE_MIN * abs(asked_ms)) + abs(wanted.strobe_ms)
         is_seen = abs(asked_ms) >= 0.2 and gained_ms * asked_ms > 0 and abs(gained_ms) >= certain_ms
-        line = f"the clock of {node} gained {gained_ms:.1f} ms, {asked_ms:.1f} ms were asked for"
+        line = f"the clock of {node} gained {gained_ms:.1f} ms, and should have gained {asked_ms:.1f} ms"
         return Evidence("proved" if is_seen else "unproved", (line,))
 
     async def _membership(self, impact: Impact) -> Evidence:
         if impact.transfer_to is not None:
             leader = await self._target.leader()
-            verdict: Verdict = "proved" if leader == impact.transfer_to else "unproved"
-            return Evidence(verdict, (f"{leader or 'nobody'} leads",))
+            if leader == impact.transfer_to:
+                return Evidence("proved", (f"the leader is {leader}",))
+            line = f"the leader is {leader}, not the requested node" if leader else "there is no leader"
+            return Evidence("unproved", (line,))
         assert isinstance(self._target, MembershipTarget), "only such a target removes members"
         view = await self._target.members()
         if view is None:
@@ -382,30 +397,36 @@ async def _troubled(node: str, before: Mapping[str, int], probes: ProbeTarget) -
     grown = {name: count - before.get(name, 0) for name, count in now.items() if count > before.get(name, 0)}
     if not grown:
         return Evidence("unproved", (f"{node} made no call that the fault affects",))
-    shown = ", ".join(f"{name} {count}" for name, count in grown.items())
-    return Evidence("proved", (f"{node}: {shown}",))
+    shown = ", ".join(
+        f"{count} {_COUNTERS[name]}{'s' * (count != 1)}" if name in _COUNTERS else f"{name} {count}"
+        for name, count in grown.items()
+    )
+    return Evidence("proved", (f"on {node}, {shown}",))
 
 
-def judge_link(name: str, there: LinkRule, back: LinkRule, found: LinkProbe) -> Evidence:
+def judge_link(link: Link, there: LinkRule, back: LinkRule, found: LinkProbe) -> Evidence:
     """What probes say about rules on the way there and back.
 
-    >>> judge_link("a->b", LinkRule(delay_ms=50), LinkRule(), LinkProbe(1, 1, (50.4,)))
-    Evidence(verdict='proved', lines=('a->b: a round trip takes 50.4 ms',))
-    >>> judge_link("a->b", LinkRule(blocked=True), LinkRule(), LinkProbe(1, 1, (0.4,))).verdict
+    >>> judge_link(("a", "b"), LinkRule(delay_ms=50), LinkRule(), LinkProbe(1, 1, (50.4,)))
+    Evidence(verdict='proved', lines=('a round trip between a and b took 50.4 ms',))
+    >>> judge_link(("a", "b"), LinkRule(blocked=True), LinkRule(), LinkProbe(1, 1, (0.4,))).verdict
     'refuted'
     """
+    src, dst = link
     if there.blocked or back.blocked:
         if found.answered:
-            return Evidence("refuted", (f"{name} should be blocked, but a probe got through",))
-        return Evidence("proved", (f"{name}: a probe was not answered",))
+            return Evidence(
+                "refuted", (f"the link from {src} to {dst} should be blocked, but a probe got through",)
+            )
+        return Evidence("proved", (f"a probe from {src} to {dst} was not answered",))
     lost = found.sent - found.answered
     can_lose = any(rule.loss or rule.corrupt or rule.reset for rule in (there, back))
     if lost and can_lose:
-        return Evidence("proved", (f"{name}: {lost} of {found.sent} probes were not answered",))
+        return Evidence("proved", (f"{lost} of {found.sent} probes from {src} to {dst} were not answered",))
     asked_ms = there.delay_ms + back.delay_ms
     if asked_ms and found.rtt_ms and not (there.reorder or back.reorder):
         slowest_ms = max(found.rtt_ms)
-        line = f"{name}: a round trip takes {slowest_ms:.1f} ms"
+        line = f"a round trip between {src} and {dst} took {slowest_ms:.1f} ms"
         if slowest_ms >= DELAY_SHARE_MIN * asked_ms:
             return Evidence("proved", (line,))
         if _is_certain(there) and _is_certain(back):

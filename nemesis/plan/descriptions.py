@@ -1,41 +1,26 @@
-"""Turns the short descriptions of faults, as histories store them, into sentences; unknown ones stay as they are.
+"""Sentences about faults, made from a fault's value and the details of its injection. Histories store both.
 
->>> describe_injection("partition leader: n2 | n4 n5")
-'n2 is cut off from n4, n5'
->>> describe_injection("kill leader: n3")
-'n3 (the leader) is killed'
->>> describe_heal("kill leader: n3")
-'n3 is allowed to restart'
->>> describe_injection("latency all: n1 n2 40+5 ms")
-'messages to and from n1, n2 are delayed by 40 ms, with 5 ms of jitter'
->>> describe_injection("loss one: n1 (in) 30%")
-'30% of the messages to n1 are lost'
->>> describe_injection("partition custom: n1 does not hear n2, n3 does not hear n1 n2")
-'messages from n2 to n1 are dropped; messages from n1, n2 to n3 are dropped'
->>> describe_injection("disk one: n1 n4 sync +9.5 ms, full 36%")
-'disk fault on n1, n4: each fsync takes 9.5 ms longer, 36% of writes fail because the disk is full'
->>> describe_injection("something new: n1")
-'something new: n1'
+>>> text = describe(faults.Kill(aim="leader", nodes=("n1",)), {"hit": ("n3",)})
+>>> text.injection, text.heal
+('n3 (the leader) is killed', 'n3 is allowed to restart')
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
 
-_Rules = Sequence[tuple[str, str]]  # patterns and their replacements, applied in order
+from splitbrain.nemesis.plan import faults
+from splitbrain.nemesis.plan.faults import Fault, Partition, name_of
 
-_NODES = re.compile(
-    r"^(?P<nodes>\S+(?: \S+)*?)(?: \((?P<way>in|out)\))?(?P<between> from the others)?"
-    r"(?P<more> (?:[\d+-]|full|sync|stalled|at |torn|before sync|misdirects|bit-flip|truncate).*)?$"
-)
-_HEARING = re.compile(r"([^\s,][^,]*?) do(?:es)? not hear ([^,]+)")
-_WAYS: Mapping[str | None, tuple[str, str]] = {  # of all links of the nodes, and of those to other nodes only
-    None: ("to and from {}", "between {} and the other nodes"),
+_WAYS: Mapping[str, tuple[str, str]] = {  # of all links of the nodes, and of those to other nodes only
+    "both": ("to and from {}", "between {} and the other nodes"),
     "in": ("to {}", "from the other nodes to {}"),
     "out": ("from {}", "from {} to the other nodes"),
 }
+
 _RESTART = "{nodes} {are} allowed to restart"
+
 _CLOCK_RESET = "the clock fault on {nodes} ends"
 
 #: For each kind of fault, the phrases for its injection and its heal.
@@ -43,24 +28,43 @@ _PHRASES: Mapping[str, tuple[str, str]] = {
     "kill": ("{nodes}{leader} {are} killed", _RESTART),
     "power-loss": ("power fails on {nodes}{leader}, and unsynced data is lost{more}", _RESTART),
     "pause": ("{nodes}{leader} {are} paused", "{nodes} {are} resumed"),
-    "slow": ("{nodes}{leader} {are} slowed down by a factor of {more}", "{nodes} {are} back to normal speed"),
+    "slow": (
+        "{nodes}{leader} {are} slowed down by a factor of {fault.factor:g}",
+        "{nodes} {are} back to normal speed",
+    ),
     "crash": ("{nodes}{leader} {are} set to crash {more}", _RESTART),
     "latency": ("{messages} are delayed by {more}", "{messages} are no longer delayed"),
-    "loss": ("{share} of the {messages} are lost{more}", "{messages} are no longer lost"),
-    "duplicate": ("{share} of the {messages} arrive twice", "{messages} are no longer duplicated"),
-    "reorder": ("{share} of the {messages} are reordered", "{messages} are no longer reordered"),
-    "corrupt": ("{share} of the {messages} are corrupted", "{messages} are no longer corrupted"),
-    "reset": ("{share} of the {messages} reset their connection", "{messages} no longer reset connections"),
-    "rate": ("{messages} are limited to {more}", "{messages} are no longer rate-limited"),
-    "clock": ("the clock on {nodes}{leader} jumps by {more}", _CLOCK_RESET),
-    "clock-strobe": ("the clock on {nodes}{leader} jumps back and forth by {more}", _CLOCK_RESET),
-    "clock-drift": ("the clock on {nodes}{leader} drifts by {more}", _CLOCK_RESET),
+    "loss": ("{fault.probability:.0%} of the {messages} are lost{more}", "{messages} are no longer lost"),
+    "duplicate": (
+        "{fault.probability:.0%} of the {messages} arrive twice",
+        "{messages} are no longer duplicated",
+    ),
+    "reorder": (
+        "{fault.probability:.0%} of the {messages} are reordered",
+        "{messages} are no longer reordered",
+    ),
+    "corrupt": (
+        "{fault.probability:.0%} of the {messages} are corrupted",
+        "{messages} are no longer corrupted",
+    ),
+    "reset": (
+        "{fault.probability:.0%} of the {messages} reset their connection",
+        "{messages} no longer reset connections",
+    ),
+    "rate": ("{messages} are limited to {fault.rate_kbit:g} kbit/s", "{messages} are no longer rate-limited"),
+    "clock": ("the clock on {nodes}{leader} jumps by {fault.offset_ms:+g} ms", _CLOCK_RESET),
+    "clock-strobe": (
+        "the clock on {nodes}{leader} jumps back and forth by {fault.delta_ms:+g} ms every {fault.period_ms:g} ms",
+        _CLOCK_RESET,
+    ),
+    "clock-drift": ("the clock on {nodes}{leader} drifts by {fault.drift_ppm:+g} ppm{more}", _CLOCK_RESET),
     "disk": ("disk fault on {nodes}{leader}: {more}", "the disk fault on {nodes} ends"),
     "lying-disk": (
-        "disk fault on {nodes}{leader}: {more}",
+        "disk fault on {nodes}{leader}: {fault.probability:.0%} of fsyncs report success without syncing",
         "the disk fault on {nodes} ends with a power loss",
     ),
     "disk-damage": ("disk damage on {nodes}{leader}: {more}", _RESTART),
+    "custom": ("{fault.name} is injected on {nodes}{leader}{more}", "{fault.name} ends on {nodes}"),
     "upgrade": ("{nodes} {are} shut down for an upgrade", f"{_RESTART} with the new version"),
     "downgrade": ("{nodes} {are} shut down for a downgrade", f"{_RESTART} with the old version"),
     "membership remove": ("{nodes} {are} removed from the cluster", "{nodes} {are} added back"),
@@ -73,30 +77,13 @@ _PHRASES: Mapping[str, tuple[str, str]] = {
         "the leadership transfer fault ends",
     ),
 }
-#: For what follows the nodes in a description.
-_AMOUNTS: _Rules = (
-    (r"^([\d.]+)\+([\d.]+) ms$", r"\1 ms, with \2 ms of jitter"),
-    (r"^([\d.]+)\+([\d.]+) ms (\S+)$", r"\1 ms, with \2 ms of jitter (\3 distribution)"),
-    (r"^\d+%", ""),
-    (r" times$", ""),
-    (r" with timers$", ", and so do its timers"),
-    (r"^at before-sync$", "just before an fsync"),
-    (r"^at after-sync$", "just after an fsync"),
-    (r"^at snapshot$", "while writing or receiving a snapshot"),
-    (r"^at membership$", "during a membership change"),
-    (r"sync \+(\S+) ms", r"each fsync takes \1 ms longer"),
-    (r"sync fails (\d+%)", r"\1 of fsyncs fail"),
-    (r"full (\d+%)", r"\1 of writes fail because the disk is full"),
-    (r"stalled", "writes and fsyncs hang"),
-    (r"misdirects (\d+%)", r"\1 of writes land on older data"),
-    (r"syncs lie (\d+%)", r"\1 of fsyncs report success without syncing"),
-    (r"torn (\d+%)", r"; the first lost write is torn with probability \1"),
-    (r" ?before sync (\d+) of (.*)", r"; power fails just before fsync number \1 of \2"),
-    (r"^bit-flip 1 bits$", "1 bit is flipped"),
-    (r"^bit-flip (\d+) bits$", r"\1 bits are flipped"),
-    (r"^truncate (\d+) bytes$", r"up to \1 bytes are cut from the end of the log"),
-)
 
+_CRASH_POINTS = {
+    "before-sync": "just before an fsync",
+    "after-sync": "just after an fsync",
+    "snapshot": "while writing or receiving a snapshot",
+    "membership": "during a membership change",
+}
 #: For each kind of cluster event: the phrase for a trigger, and for counts of one and of several.
 _EVENTS: Mapping[str, tuple[str, str, str]] = {
     "started": ("a node starts", "node start", "node starts"),
@@ -123,67 +110,138 @@ _PROOFS: Mapping[str, str] = {
     "unproved": "the fault could not be confirmed",
     "refuted": "the fault did not take effect",
 }
-#: What each counter of a node counts.
-_COUNTERS: Mapping[str, str] = {
-    "sync_delay_ms": "delayed fsync",
-    "sync_error": "failed fsync",
-    "write_error": "failed write",
-    "stalled": "stalled disk call",
-    "lying_sync": "skipped fsync",
-    "misdirect": "misdirected write",
-    "slow": "short pause",
-}
-#: For the evidence of `live.proof`.
-_EVIDENCE: _Rules = (
-    (r"^(\S+)->(\S+): a probe was", r"a probe from \1 to \2 was"),
-    (r"^(\S+)->(\S+): (\d+ of \d+ probes)", r"\3 from \1 to \2"),
-    (r"^(\S+)->(\S+): a round trip takes", r"a round trip between \1 and \2 took"),
-    (
-        r"^(\S+)->(\S+): the network changed while it",
-        r"the set of active faults changed while the link from \1 to \2",
-    ),
-    (r"^(\S+)->(\S+) should be blocked", r"the link from \1 to \2 should be blocked"),
-    (r"^1 packets met it$", "it affected 1 packet"),
-    (r"^(\d+) packets met it$", r"it affected \1 packets"),
-    (r"is ahead by -", "is behind by "),
-    (r", and should be by ", ", but its offset should be "),
-    (r" ms, (\S+) ms were asked for$", r" ms, and should have gained \1 ms"),
-    (r"^(\S+) leads$", r"the leader is \1"),
-    (r"^the leader is nobody$", "there is no leader"),
-    (rf"^(\S+): (?=(?:{'|'.join(_COUNTERS)}) \d)", r"on \1, "),
-    *((rf"\b{name} 1\b", f"1 {noun}") for name, noun in _COUNTERS.items()),
-    *((rf"\b{name} (\d+)", rf"\1 {noun}s") for name, noun in _COUNTERS.items()),
-)
-#: Also for the evidence of a fault that was not confirmed.
-_MISSING_EVIDENCE: _Rules = (
-    (r"^the leader is \S+$", r"\g<0>, not the requested node"),
-    (r"^(\S+): nobody leads$", r"the transfer to \1 failed, because there was no leader"),
-    (r"^\S+: leadership cannot go to (\S+)$", r"the leader rejected the transfer to \1"),
-)
 
 
-def describe_injection(description: str) -> str:
-    """Describe the effect of a fault."""
-    return _describe(description, 0)
+class FaultText(NamedTuple):
+    """The sentences for the injection and the heal of one fault, with its name and the nodes that it hit."""
+
+    injection: str
+    heal: str
+    name: str = ""
+    nodes: frozenset[str] = frozenset()
+
+    def heal_among(self, active: Iterable[FaultText]) -> str:
+        """Describe the heal, without calling anything healed that one of the `active` faults keeps broken."""
+        staying = [
+            other.injection
+            for other in active
+            if other.name == self.name and (self.name == "partition" or self.nodes & other.nodes)
+        ]
+        return f'"{self.injection}" is over, but {", and ".join(staying)}' if staying else self.heal
 
 
-def describe_heal(description: str, others: Iterable[str] = ()) -> str:
-    """Describe the heal of a fault; `others` are the faults that stay active."""
-    staying = [other for other in others if _overlap(description, other)]
-    if staying:
-        return f'"{describe_injection(description)}" is over, but {", and ".join(map(describe_injection, staying))}'
-    return _describe(description, 1)
+def describe(fault: Fault, details: Mapping[str, Any]) -> FaultText:
+    """Describe a fault; `details` are those of its `nemesis.plan.impacts.Impact`."""
+    name, hit = name_of(fault), details.get("hit", fault.nodes)
+    if isinstance(fault, Partition):
+        return FaultText(_partition(fault, hit, details.get("grudge", {})), "the partition ends", name)
+    variant, nodes, messages = name, ", ".join(hit), ""
+    match fault:
+        case faults.Membership():
+            variant = f"membership {fault.change}"
+        case faults.Upgrade(to="old"):
+            variant = "downgrade"
+        case faults.Custom():
+            name = fault.name
+        case faults.Degrading():
+            messages = f"messages {_WAYS[fault.direction][fault.is_between].format(nodes)}"
+    leader = " (the leader)" if fault.aim == "leader" and len(hit) == 1 else ""
+    injection, heal = (
+        phrase.format(
+            fault=fault,
+            nodes=nodes,
+            leader=leader,
+            are=_are(hit),
+            messages=messages,
+            more=_particulars(fault),
+        )
+        for phrase in _PHRASES[variant]
+    )
+    return FaultText(injection, heal, name, frozenset(hit))
 
 
-def describe_trigger(description: str, count: int) -> str:
-    """Describe a fault that cluster events trigger.
+def _particulars(fault: Fault) -> str:
+    """Return the part of a phrase that depends on optional fields."""
+    match fault:
+        case faults.Crash():
+            return _CRASH_POINTS[fault.point]
+        case faults.Latency():
+            shape = "" if fault.distribution == "uniform" else f" ({fault.distribution} distribution)"
+            return f"{fault.delay_ms:g} ms, with {fault.jitter_ms:g} ms of jitter{shape}"
+        case faults.Loss() if fault.correlation:
+            return " in bursts"
+        case faults.ClockDrift(timers=True):
+            return ", and so do its timers"
+        case faults.Custom() if fault.arguments:
+            return f", with {', '.join(f'{name}={value}' for name, value in fault.arguments.items())}"
+    return _disk_particulars(fault)
 
-    >>> describe_trigger("kill-new-leader on leader", 2)
+
+def _disk_particulars(fault: Fault) -> str:
+    match fault:
+        case faults.Disk():
+            effects = (
+                (fault.sync_delay_ms, "each fsync takes {:g} ms longer"),
+                (fault.sync_error, "{:.0%} of fsyncs fail"),
+                (fault.write_error, "{:.0%} of writes fail because the disk is full"),
+                (fault.stalled, "writes and fsyncs hang"),
+                (fault.misdirect, "{:.0%} of writes land on older data"),
+            )
+            return ", ".join(phrase.format(value) for value, phrase in effects if value)
+        case faults.PowerLoss():
+            torn = f"; the first lost write is torn with probability {fault.torn_write:.0%}"
+            sync = f"; power fails just before fsync number {fault.before_sync} of {fault.path or 'any file'}"
+            return torn * bool(fault.torn_write) + sync * bool(fault.before_sync)
+        case faults.DiskDamage(damage="bit-flip"):
+            return "1 bit is flipped" if fault.amount == 1 else f"{fault.amount} bits are flipped"
+        case faults.DiskDamage():
+            return f"up to {fault.amount} bytes are cut from the end of the log"
+    return ""
+
+
+def _partition(fault: Partition, group: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> str:
+    involved = dict.fromkeys((*grudge, *(node for senders in grudge.values() for node in senders)))
+    rest = [node for node in involved if node not in group]
+    if not any(grudge.values()):
+        text = "a partition that blocks no link"
+    elif fault.topology == "custom":
+        text = "; ".join(_dropped(senders, [node]) for node, senders in grudge.items())
+    elif fault.topology == "majorities-ring":
+        text = f"ring partition of {', '.join([*group, *rest])}: each node receives messages from a different majority"
+    elif fault.topology == "bridge":
+        text = f"{_cut_off(group[1:], rest)}, but {group[0]} reaches both sides"
+    elif fault.topology == "leader-unheard":
+        text = _dropped(group[:1], group[1:])
+    elif fault.topology == "primaries" and len(group) > 1:
+        groups = ", ".join(f"{{{part}}}" for part in (*group, ", ".join(rest)) if part)
+        text = f"the network splits into the groups {groups}"
+    elif fault.hearing != "none":
+        text = f"one-way partition: {_dropped(rest, group) if fault.hearing == 'deaf' else _dropped(group, rest)}"
+    else:
+        text = _cut_off(group, rest)
+    return text
+
+
+def _are(nodes: Sequence[str]) -> str:
+    return "is" if len(nodes) == 1 else "are"
+
+
+def _cut_off(group: Sequence[str], rest: Sequence[str]) -> str:
+    return f"{', '.join(group)} {_are(group)} cut off from {', '.join(rest)}"
+
+
+def _dropped(senders: Sequence[str], receivers: Sequence[str]) -> str:
+    return f"messages from {', '.join(senders)} to {', '.join(receivers)} are dropped"
+
+
+def describe_trigger(kind: str, event: str | None, count: int) -> str:
+    """Describe a fault that a kind of cluster event triggers.
+
+    >>> describe_trigger("kill-new-leader", "leader", 2)
     'the kill-new-leader fault was triggered 2 times (it is injected when a node becomes leader)'
     """
-    kind, _, event = description.partition(" on ")
-    when = f" (it is injected when {_EVENTS[event][0]})" if event in _EVENTS else ""
-    return f"the {kind if when else description} fault was triggered {count} time{'s' * (count != 1)}{when}"
+    when = f" (it is injected when {_EVENTS[event][0]})" if event and event in _EVENTS else ""
+    return f"the {kind} fault was triggered {count} time{'s' * (count != 1)}{when}"
 
 
 def describe_events(counts: Mapping[str, int]) -> str:
@@ -201,88 +259,9 @@ def describe_events(counts: Mapping[str, int]) -> str:
 def describe_proof(proof: str, evidence: Sequence[str]) -> str:
     """Say whether a fault was seen to take effect, with the first piece of evidence.
 
-    >>> describe_proof("proved", ["n1->n5: 2 of 20 probes were not answered"])
-    'the fault was confirmed (2 of 20 probes from n1 to n5 were not answered)'
-    >>> describe_proof("proved", ["n1: sync_delay_ms 11, slow 233"])
-    'the fault was confirmed (on n1, 11 delayed fsyncs, 233 short pauses)'
-    >>> describe_proof("proved", ["n1: sync_error 1, slow 21"])
-    'the fault was confirmed (on n1, 1 failed fsync, 21 short pauses)'
-    >>> describe_proof("proved", ["n1->n2: a round trip takes 50.1 ms"])
-    'the fault was confirmed (a round trip between n1 and n2 took 50.1 ms)'
     >>> describe_proof("proved", ["n3 is down", "n1 is down"])
     'the fault was confirmed (for example, n3 is down)'
-    >>> describe_proof("unproved", ["n3 leads"])
-    'the fault could not be confirmed (the leader is n3, not the requested node)'
-    >>> describe_proof("unproved", ["n2: nobody leads", "n3 leads"])
-    'the fault could not be confirmed (the transfer to n2 failed, because there was no leader)'
     """
     verdict = _PROOFS.get(proof, proof)
-    if not evidence:
-        return verdict
-    is_proved = proof == "proved"
-    example = "for example, " if is_proved and len(evidence) > 1 else ""
-    rules = _EVIDENCE if is_proved else (*_EVIDENCE, *_MISSING_EVIDENCE)
-    return f"{verdict} ({example}{_rewrite(evidence[0], rules)})"
-
-
-def _rewrite(text: str, rules: _Rules) -> str:
-    for pattern, replacement in rules:
-        text = re.sub(pattern, replacement, text)
-    return text
-
-
-def _listed(nodes: str) -> str:
-    return ", ".join(nodes.split())
-
-
-def _overlap(one: str, other: str) -> bool:
-    """Whether two faults are of one kind and hit the same node; a partition hits all nodes."""
-    kind, other_kind = (re.split("[ :]", text)[0] for text in (one, other))
-    return kind == other_kind and (kind == "partition" or bool(_targets(one) & _targets(other)))
-
-
-def _targets(description: str) -> set[str]:
-    match = _NODES.match(description.partition(": ")[2])
-    return set(match["nodes"].split()) if match else set()
-
-
-def _describe(description: str, phase: int) -> str:
-    kind, colon, targets = description.partition(": ")
-    if kind.startswith("partition"):
-        return "the partition ends" if phase else _partition(kind.partition(" ")[2], targets)
-    name, _, aim = kind.partition(" ")
-    phrases = _PHRASES.get(kind.removesuffix(" hastily")) or _PHRASES.get(name)
-    match = _NODES.match(targets)
-    if not colon or phrases is None or match is None:
-        return description
-    nodes, amount = _listed(match["nodes"]), (match["more"] or "").strip()
-    is_several = " " in nodes
-    return phrases[phase].format(
-        nodes=nodes,
-        leader=" (the leader)" if aim == "leader" and not is_several else "",
-        are="are" if is_several else "is",
-        messages=f"messages {_WAYS[match['way']][bool(match['between'])].format(nodes)}",
-        share=amount.partition(" ")[0],
-        more=_rewrite(amount, _AMOUNTS),
-    )
-
-
-def _partition(topology: str, targets: str) -> str:
-    group, arrow, rest = (*re.split(" (->|<-) ", targets, maxsplit=1), "", "")[:3]
-    if arrow:
-        return f"one-way partition: {_dropped(rest, group) if arrow == '->' else _dropped(group, rest)}"
-    parts = [_listed(part) for part in targets.split(" | ")]
-    if topology == "bridge" and len(parts) == 3:
-        are = "are" if " " in parts[0] else "is"
-        return f"{parts[0]} {are} cut off from {parts[2]}, but {parts[1]} reaches both sides"
-    if len(parts) > 2:
-        return f"the network splits into the groups {', '.join(f'{{{part}}}' for part in parts if part)}"
-    if len(parts) == 2:
-        return f"{parts[0]} {'are' if ' ' in parts[0] else 'is'} cut off from {parts[1]}"
-    if "hear" in targets:
-        return "; ".join(_dropped(senders, deaf) for deaf, senders in _HEARING.findall(targets))
-    return f"ring partition of {parts[0]}: each node receives messages from a different majority"
-
-
-def _dropped(senders: str, receivers: str) -> str:
-    return f"messages from {_listed(senders)} to {_listed(receivers)} are dropped"
+    example = "for example, " if proof == "proved" and len(evidence) > 1 else ""
+    return f"{verdict} ({example}{evidence[0]})" if evidence else verdict

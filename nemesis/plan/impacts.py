@@ -94,7 +94,7 @@ class Impact:
     """What a fault comes to on a cluster at one moment.
 
     Attributes:
-        description: one line for people.
+        description: a short label. Histories store it, so it never changes; `descriptions` has the sentences.
         rules: what it does to the network.
         killed: nodes whose process is dead while it is in force.
         paused: nodes whose process stands still while it is in force.

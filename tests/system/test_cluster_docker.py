@@ -170,7 +170,7 @@ def test_votes_that_are_forgotten_are_found_by_what_nodes_say_of_themselves(engi
     )
     summary = json.loads(done.stdout.splitlines()[-1])
     assert (done.returncode, summary["valid"]) == (1, False), done.stdout
-    assert any("Election Safety: term" in line for line in summary["explanation"]), summary
+    assert any('"Election Safety" violated: term' in line for line in summary["explanation"]), summary
 
 
 BY_EXEC = """

@@ -31,6 +31,7 @@ from splitbrain.harness.errors import ConfigError, CutShort, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.sim.kernel.clock import SimClock
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.systems.transport import NotSent
 from splitbrain.harness.workloads.maelstrom.base import Workload
 from splitbrain.harness.workloads.maelstrom.messages import (
@@ -73,7 +74,7 @@ class _NoInvariants:
     """The invariant monitor for programs whose state is unknown."""
 
     def __init__(self) -> None:
-        self.violations: list[str] = []
+        self.violations: list[InvariantViolation] = []
         self.violated_us: int | None = None
         self.on_violated: Callable[[], None] | None = None
         self.opened_us = 0

@@ -25,6 +25,7 @@ from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.systems.base import (
     CommittedRequests,
 )
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.node_exits import NodeExit, count_excused
@@ -130,7 +131,7 @@ class RealCluster(RealTarget):
     def exits(self) -> list[NodeExit]:
         return self.supervisor.exits
 
-    def violations(self) -> Sequence[str] | None:
+    def violations(self) -> Sequence[InvariantViolation] | None:
         """Return None: the state of a real node is not visible."""
         return None
 

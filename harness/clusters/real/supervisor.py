@@ -39,11 +39,10 @@ class Supervisor:
         if (node.is_up, len(node.incarnations)) == (True, incarnation):  # else another task got there first
             node.is_up = False
             self.disks[name].process_ended()
-            message = (
-                f"{name} ended with {status}, last output: {node.log_tail()}{self._machines.limits.told()}"
-            )
+            output = node.log_tail() + self._machines.limits.told()
+            message = f"{name} ended with {status}, last output: {output}"
             self.exits.append(
-                NodeExit(name, incarnation, "status", message, node.faults_at(), self._now_ns())
+                NodeExit(name, incarnation, "status", message, node.faults_at(), self._now_ns(), error=output)
             )
         return node.is_up
 

@@ -24,6 +24,7 @@ from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import SimNetwork
 from splitbrain.harness.sim.messages.host import Observer
 from splitbrain.harness.systems.base import CommittedRequests, Watch
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.nemesis.node_exits import NodeExit, count_excused
 from splitbrain.nemesis.target import Link, LinkProbe, Listener, Members, ProcessState
 
@@ -155,7 +156,7 @@ class SimulatedCluster(Generic[M]):
 
     # -- what the system's own invariants say -------------------------------------------------------------------
 
-    def violations(self) -> list[str]:
+    def violations(self) -> list[InvariantViolation]:
         """Invariants of the system that its nodes broke."""
         self._watch.finish()
         return self._watch.violations

@@ -5,12 +5,21 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator, Sequence
 
+from splitbrain.harness.report.axes import (
+    FAIL_COLOUR,
+    INFO_COLOUR,
+    OK_COLOUR,
+    Band,
+    LatencyAxis,
+    TimeAxis,
+    label,
+    round_step,
+)
 from splitbrain.harness.report.page.operations import FAILED, OK, REFUSED, UNKNOWN, Slots, ms_of
-from splitbrain.harness.report.plot import Band
 
 WIDTH, LEFT, RIGHT, TOP, HEIGHT, GAP = 1000.0, 62.0, 8.0, 16.0, 96.0, 42.0
-COLOURS = {OK: "#2c6fbb", REFUSED: "#7a9cc0", FAILED: "#c2185b", UNKNOWN: "#e08a00"}
-QUANTILES = ((0.5, "#2c6fbb", "median"), (0.99, "#7b3fa0", "99th percentile"))
+COLOURS = {OK: OK_COLOUR, REFUSED: "#7a9cc0", FAILED: FAIL_COLOUR, UNKNOWN: INFO_COLOUR}
+QUANTILES = ((0.5, OK_COLOUR, "median"), (0.99, "#7b3fa0", "99th percentile"))
 
 
 def draw(slots: Slots, bands: Sequence[Band], end_s: float) -> str:
@@ -20,11 +29,8 @@ def draw(slots: Slots, bands: Sequence[Band], end_s: float) -> str:
 
 class _Charts:
     def __init__(self, slots: Slots, bands: Sequence[Band], end_s: float) -> None:
-        self.slots, self.bands, self.end_s = slots, bands, end_s
+        self.slots, self.bands, self.time = slots, bands, TimeAxis(LEFT, WIDTH - RIGHT, end_s)
         self.width_s = slots.width_us / 1e6
-
-    def x(self, at_s: float) -> float:
-        return LEFT + (WIDTH - LEFT - RIGHT) * min(1.0, at_s / self.end_s)
 
     def parts(self) -> Iterator[str]:
         height = TOP + 3 * (HEIGHT + GAP)
@@ -39,23 +45,15 @@ class _Charts:
 
     def _frame(self, top: float, title: str, ticks: Sequence[str]) -> Iterator[str]:
         """Draw the faults, the title and the axes; `ticks` are evenly spaced labels from the bottom up."""
-        for band in self.bands:
-            left = self.x(band.start_s)
-            width = max(0.7, self.x(band.stop_s) - left)
-            yield (
-                f'<rect x="{left:.1f}" y="{top:.0f}" width="{width:.1f}" height="{HEIGHT:.0f}" fill="{band.shade}" '
-                'fill-opacity="0.3"/>'
-            )
-        yield _text(LEFT, top - 6, title, bold=True)
+        yield from (self.time.band(band, top, HEIGHT) for band in self.bands)
+        yield label(LEFT, top - 6, title, weight="bold")
         floor = top + HEIGHT
         for number, tick in enumerate(ticks):
             y = floor - HEIGHT * number / (len(ticks) - 1)
             yield f'<path d="M{LEFT - 3:.0f},{y:.1f}H{WIDTH - RIGHT:.0f}" stroke="#888888" stroke-opacity="0.3"/>'
-            yield _text(LEFT - 6, y + 4, tick, anchor="end")
+            yield label(LEFT - 6, y + 4, tick, anchor="end")
         yield f'<path d="M{LEFT:.0f},{top:.0f}V{floor:.0f}H{WIDTH - RIGHT:.0f}" stroke="#888888" fill="none"/>'
-        step_s = _round(self.end_s / 8)
-        for number in range(int(self.end_s / step_s) + 1):
-            yield _text(self.x(number * step_s), floor + 13, f"{number * step_s:g} s", anchor="middle")
+        yield from (label(x, floor + 13, tick, anchor="middle") for x, tick in self.time.ticks())
 
     def _line(self, top: float, colour: str, share: Callable[[int], float | None], title: str) -> str:
         """A line that is broken where there is nothing to say."""
@@ -65,7 +63,7 @@ class _Charts:
             if y is None:
                 pen = "M"
                 continue
-            point = f"{pen}{self.x((slot + 0.5) * self.width_s):.1f},{top + HEIGHT * (1 - y):.1f}"
+            point = f"{pen}{self.time.x((slot + 0.5) * self.width_s):.1f},{top + HEIGHT * (1 - y):.1f}"
             steps.append(point + "h0" * (pen == "M"))  # one without neighbours is a dot
             pen = "L"
         return (
@@ -78,28 +76,27 @@ class _Charts:
     def _latency(self, top: float) -> Iterator[str]:
         found = {q: [_quantile(one, q) for one in self.slots.took] for q, _, _ in QUANTILES}
         known = [ms for line in found.values() for ms in line if ms is not None]
-        low = math.floor(math.log10(min(known, default=1)))
-        high = max(low + 2, math.ceil(math.log10(max(known, default=1))))
-        ticks = [_duration(10.0**power) for power in range(low, high + 1)]
+        axis = LatencyAxis.covering(known)
+        ticks = [*axis.ticks().values()]
         yield from self._frame(top, "Latency (log scale): median in blue, 99th percentile in violet", ticks)
         for q, colour, title in QUANTILES:
             line = found[q]
 
             def share(slot: int, line: Sequence[float | None] = line) -> float | None:
                 ms = line[slot]
-                return None if ms is None else min(1.0, max(0.0, (math.log10(ms) - low) / (high - low)))
+                return None if ms is None else axis.share(ms)
 
             yield self._line(top, colour, share, title)
 
     def _rate(self, top: float) -> Iterator[str]:
         most = max((sum(counts) for counts in self.slots.ended), default=0) or 1
-        half_hz = _round(most / self.width_s / 2)
+        half_hz = round_step(most / self.width_s / 2)
         most_shown = 2 * half_hz * self.width_s
         yield from self._frame(
             top, "Completed operations per second", ("0", f"{half_hz:g}", f"{2 * half_hz:g}")
         )
         floor = top + HEIGHT
-        width = max(0.6, self.x(self.width_s) - LEFT - 0.3)
+        width = max(0.6, self.time.x(self.width_s) - LEFT - 0.3)
         for slot, counts in enumerate(self.slots.ended):
             y = floor
             for outcome in (OK, REFUSED, UNKNOWN, FAILED):
@@ -107,7 +104,7 @@ class _Charts:
                     tall = HEIGHT * counts[outcome] / most_shown
                     y -= tall
                     yield (
-                        f'<rect x="{self.x(slot * self.width_s):.1f}" y="{y:.1f}" width="{width:.1f}" '
+                        f'<rect x="{self.time.x(slot * self.width_s):.1f}" y="{y:.1f}" width="{width:.1f}" '
                         f'height="{tall:.1f}" fill="{COLOURS[outcome]}"/>'
                     )
 
@@ -131,17 +128,3 @@ def _quantile(counts: Sequence[int], q: float) -> float | None:
         if count and left <= 0:
             return ms_of(bucket)
     return None
-
-
-def _duration(ms: float) -> str:
-    return f"{ms / 1000:g} s" if ms >= 1000 else f"{ms:g} ms"
-
-
-def _round(step: float) -> float:
-    unit = 10.0 ** math.floor(math.log10(step))
-    return next(unit * times for times in (1, 2, 5, 10) if unit * times >= step)
-
-
-def _text(x: float, y: float, text: str, *, anchor: str = "start", bold: bool = False) -> str:
-    weight = ' font-weight="bold"' if bold else ""
-    return f'<text x="{x:.1f}" y="{y:.1f}" text-anchor="{anchor}" fill="#333333"{weight}>{text}</text>'

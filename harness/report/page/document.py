@@ -10,7 +10,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from html import escape
 from importlib import resources
-from typing import Any
 
 import msgspec
 
@@ -19,10 +18,11 @@ from splitbrain.checkers.catalogue import CHECKERS
 from splitbrain.checkers.text import printable, shell_command
 from splitbrain.checkers.words import counted
 from splitbrain.harness.record import files
+from splitbrain.harness.record.results import StoredCheck, StoredFault
 from splitbrain.harness.report.page import charts, lamport, words
 from splitbrain.harness.report.page.source import EVENT_US, Source
 from splitbrain.harness.report.page.timeline import payload
-from splitbrain.nemesis.plan.descriptions import describe_injection, describe_proof, describe_trigger
+from splitbrain.nemesis.plan.descriptions import describe_proof, describe_trigger
 
 
 def _static(name: str) -> str:
@@ -157,18 +157,18 @@ def _active_faults(run: Source) -> Iterator[str]:
 
 def _finding(
     name: str,
-    check: Mapping[str, Any],
+    check: StoredCheck,
     figure: drawing.Figure | None,
     known: Mapping[int, words.Known],
     beside: str,
 ) -> Iterator[str]:
-    verdict = "violated" if check["valid"] is False else "inconclusive"
+    verdict = "violated" if check.valid is False else "inconclusive"
     yield f'<section class="finding {verdict}"><h2>{escape(_title_of(name))}: {verdict}</h2>'
     if figure is not None and figure.summary:
         yield f'<p class="lead">{escape(figure.summary)}</p>'
     elif name in CHECKERS:
         yield f'<p class="rule">What is checked: {escape(CHECKERS[name].summary)}.</p>'
-    yield f'<div class="pair"><div class="words">{words.told(check["lines"], known)}</div>'
+    yield f'<div class="pair"><div class="words">{words.to_html(check, figure, known)}</div>'
     if figure is not None:
         yield f'<figure class="drawn">{drawing.svg(replace(figure, title="", endings=()))}</figure>'
     yield f'<div class="beside">{beside}</div></div></section>' if beside else "</div></section>"
@@ -244,12 +244,12 @@ def _charts(run: Source) -> Iterator[str]:
         )
 
 
-def _faults(faults: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+def _faults(faults: Sequence[StoredFault]) -> Iterator[str]:
     if not faults:
         return
-    injected = sum(fault["start_s"] is not None for fault in faults)
+    injected = sum(fault.start_s is not None for fault in faults)
     # An armed fault has no start time. Each time that it is triggered is a separate entry.
-    missed = sum(fault["start_s"] is None and not fault.get("set_off") for fault in faults)
+    missed = sum(fault.start_s is None and not fault.set_off for fault in faults)
     skipped = f", {missed} more planned but not injected" if missed else ""
     yield (
         f"<section><details><summary><h2>{counted(injected, 'fault')} injected{skipped}</h2></summary>"
@@ -257,14 +257,12 @@ def _faults(faults: Sequence[Mapping[str, Any]]) -> Iterator[str]:
         "<th>overlapping operations</th><th>evidence</th></tr>"
     )
     for fault in faults:
-        start, stop = (
-            f"{fault[at]:.3f} s" if fault.get(at) is not None else "" for at in ("start_s", "stop_s")
-        )
-        what = "not injected" if fault["start_s"] is None else describe_injection(fault["description"])
-        if "set_off" in fault:
-            what = describe_trigger(fault["description"] or fault["kind"], fault["set_off"])
-        proof = describe_proof(str(fault.get("proof", "")), fault.get("evidence", ()))
-        cells = (start, stop, str(fault["kind"]), what, str(fault.get("overlapped_ops", "")), proof)
+        start, stop = (f"{at_s:.3f} s" if at_s is not None else "" for at_s in (fault.start_s, fault.stop_s))
+        what = "not injected" if fault.start_s is None else fault.text
+        if fault.is_armed:
+            what = describe_trigger(fault.kind, fault.trigger, fault.set_off or 0)
+        proof = describe_proof(fault.proof, fault.evidence)
+        cells = (start, stop, fault.kind, what, str(fault.overlapped_ops), proof)
         yield "<tr>" + "".join(f"<td>{escape(cell)}</td>" for cell in cells) + "</tr>"
     yield "</table></div></details></section>"
 
@@ -275,7 +273,7 @@ def _good_checks(run: Source, known: Mapping[int, words.Known]) -> Iterator[str]
         before = " before the history was modified" * run.is_changed
         yield f"<section><h2>Checks that passed{before}</h2><ul>"
         for name, check in good:
-            said = f'<div class="words">{words.told(check["lines"], known)}</div>' if check["lines"] else ""
+            said = f'<div class="words">{words.to_html(check, None, known)}</div>' if check.lines else ""
             yield f"<li>{escape(_title_of(name))}{said}</li>"
         yield "</ul></section>"
 

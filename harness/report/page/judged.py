@@ -3,24 +3,23 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
 
 from splitbrain.checkers.formats.unpack import open_lines
 from splitbrain.harness.record import files
+from splitbrain.harness.record.results import Results
 
 CHUNK_BYTES = 1 << 20
 
 
-def is_another(run_dir: Path, results: Mapping[str, Any]) -> bool:
+def is_another(run_dir: Path, results: Results | None) -> bool:
     """Whether the history was changed after it was judged; False where the run has noted no digest.
 
     Raises:
         OSError: it cannot be read.
         HistoryError: it is compressed, and damaged.
     """
-    noted: str | None = results.get("history_sha256")
+    noted = results.history_sha256 if results else ""
     if not noted:
         return False
     digest = hashlib.sha256()

@@ -8,8 +8,8 @@ from typing import Any
 
 from splitbrain.checkers.history import Op
 from splitbrain.checkers.values import freeze, show
-from splitbrain.harness.report.plot import Band
-from splitbrain.nemesis.plan.descriptions import describe_injection
+from splitbrain.harness.record.fault_events import FaultJournal, event_id
+from splitbrain.harness.report.axes import Band
 
 _TEXT_CHARS = 160
 #: Older versions of Jepsen print a partition into a string: ``Cut off {:n1 #{:n2 :n3}, :n2 #{:n1}}``.
@@ -27,16 +27,17 @@ def bands_in(lines: Iterable[tuple[Op, int]], end_s: float) -> list[Band]:
     """Return the faults among lines, each given with its time in ns. An unhealed one lasts until `end_s`."""
     bands: list[Band] = []
     active: list[int] = []
-    actions = _actions(lines)
+    journal = FaultJournal()
+    actions = _actions(lines, journal)
     has_kills = any(op.f == "kill" for op, _ in actions)
     for op, at_s in actions:
         verb, _, kind = op.f.partition("-")
-        description = _description(op.value)
+        own = journal.texts.get(event_id(op.value) or "")
+        text = own.injection if own else None
         if (verb == "stop" and kind) or (op.f in _HEALS and (op.f != "start" or has_kills)):
             kinds = (kind,) if kind else _HEALS[op.f]
-            text = describe_injection(description.removeprefix("healed ")) if description else None
             ended = [n for n in active if bands[n].kind in kinds and text in {None, bands[n].text}]
-            for number in ended[:1] if description else ended:
+            for number in ended[:1] if own else ended:
                 bands[number] = bands[number]._replace(stop_s=at_s)
                 active.remove(number)
             continue
@@ -44,28 +45,24 @@ def bands_in(lines: Iterable[tuple[Op, int]], end_s: float) -> list[Band]:
         if is_lasting:
             active.append(len(bands))
         name = (kind or _UNNAMED) if verb == "start" else op.f
-        bands.append(Band(name, at_s, end_s if is_lasting else at_s, _effect(op)))
+        bands.append(Band(name, at_s, end_s if is_lasting else at_s, text or _effect(op)))
     return bands
 
 
-def _actions(lines: Iterable[tuple[Op, int]]) -> list[tuple[Op, float]]:
+def _actions(lines: Iterable[tuple[Op, int]], journal: FaultJournal) -> list[tuple[Op, float]]:
     """Return each action of a nemesis once. Jepsen writes two lines for one, and the second says what it did."""
     actions: list[tuple[Op, float]] = []
     is_open = False
     for op, time_ns in lines:
         if type(op.process) is int:
             continue
+        journal.add(op.f, op.value)
         if is_open and (op.process, op.f) == (actions[-1][0].process, actions[-1][0].f):
             actions[-1], is_open = (op if op.value is not None else actions[-1][0], actions[-1][1]), False
         else:
             actions.append((op, time_ns / 1e9))
-            is_open = not _description(op.value)
+            is_open = event_id(op.value) is None
     return actions
-
-
-def _description(value: Any) -> str:
-    """Return the description that our own nemesis records; empty for any other value."""
-    return str(value.get("description", "")) if isinstance(value, Mapping) else ""
 
 
 def _effect(op: Op) -> str:
@@ -77,8 +74,6 @@ def _effect(op: Op) -> str:
     'c is cut off from a, b'
     """
     value = op.value
-    if description := _description(value):
-        return describe_injection(description)
     match value:
         case ["isolated" | ":isolated", Mapping() as grudge] if all(
             isinstance(others, list | tuple | set | frozenset) for others in grudge.values()

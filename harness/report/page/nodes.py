@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from splitbrain.harness.record.node_events import NodeEvent, leaderships, merge, read
 
@@ -23,17 +23,6 @@ class Reign(NamedTuple):
     start_us: int
     stop_us: int
     term: int | None
-
-
-def deaths_of(faults: Iterable[Mapping[str, Any]], nodes: Iterable[str]) -> list[tuple[str, int]]:
-    """Who was killed, and when: a killed process says nothing of it."""
-    names = set(nodes)
-    return [
-        (node, int(fault["start_s"] * 1e6))
-        for fault in faults
-        if fault["description"].startswith("kill ") and fault["start_s"] is not None
-        for node in names.intersection(fault["description"].split())
-    ]
 
 
 def reigns_of(events: Path, end_us: int, deaths: Sequence[tuple[str, int]] = ()) -> list[Reign]:

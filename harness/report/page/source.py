@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from splitbrain.checkers.drawing import Figure
 from splitbrain.checkers.formats.unpack import open_lines, stored
@@ -17,12 +19,25 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.record import files
 from splitbrain.harness.record.events import Message, Trace
+from splitbrain.harness.record.legacy import deaths_of, upgraded
+from splitbrain.harness.record.results import Results, StoredCheck, StoredFault, find_results
+from splitbrain.harness.report.axes import Band, bands_of
 from splitbrain.harness.report.page import judged, nodes, operations
 from splitbrain.harness.report.page.nodes import Reign
-from splitbrain.harness.report.page.operations import ANSWER, ASKED, FROM, NODE, F, Operations, called
+from splitbrain.harness.report.page.operations import (
+    ANSWER,
+    ASKED,
+    CALL,
+    FROM,
+    NODE,
+    OUTCOME,
+    TOOK,
+    UNKNOWN,
+    F,
+    Operations,
+    called,
+)
 from splitbrain.harness.report.page.words import CAUSE, Known, mentioned
-from splitbrain.harness.report.plot import Band, bands_of
-from splitbrain.nemesis.plan.descriptions import describe_injection
 
 LINE_BYTES = 100  # of a history, about
 MESSAGES_LOOKED_AT = 100
@@ -50,14 +65,14 @@ class _Plan(msgspec.Struct):
     nodes: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Source:
     """A run, or a history that was checked by itself (`harness.report.page.imported`).
 
     Attributes:
         path: where it is.
         title: what was run or checked.
-        results: as in `results.json`; empty where the run is not over.
+        results: None if the run is not over; for a history, those fields of `results.json` that it has.
         operations: its history.
         bands: the faults that were injected, each described in a sentence.
         commands: what to do next: a purpose and a command line each.
@@ -75,7 +90,7 @@ class Source:
 
     path: Path
     title: str
-    results: Mapping[str, Any]
+    results: Results | Mapping[str, Any] | None
     operations: Operations
     bands: list[Band]
     commands: Sequence[tuple[str, Sequence[str]]]
@@ -90,35 +105,34 @@ class Source:
     is_changed: bool = False
     is_timed: bool = True
 
+    @cached_property
+    def outcome(self) -> Results | None:
+        """`results` as a typed value."""
+        if isinstance(self.results, Mapping):
+            return msgspec.convert({"seed": 0, **self.results}, Results)
+        return self.results
+
     @property
     def verdict(self) -> str:
         """In a word."""
-        if not self.results:
+        if self.outcome is None:
             return "running"
-        if self.is_changed:
-            return "unknown"
-        valid = self.results["valid"]
-        return (
-            {True: "valid", False: "invalid"}.get(valid, "unknown") if isinstance(valid, bool) else "unknown"
-        )
+        return "unknown" if self.is_changed else self.outcome.verdict
 
     @property
-    def faults(self) -> list[Mapping[str, Any]]:
+    def faults(self) -> Sequence[StoredFault]:
         """What became of them."""
-        return list(self.results.get("fault_events", ()))
+        return self.outcome.fault_events if self.outcome else ()
 
     @property
     def end_us(self) -> int:
         """How long the run was."""
-        return max(self.operations.end_us, int(self.results.get("sim_seconds", 0) * 1e6))
+        return max(self.operations.end_us, int(self.outcome.sim_seconds * 1e6) if self.outcome else 0)
 
     def mentioned(self) -> dict[int, Known]:
         """The operations that speak against the run, and those that its other checks name."""
         lines = [
-            line
-            for valid in (False, True)
-            for _, check in self.checks(valid=valid)
-            for line in check["lines"]
+            line for valid in (False, True) for _, check in self.checks(valid=valid) for line in check.lines
         ]
         wanted = mentioned(lines) | self.marked()
         words = list(self.operations.words)
@@ -126,13 +140,15 @@ class Source:
         for row in self.operations.rows:
             if row[FROM] in wanted:
                 f, asked, answer = (words[row[column]] for column in (F, ASKED, ANSWER))
-                found[row[FROM]] = Known(called(f, asked, answer), words[row[NODE]])
+                found[row[FROM]] = Known(
+                    called(f, asked, answer), words[row[NODE]], _times(row) if self.is_timed else ""
+                )
         return found
 
     def marked(self) -> set[int]:
         """The operations that a failed check names."""
         boxes = {box.index for figure in self.figures.values() for box in figure.boxes}
-        lines = [line for _, check in self.checks(valid=False) for line in check["lines"]]
+        lines = [line for _, check in self.checks(valid=False) for line in check.lines]
         return boxes | mentioned(line for line in lines if (CAUSE in line if boxes else "note:" not in line))
 
     @property
@@ -143,47 +159,53 @@ class Source:
             src not in known and dst in known for _, _, src, dst, *_ in self.messages[:MESSAGES_LOOKED_AT]
         )
 
-    def checks(self, *, valid: bool) -> Iterator[tuple[str, Mapping[str, Any]]]:
+    def checks(self, *, valid: bool) -> Iterator[tuple[str, StoredCheck]]:
         """Yield the checks that passed, or the others, the worst first.
 
         A run stores no lines for a check that only confirms another, so its evidence takes their place.
         """
         found = [
-            (name, {**check, "lines": check["lines"] or check.get("evidence") or _cause(check)})
-            for name, check in self.results.get("checks", {}).items()
-            if (check["valid"] is True) == valid
+            (
+                name,
+                replace(
+                    check, lines=check.lines or check.evidence or ((check.cause,) if check.cause else ())
+                ),
+            )
+            for name, check in (self.outcome.checks if self.outcome else {}).items()
+            if (check.valid is True) == valid
         ]
-        return iter(sorted(found, key=lambda one: one[1]["valid"] is not False))
+        return iter(sorted(found, key=lambda one: one[1].valid is not False))
 
     def figures_told(self) -> Iterator[tuple[str, str]]:
         """The main figures."""
-        found = self.results
+        found = self.outcome
         if not found:
             yield "operations so far", f"{self.operations.total:,}"
             return
-        yield "operations", f"{found['ops']:,}"
-        yield "ok", f"{found['ok']:,}"
-        yield "failed", f"{found['fail']:,}"
-        yield "indeterminate", f"{found['info']:,}"
-        if "faults" in found:
-            yield "faults injected", f"{found['faults']:,}"
+        yield "operations", f"{found.ops:,}"
+        yield "ok", f"{found.ok:,}"
+        yield "failed", f"{found.fail:,}"
+        yield "indeterminate", f"{found.info:,}"
+        if found.faults or found.run_dir:
+            yield "faults injected", f"{found.faults:,}"
         if self.is_timed:
-            yield "duration", f"{found['sim_seconds']:g} s"
-        if there := found.get("availability"):
+            yield "duration", f"{found.sim_seconds:g} s"
+        if there := found.availability:
             yield "availability", f"{there['share_ok']:.1%}"
             yield "longest outage", f"{there['longest_outage_s']:.2f} s"
-        exercised = found.get("checks", {}).get("exercised", {})
+        exercised = found.details.get("exercised", {})
         if "leader_changes" in exercised:
             yield "leader changes", f"{exercised['leader_changes']:,}"
         if pairs := exercised.get("concurrent_pairs"):
             yield "restarts", f"{exercised.get('restarts', 0):,}"
             yield "concurrent pairs on one key", f"{exercised.get('contending_pairs', 0) / pairs:.0%}"
-        if version := found.get("facts", {}).get("server_version"):
+        if version := found.facts.get("server_version"):
             yield "server version", version
 
 
-def _cause(check: Mapping[str, Any]) -> list[str]:
-    return [check["cause"]] if check.get("cause") else []
+def _times(row: Sequence[int]) -> str:
+    end = "never returned" if row[OUTCOME] == UNKNOWN else f"{(row[CALL] + row[TOOK]) / 1e6:.6f} s"
+    return f"{row[CALL] / 1e6:.6f} s .. {end}"
 
 
 def _title(plan: _Plan) -> str:
@@ -212,33 +234,35 @@ def read(run_dir: Path) -> Source:
         ConfigError: the directory holds no run.
     """
     plan = _decoded(run_dir / files.PLAN, _Plan)
-    results = results_of(run_dir)
+    results = find_results(run_dir)
     trace = _decoded(run_dir / files.TRACE, Trace) if stored(run_dir / files.TRACE).exists() else Trace()
-    if trace.checks:
-        results["checks"] |= trace.checks
-    figures = _figures(results)
-    wrong_s = results.get("wrong_s", trace.wrong_s)
+    if results is not None:
+        results = upgraded(replace(results, details=results.details | trace.checks), run_dir)
+    figures = _figures(results) if results else {}
+    wrong_s = trace.wrong_s if results is None or results.wrong_s is msgspec.UNSET else results.wrong_s
     wrong_us = None if wrong_s is None else int(wrong_s * 1e6)
     history = run_dir / files.HISTORY
-    length_us = int(results.get("sim_seconds", plan.config.time_limit_s) * 1e6)
+    length_us = int((results.sim_seconds if results else plan.config.time_limit_s) * 1e6)
     try:
-        about = results.get("ops") or stored(history).stat().st_size // (2 * LINE_BYTES)
+        about = (results.ops if results else 0) or stored(history).stat().st_size // (2 * LINE_BYTES)
         found = operations.read(history, about, middle_us=wrong_us, length_us=length_us)
         is_changed = judged.is_another(run_dir, results)
     except OSError as error:
         raise ConfigError(f"history {history}: {error.strerror}; give the directory of a run") from None
     end_us = max(length_us if results else 0, found.end_us)
-    faults = results.get("fault_events", ())
+    faults = results.fault_events if results else ()
     return Source(
         path=run_dir,
         title=_title(plan),
-        commands=list(_commands(run_dir, is_invalid=results.get("valid") is False and not is_changed)),
+        commands=list(
+            _commands(run_dir, is_invalid=results is not None and results.valid is False and not is_changed)
+        ),
         nodes=plan.nodes,
         clients=plan.config.concurrency,
         results=results,
         operations=found,
-        reigns=nodes.reigns_of(run_dir / files.EVENTS, end_us, nodes.deaths_of(faults, plan.nodes)),
-        bands=bands_of(faults, end_us / 1e6, describe_injection),
+        reigns=nodes.reigns_of(run_dir / files.EVENTS, end_us, deaths_of(faults, plan.nodes)),
+        bands=bands_of(faults, end_us / 1e6),
         figures=figures,
         story=_text(run_dir / files.STORY),
         wrong_us=wrong_us,
@@ -247,22 +271,12 @@ def read(run_dir: Path) -> Source:
     )
 
 
-def results_of(run_dir: Path) -> dict[str, Any]:
-    """What `results.json` holds; nothing where the run is not over.
-
-    Raises:
-        ConfigError: it is damaged.
-    """
-    file = run_dir / files.RESULTS
-    return _decoded(file, dict[str, Any]) if stored(file).exists() else {}
-
-
-def _figures(results: Mapping[str, Any]) -> dict[str, Figure]:
+def _figures(results: Results) -> dict[str, Figure]:
     found = {}
-    for name, check in results.get("checks", {}).items():
-        if check.get("figure"):
-            figure = msgspec.convert(check["figure"], Figure)
-            named = mentioned(check["lines"])
+    for name, check in results.checks.items():
+        if check.figure:
+            figure = msgspec.convert(check.figure, Figure)
+            named = mentioned(check.lines)
             # Earlier releases could store the figure of another cycle than the one in the text.
             if not named or any(box.index in named for box in figure.boxes):
                 found[name] = figure

@@ -52,7 +52,7 @@ def payload(run: Source) -> dict[str, Any]:
         "reigns": run.reigns,
         "versions": [
             [change["node"], int(change["at_s"] * 1e6), change["version"]]
-            for change in run.results.get("facts", {}).get("node_versions", ())
+            for change in (run.outcome.facts if run.outcome else {}).get("node_versions", ())
         ],
         "wrong": run.wrong_us,
         "messages": [one for one in run.messages if one[2] in lanes and one[3] in lanes],

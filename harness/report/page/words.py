@@ -3,35 +3,36 @@
 Rules of this module
     1. Nothing is left out of what the check said, and nothing is decided anew.
     2. All text is escaped here.
+    3. Tables and violated invariants are made from values. In other lines, only references to operations become links.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping
 from html import escape
 from itertools import groupby
 from typing import NamedTuple
 
-from splitbrain.checkers.words import BEFORE
-from splitbrain.harness.verdict.invariants import RULES
+from splitbrain.checkers.drawing import Box, Figure
+from splitbrain.checkers.words import is_table_row
+from splitbrain.harness.record.results import StoredCheck
+from splitbrain.harness.systems.invariants import INVARIANTS, InvariantViolation
 
-#: A row of `checkers.linear.explain`: where it is, who, what, how it ended, when.
-_ROW = re.compile(
-    r"\s*\[(\d+)(?:\.\.\d*)?\]\s+process (\S+)\s+(.*\S)\s{2,}(ok|info|mismatch)(?:\s{2,}(.*))?$"
-)
 #: An operation is named by where it begins and ends; the rows of a table also by where it begins.
 _SPAN = re.compile(r"\[(\d+)\.\.\d*\]")
 _MENTION = re.compile(r"\[(\d+)(\.\.\d*)?\]")
 NAME_CHARS = 40
+_STATUSES = {"ok": "", "info": "indeterminate", "mismatch": "rejected"}
 CAUSE = ", which only ["  # of a note that says what may be behind it (`checkers.hints`)
 
 
 class Known(NamedTuple):
-    """What is known of an operation beside what a check says of it: its text, and the node that answered."""
+    """What is known of an operation beside what a check says of it: its text, its node and its times."""
 
     text: str
     node: str
+    times: str = ""
 
 
 class _Names(NamedTuple):
@@ -46,37 +47,36 @@ def mentioned(lines: Iterable[str]) -> set[int]:
     return {int(found[1]) for line in lines for found in _SPAN.finditer(line)}
 
 
-def told(lines: Sequence[str], known: Mapping[int, Known]) -> str:
-    """The lines of a check."""
-    rows = {int(row[1]): row[3] for row in map(_ROW.match, lines) if row is not None}
-    names = {index: one.text for index, one in known.items() if len(one.text) <= NAME_CHARS} | rows
-    return "".join(_parts(lines, _Names(names, rows), known))
+def to_html(check: StoredCheck, figure: Figure | None, known: Mapping[int, Known]) -> str:
+    """Render the explanation of a check. The operations of its figure take the place of their table in the text."""
+    violations = check.violations()
+    lines = [(line, _box_of(line, figure)) for line in check.lines[len(violations) :]]
+    rows = {box.index: box.text for _, box in lines if box is not None}
+    names = _Names(
+        {index: one.text for index, one in known.items() if len(one.text) <= NAME_CHARS} | rows, rows
+    )
+    parts = [*map(_invariant, violations)]
+    for is_table, group in groupby(lines, lambda pair: pair[1] is not None):
+        html = "".join(_row(box, known) if box else _paragraph(line, names) for line, box in group)
+        parts.append(f'<div class="wide"><table class="ops">{html}</table></div>' if is_table else html)
+    return "".join(parts)
 
 
-def _parts(lines: Sequence[str], names: _Names, known: Mapping[int, Known]) -> Iterator[str]:
-    for is_row, some in groupby(lines, lambda line: _ROW.match(line) is not None):
-        if is_row:
-            yield _table(list(some), known)
-        else:
-            for line in some:
-                yield _invariant(line) if BEFORE in line else _paragraph(line, names)
+def _box_of(line: str, figure: Figure | None) -> Box | None:
+    boxes = figure.boxes if figure else ()
+    return next((box for box in boxes if is_table_row(line, box.index, box.process)), None)
 
 
-def _table(rows: Sequence[str], known: Mapping[int, Known]) -> str:
-    cells = []
-    for row in map(_ROW.match, rows):
-        assert row is not None, "only rows come here"
-        index, process, what, status, when = row.groups()
-        node = known[int(index)].node if int(index) in known else ""
-        shown = (f"process {process}", what, f"on {node}" if node else "", _status(status), when or "")
-        cells.append(
-            f"<tr><th>[{index}]</th>" + "".join(f"<td>{escape(cell)}</td>" for cell in shown) + "</tr>"
-        )
-    return f'<div class="wide"><table class="ops">{"".join(cells)}</table></div>'
-
-
-def _status(status: str) -> str:
-    return {"ok": "", "info": "indeterminate", "mismatch": "rejected"}[status]
+def _row(box: Box, known: Mapping[int, Known]) -> str:
+    _, node, times = known.get(box.index, Known("", ""))
+    cells = (
+        f"process {box.process}",
+        box.text,
+        node and f"on {node}",
+        _STATUSES.get(box.status, box.status),
+        times,
+    )
+    return f"<tr><th>[{box.index}]</th>" + "".join(f"<td>{escape(cell)}</td>" for cell in cells) + "</tr>"
 
 
 def _paragraph(line: str, names: _Names) -> str:
@@ -98,11 +98,11 @@ def _paragraph(line: str, names: _Names) -> str:
     return f'<p class="d{depth}{kind}">{_MENTION.sub(named, escape(line.strip()))}</p>'
 
 
-def _invariant(line: str) -> str:
-    """A broken invariant: its rule, what broke it, and what happened before, a step a line."""
-    sentence, _, before = line.partition(BEFORE)
-    name, colon, what = sentence.partition(": ")
-    rule = f'<p class="rule">{escape(name)}: {RULES[name]}.</p>' if name in RULES else ""
-    lead = f"<p><strong>{escape(what if colon and rule else sentence)}</strong></p>"
-    steps = "".join(f"<li>{escape(step)}</li>" for step in before.split("; "))
-    return f'{rule}{lead}<details open><summary>Preceding events</summary><ol class="steps">{steps}</ol></details>'
+def _invariant(violation: InvariantViolation) -> str:
+    """Render the rule, the event that violated it, and the events before."""
+    name = violation.invariant
+    html = f'<p class="rule">{escape(name)}: {INVARIANTS[name].rule}.</p>' if name in INVARIANTS else ""
+    html += f"<p><strong>{escape(violation.lines()[0])}</strong></p>"
+    if steps := "".join(f"<li>{escape(step)}</li>" for step in violation.preceding):
+        html += f'<details open><summary>Preceding events</summary><ol class="steps">{steps}</ol></details>'
+    return html

@@ -7,7 +7,6 @@ the liveness phase, which repeats itself, only up to its first elections and its
 
 from __future__ import annotations
 
-import re
 import textwrap
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
@@ -26,15 +25,13 @@ from splitbrain.harness.record.fault_events import fault_events
 from splitbrain.harness.report.timeline.explanation import explain
 from splitbrain.harness.report.timeline.operations import describe_call, operation_events
 from splitbrain.harness.report.timeline.text import render
-from splitbrain.harness.verdict.invariants import describe_violation
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.verdict.judge import check_liveness
 from splitbrain.harness.verdict.violations import LIVENESS, Violation
-from splitbrain.nemesis.plan.descriptions import describe_injection
 
 ELECTIONS_SHOWN = 3
 CRASHES_SHOWN = 3
 WIDTH = 110
-_HOST_TIME = re.compile(r" at [\d.]+ s(?= in )")  # in a crash message; that clock started before the run's
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +42,7 @@ class ClusterTimeline:
         violations: the timeline ends at the first.
         observed: the events of nodes and network.
         evidence: the report of the checks of the history.
-        invariants, crashes: a message for each broken invariant and each crashed node.
+        crashes: a message for each crashed node.
     """
 
     plan: Plan
@@ -53,7 +50,7 @@ class ClusterTimeline:
     violations: Sequence[Violation]
     observed: Sequence[Event]
     evidence: Sequence[str]
-    invariants: Sequence[str] = ()
+    invariants: Sequence[InvariantViolation] = ()
     crashes: Sequence[str] = ()
     liveness: LivenessRecord | None = None
 
@@ -61,14 +58,14 @@ class ClusterTimeline:
         """Return the content of story.txt."""
         evidence = [
             *self.evidence,
-            *map(describe_violation, self._broken_invariants()),
+            *(violation.headline() for violation in self.invariants),
             *(check_liveness(self.liveness).lines if self.liveness is not None else ()),
-            *self._crashes(),
+            *self.crashes[:CRASHES_SHOWN],
         ]
         lines = [*self._summary(), "", *render(self.events()), "", "Failed checks:"]
         lines += [f"  {line}" for line in evidence]
         if self.violations:
-            reason = explain(self.ops, self.violations[0], self._broken_invariants(), self.liveness, evidence)
+            reason = explain(self.ops, self.violations[0], self.liveness, evidence)
             lines += ["", "Explanation:", *_wrap(reason, "  ")]
         return "\n".join(lines) + "\n"
 
@@ -94,22 +91,16 @@ class ClusterTimeline:
         elif first is not None and not first.inside:
             ops = ops[: first.index + 1]
         if broken_ns is not None and broken_ns <= end_ns:
-            causes = [("INVARIANT", describe_violation(message)) for message in self._broken_invariants()]
-            causes += [("CRASH", message) for message in self._crashes()]
+            causes = [("INVARIANT", violation.headline()) for violation in self.invariants]
+            causes += [("CRASH", message) for message in self.crashes[:CRASHES_SHOWN]]
             closing += [Event(broken_ns, source, text) for source, text in causes[:1]]
         marked = {violation.index for violation in self.violations if not violation.inside}
         operations = operation_events((op for op in ops if isinstance(op.process, int)), marked)
         return merge(fault_events(ops), operations, observed, closing)
 
-    def _broken_invariants(self) -> list[str]:
-        return [message.partition(", seen ")[0] for message in self.invariants]  # the rest is in the timeline
-
-    def _crashes(self) -> list[str]:
-        return [_HOST_TIME.sub("", message) for message in self.crashes[:CRASHES_SHOWN]]
-
     def _liveness_start(self, healed_ns: int) -> Iterator[Event]:
         if self.liveness is not None:
-            plan, faults = self.liveness.plan, "; ".join(map(describe_injection, self.liveness.outside))
+            plan, faults = self.liveness.plan, "; ".join(self.liveness.outside)
             text = (
                 f"liveness check begins: {', '.join(plan.core)} are healthy from now on, and must respond within "
                 f"{plan.bound_ms / 1000:g} s"

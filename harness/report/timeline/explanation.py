@@ -14,73 +14,9 @@ from splitbrain.checkers import History, Op
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.values import freeze
 from splitbrain.harness.plan.liveness import LivenessRecord
+from splitbrain.harness.systems.invariants import INVARIANTS
 from splitbrain.harness.verdict.signature import CRASH
 from splitbrain.harness.verdict.violations import INVARIANT, LIVENESS, NODE_CHECKS, Violation
-
-#: Each invariant, and the consequence of breaking it.
-INVARIANTS: Mapping[str, str] = {
-    "Election Safety": (
-        "A leader needs a majority of votes, and a node votes once per term, so a term has at most one "
-        "leader. Two leaders acknowledge conflicting writes, and one leader's writes are lost."
-    ),
-    "Leader Append-Only": "A leader only appends to its log. An entry that it removes may be an acknowledged write.",
-    "Log Matching": (
-        "Two logs that have an entry with the same index and term are identical up to it. Otherwise their nodes end "
-        "up with different data."
-    ),
-    "Leader Completeness": (
-        "A committed entry is on a majority, so some voter of each new leader has it and must reject a candidate "
-        "that lacks it. A leader without the entry overwrites it."
-    ),
-    "State Machine Safety": (
-        "All nodes apply the same entries in the same order. These two applied different entries at one index, so "
-        "the result of a read depends on the node."
-    ),
-    "Equal States": "Nodes that applied the same entries must hold the same data, or reads depend on the node.",
-    "Whole Snapshots": (
-        "A snapshot replaces the log before it. Whatever it lacks is lost for every node that is restored from it."
-    ),
-    "Durable Votes": (
-        "A vote must be on disk before it is sent. A node that loses it in a crash can vote twice in one term, "
-        "which can elect two leaders."
-    ),
-    "Commitment": (
-        "A leader may commit an entry only if it is from the current term and on the disks of a "
-        "majority. Otherwise a crash or another leader can undo an acknowledged write."
-    ),
-    "Acknowledgement": (
-        "A follower may acknowledge only entries that are on its disk. Otherwise a restart can lose a committed write."
-    ),
-    "Sole Lease": (
-        "A leader with a lease serves reads locally, because no other leader can exist until the lease expires. "
-        "Here another leader was elected before the lease expired, so the old leader could serve stale reads."
-    ),
-    "Model": (
-        "The state machine must do what the API specifies. Replicas that share a bug agree with each "
-        "other, so each is also compared with a sequential model."
-    ),
-    "Recovery": (
-        "After a crash, the write-ahead log must return everything that was synced. Otherwise the node breaks its "
-        "promises, or cannot start."
-    ),
-    "Monotonic Term": "A node's term never decreases. Otherwise it can vote twice in one term.",
-    "Monotonic Vote": "A node votes once per term. A second vote can give two candidates a majority.",
-    "Monotonic Commit": "A commit is final, since clients have been told of it. Here a node reverted a commit.",
-    "Transfer": (
-        "A leader accepts no writes while it transfers leadership. It must abort the transfer after an election "
-        "timeout, or the cluster stays unavailable."
-    ),
-    "Elections": (
-        "A cluster holds an election only if a majority cannot reach a leader. An unnecessary election is an outage."
-    ),
-    "Durable Log": "No node may remove a committed entry: it may be an acknowledged write.",
-    "Fresh Reads": "A read must see every write that was committed before the read began. This one did not.",
-    "Exactly Once": "Clients retry after a timeout, so a request must run at most once. This one ran twice.",
-    "Membership": (
-        "The log determines the members of the cluster. A node with another configuration can mistake a minority "
-        "for a majority."
-    ),
-}
 
 #: The guarantee of each checker.
 GUARANTEES: Mapping[str, str] = {
@@ -109,6 +45,8 @@ GUARANTEES: Mapping[str, str] = {
     "session": "A client must never read data older than what it has already read or written.",
     "log": "Each acknowledged message must be polled at its offset.",
     "mutex": "A lock has at most one holder.",
+    "sequential": "One order of all operations must explain the results, and keep the order of each client.",
+    "monotonic": "A value that only grows must never be seen to decrease.",
 }
 #: The guarantee that each transactional anomaly violates.
 ANOMALIES: Mapping[str, str] = {
@@ -136,11 +74,10 @@ NO_CRASH = (
 def explain(
     ops: Sequence[Op],
     violation: Violation,
-    invariants: Sequence[str],
     liveness: LivenessRecord | None,
     evidence: Sequence[str] = (),
 ) -> str:
-    """Explain a violation, given the messages of the broken invariants and the checkers' evidence."""
+    """Explain a violation, given the checkers' evidence."""
     if violation.what == LIVENESS and liveness is not None:
         return _no_progress(liveness)
     if violation.what == CRASH:
@@ -148,9 +85,7 @@ def explain(
     if violation.what in NODE_CHECKS:
         return NODE_CHECKS[violation.what]
     if violation.what.startswith(INVARIANT):
-        name = violation.what.removeprefix(INVARIANT)
-        message = next((message for message in invariants if message.startswith(name)), name)
-        return INVARIANTS.get(name, f"{message}. The system relies on this invariant.")
+        return INVARIANTS[violation.what.removeprefix(INVARIANT)].rationale
     # Runs that earlier releases stored say "with model".
     is_strict = any(
         f"{words} strict-serializable" in line for line in evidence for words in ("violates", "model")

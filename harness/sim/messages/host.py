@@ -19,7 +19,7 @@ from typing import Any, Protocol
 from splitbrain.harness.config.seeds import HasRandom
 from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.sim.kernel.failures import Crashed, DiskError, eio
-from splitbrain.harness.sim.kernel.loop import US_PER_S, SimLoop
+from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import SimNetwork
 from splitbrain.harness.sim.messages.disk import SimDisk
 from splitbrain.nemesis.node_exits import Cause, Exposure, NodeExit, unexcused
@@ -287,14 +287,29 @@ class SimHost:
             frame = traceback.extract_tb(error.__traceback__)[-1]
             self._record_exit(
                 "exception",
-                f"{self.name} died of {error!r} at {self.loop.now_us / US_PER_S:.3f} s in {frame.name}, line "
+                f"{self.name} died of {error!r} in {frame.name}, line "
                 f"{frame.lineno} of {frame.filename.rpartition('/')[2]}",
+                error=repr(error),
+                function=frame.name,
             )
         self.kill()
 
-    def _record_exit(self, cause: Cause, message: str, *faults: Exposure) -> None:
+    def _record_exit(
+        self, cause: Cause, message: str, *faults: Exposure, error: str = "", function: str = ""
+    ) -> None:
         number = (self.incarnation + 1) // 2  # it counts both starts and kills
-        self.exits.append(NodeExit(self.name, number, cause, message, faults, self.loop.now_us * 1000))
+        self.exits.append(
+            NodeExit(
+                self.name,
+                number,
+                cause,
+                message,
+                faults,
+                self.loop.now_us * 1000,
+                error=error,
+                function=function,
+            )
+        )
 
     @property
     def panics(self) -> list[str]:

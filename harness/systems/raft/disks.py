@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.systems.raft.snapshots import is_due
 from splitbrain.raft.core import Config, Core
 from splitbrain.raft.node import Node
@@ -34,38 +35,40 @@ class DiskLook:
         self._count = 0
         self._long = LOG_SHORT
 
-    def look(self) -> str:
+    def look(self) -> InvariantViolation | None:
         """After a turn: what `lost_in_restart` says, if it is time to ask."""
         core = self._node.core
         if core.log.last_index >= self._long:
             self._long = 2 * core.log.last_index
             return lost_in_restart(self._node)
         if core.term == self._term and core.snapshot is self._snapshot:
-            return ""
+            return None
         if core.snapshot is not self._snapshot and (wrong := _of_another_time(core)):
             return wrong
         self._term, self._snapshot = core.term, core.snapshot
         self._count += 1
-        return lost_in_restart(self._node) if is_due(self._count) else ""
+        return lost_in_restart(self._node) if is_due(self._count) else None
 
 
-def lost_in_restart(node: Node) -> str:
-    """Which invariant a restart would break now, in a sentence; "" where none."""
+def lost_in_restart(node: Node) -> InvariantViolation | None:
+    """Which invariant a restart would break now; None where none."""
     host: Any = node.host
     if host.disk.is_damaged:
-        return ""
+        return None
     core = node.core
     try:
         saved = host.storage.load()
     except ValueError as error:
-        return f"Acknowledgement: {core.name} could not be restarted from its disk: {error}"
+        return InvariantViolation(
+            "Acknowledgement", f"{core.name} could not be restarted from its disk: {error}"
+        )
     again = node.core_class(
         core.name, node.members, saved, random=lambda: 0.5, now_us=core.now_us, options=core.options
     )
     return _difference(core, again)
 
 
-def _difference(core: Core, again: Core) -> str:
+def _difference(core: Core, again: Core) -> InvariantViolation | None:
     first = max(core.log.offset, again.log.offset)
     for invariant, what, now, then in (
         ("Monotonic Term", "be in term", core.term, again.term),
@@ -81,29 +84,33 @@ def _difference(core: Core, again: Core) -> str:
     ):
         if now != then:
             found, held = ("no node" if value is None else value for value in (then, now))
-            return f"{invariant}: if it restarted now, {core.name} would {what} {found}, not {held}"
+            return InvariantViolation(
+                invariant, f"if it restarted now, {core.name} would {what} {found}, not {held}"
+            )
     if again.commit_index > core.commit_index:
-        return (
-            f"Monotonic Commit: if it restarted now, {core.name} would treat entry {again.commit_index} as "
-            f"committed, although it has committed only up to entry {core.commit_index}"
+        return InvariantViolation(
+            "Monotonic Commit",
+            f"if it restarted now, {core.name} would treat entry {again.commit_index} as "
+            f"committed, although it has committed only up to entry {core.commit_index}",
         )
-    return ""
+    return None
 
 
-def _of_another_time(core: Core) -> str:
+def _of_another_time(core: Core) -> InvariantViolation | None:
     """Whether the snapshot has the membership of its own place in the log.
 
     One that came after it may yet be removed from the log, and only a node that lives on the snapshot would miss that.
     """
     snapshot = core.snapshot
     if snapshot is None:
-        return ""
+        return None
     known = Core._config_at(core, snapshot.index)  # noqa: SLF001 - as it should be, whatever this node makes of it
     if not known.members or known == snapshot.config:
-        return ""
-    return (
-        f"Membership: the snapshot of {core.name} ends at entry {snapshot.index} and records "
-        f"{_named(snapshot.config)}, but at that entry the cluster had {_named(known)}"
+        return None
+    return InvariantViolation(
+        "Membership",
+        f"the snapshot of {core.name} ends at entry {snapshot.index} and records "
+        f"{_named(snapshot.config)}, but at that entry the cluster had {_named(known)}",
     )
 
 

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.raft.core import Core, Leader
 from splitbrain.raft.core.quorum import majority
 from splitbrain.raft.core.roles import Candidate, Role
@@ -35,7 +36,7 @@ class Leadership:
         """What the node was is forgotten."""
         self._seen.pop(name, None)
 
-    def check(self, core: Core, nodes: Iterable[Node]) -> str:
+    def check(self, core: Core, nodes: Iterable[Node]) -> InvariantViolation | None:
         """Look at a node after an event; says what it has begun or ended without a reason, or nothing.
 
         Args:
@@ -45,55 +46,58 @@ class Leadership:
         role = core.role
         before, term = self._seen.get(core.name, (None, 0))
         if role is before and core.term == term:
-            return ""
+            return None
         self._seen[core.name] = (role, core.term)
         if isinstance(role, Candidate):
             return _about_candidate(core, role, before) or (
-                _about_takeover(core, nodes) if role.transfer else ""
+                _about_takeover(core, nodes) if role.transfer else None
             )
         if isinstance(before, Leader) and core.term == term:
             return _about_end(core, before)
-        return ""
+        return None
 
 
-def _about_candidate(core: Core, role: Candidate, before: Role | None) -> str:
+def _about_candidate(core: Core, role: Candidate, before: Role | None) -> InvariantViolation | None:
     if isinstance(before, Candidate):
-        return ""
+        return None
     if not _is_voter(core):
-        return f"Elections: {core.name} requests votes, but is not a voter"
+        return InvariantViolation("Elections", f"{core.name} requests votes, but is not a voter")
     silent_us = core.now_us - core.heard_us
     if role.transfer or silent_us >= core.options.election_timeout_us_min:
-        return ""
-    return (
-        f"Elections: {core.name} requests votes {silent_us / 1000:.0f} ms after a message from a leader, "
-        f"although the shortest election timeout is {core.options.election_timeout_us_min / 1000:.0f} ms"
+        return None
+    return InvariantViolation(
+        "Elections",
+        f"{core.name} requests votes {silent_us / 1000:.0f} ms after a message from a leader, "
+        f"although the shortest election timeout is {core.options.election_timeout_us_min / 1000:.0f} ms",
     )
 
 
-def _about_takeover(core: Core, nodes: Iterable[Node]) -> str:
+def _about_takeover(core: Core, nodes: Iterable[Node]) -> InvariantViolation | None:
     for node in nodes:
         role = node.core.role
         if isinstance(role, Leader) and node.core.term == core.term - 1 and not role.has_asked:
-            return (
-                f"Elections: {core.name} acts on a leadership transfer that {node.name}, leader of term "
-                f"{node.core.term}, never requested"
+            return InvariantViolation(
+                "Elections",
+                f"{core.name} acts on a leadership transfer that {node.name}, leader of term "
+                f"{node.core.term}, never requested",
             )
-    return ""
+    return None
 
 
-def _about_end(core: Core, before: Leader) -> str:
+def _about_end(core: Core, before: Leader) -> InvariantViolation | None:
     config, timeout_us = core.config, core.options.election_timeout_us_max
     if not _is_voter(core):
-        return ""
+        return None
     since_us = core.now_us - timeout_us
     heard = [name for name, one in before.progress.items() if name == core.name or one.heard_us >= since_us]
     if not all(_has_majority(heard, voters) for voters in (config.voters, config.outgoing) if voters):
-        return ""
+        return None
     others = [name for name in heard if name != core.name]
-    return (
-        f"Elections: {core.name} stepped down as leader of term {core.term}, although it had contact with "
+    return InvariantViolation(
+        "Elections",
+        f"{core.name} stepped down as leader of term {core.term}, although it had contact with "
         f"a majority in the last {timeout_us / 1000:.0f} ms: responses came from "
-        f"{', '.join(others) or 'only itself'}"
+        f"{', '.join(others) or 'only itself'}",
     )
 
 

@@ -24,6 +24,7 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.raft.core import Config, Core, Leader, Record, SaveEntries, SaveHardState, SaveSnapshot
 from splitbrain.raft.core.quorum import majority
 
@@ -112,7 +113,7 @@ class Promises:
         votes = self._votes.get((term, candidate), ())
         return [name for name in names if name in votes]
 
-    def check(self, core: Core) -> str:
+    def check(self, core: Core) -> InvariantViolation | None:
         """Look at a node after an event; says which claim of it is false, or nothing."""
         name = core.name
         if name in self._started:
@@ -120,123 +121,135 @@ class Promises:
             self._looks.pop(name, None)
             self._found(core)
         role = core.role
-        return _about_log(core) or (self._about_leader(core, role) if type(role) is Leader else "")
+        return _about_log(core) or (self._about_leader(core, role) if type(role) is Leader else None)
 
-    def _about_leader(self, core: Core, role: Leader) -> str:
+    def _about_leader(self, core: Core, role: Leader) -> InvariantViolation | None:
         name, term, commit_index, config = core.name, core.term, core.commit_index, core.config
         last_term, last_commit, last_config, last_at = self._looks.get(name, (0, 0, config, 0))
         self._looks[name] = (term, commit_index, config, core.config_index)
-        said = ""
+        violation = None
         if last_term != term:
-            said = self._about_votes(name, term, config)
+            violation = self._about_votes(name, term, config)
         elif commit_index < last_at < core.config_index:
             kind = "joint configuration" if last_config.outgoing else "configuration"
-            said = (
-                f"Membership: {name}, leader of term {term}, moved to a new configuration before the "
-                f"{kind} of entry {last_at} was committed"
+            violation = InvariantViolation(
+                "Membership",
+                f"{name}, leader of term {term}, moved to a new configuration before the "
+                f"{kind} of entry {last_at} was committed",
             )
         elif commit_index > last_commit:
-            said = self._about_commit(core, (config, last_config))
-        return said or self._about_followers(core, role) or _about_change(core) or about_transfer(core)
+            violation = self._about_commit(core, (config, last_config))
+        return violation or self._about_followers(core, role) or _about_change(core) or about_transfer(core)
 
-    def _about_votes(self, name: str, term: int, config: Config) -> str:
+    def _about_votes(self, name: str, term: int, config: Config) -> InvariantViolation | None:
         for voters in filter(None, (config.voters, config.outgoing)):
             found = self.voters_for(name, term, voters)
             if len(found) < majority(len(voters)):
-                return (
-                    f"Durable Votes: {name} became leader of term {term}, but {_of(found, voters)} had "
-                    "written a vote for it to disk"
+                return InvariantViolation(
+                    "Durable Votes",
+                    f"{name} became leader of term {term}, but {_of(found, voters)} had "
+                    "written a vote for it to disk",
                 )
-        return ""
+        return None
 
-    def _about_followers(self, core: Core, role: Leader) -> str:
+    def _about_followers(self, core: Core, role: Leader) -> InvariantViolation | None:
         """What was acknowledged in this term is on disk; what is compacted here is known no longer."""
         for name, progress in role.progress.items():
             if progress.read_seq > role.read_seq:
-                return (
-                    f"Fresh Reads: {core.name}, leader of term {core.term}, believes that {name} "
+                return InvariantViolation(
+                    "Fresh Reads",
+                    f"{core.name}, leader of term {core.term}, believes that {name} "
                     f"confirmed its leadership for read round {progress.read_seq}, but its latest round "
-                    f"is {role.read_seq}"
+                    f"is {role.read_seq}",
                 )
             index = progress.match_index
             if index > core.log.offset and not self._has(name, index, core.log.term(index)):
-                return (
-                    f"Acknowledgement: {core.name}, leader of term {core.term}, counts entry {index} as "
-                    f"replicated on {name}, but the entry is not on the disk of {name}"
+                return InvariantViolation(
+                    "Acknowledgement",
+                    f"{core.name}, leader of term {core.term}, counts entry {index} as "
+                    f"replicated on {name}, but the entry is not on the disk of {name}",
                 )
-        return ""
+        return None
 
-    def _about_commit(self, core: Core, configs: Sequence[Config]) -> str:
+    def _about_commit(self, core: Core, configs: Sequence[Config]) -> InvariantViolation | None:
         name, index, term = core.name, core.commit_index, core.term
         if (committed := core.log.term(index) or 0) != term:
-            return (
-                f"Commitment: {name} committed entry {index} of term {committed} as leader of term "
-                f"{term}, but a leader may commit only entries of its own term by counting replicas"
+            return InvariantViolation(
+                "Commitment",
+                f"{name} committed entry {index} of term {committed} as leader of term "
+                f"{term}, but a leader may commit only entries of its own term by counting replicas",
             )
-        said = ""
+        violation = None
         for config in configs:
             for voters in filter(None, (config.voters, config.outgoing)):
                 found = self.holders(index, term, voters)
                 if len(found) < majority(len(voters)):
-                    said = said or (
-                        f"Commitment: {name} committed entry {index} of term {term}, but "
-                        f"{_of(found, voters)} had written it to disk"
+                    violation = violation or (
+                        InvariantViolation(
+                            "Commitment",
+                            f"{name} committed entry {index} of term {term}, but "
+                            f"{_of(found, voters)} had written it to disk",
+                        )
                     )
                     break
             else:
-                return ""
-        return said
+                return None
+        return violation
 
 
-def _about_change(core: Core) -> str:
+def _about_change(core: Core) -> InvariantViolation | None:
     """Whoever leads ends a change of membership as soon as it can, also one that another leader began."""
     index, at, config = core.commit_index, core.config_index, core.config
     if at > index or core.log.term(index) != core.term:
-        return ""
+        return None
     if not config.outgoing:
-        return "" if core.name in config.voters else _stays(core)
-    return (
-        f"Membership: {core.name}, leader of term {core.term}, has committed the joint configuration of "
-        f"entry {at}, but does not append the new configuration"
+        return None if core.name in config.voters else _stays(core)
+    return InvariantViolation(
+        "Membership",
+        f"{core.name}, leader of term {core.term}, has committed the joint configuration of "
+        f"entry {at}, but does not append the new configuration",
     )
 
 
-def _stays(core: Core) -> str:
-    return (
-        f"Membership: {core.name} is still leader of term {core.term}, although it has committed a "
-        f"configuration (entry {core.config_index}) in which it is not a voter"
+def _stays(core: Core) -> InvariantViolation | None:
+    return InvariantViolation(
+        "Membership",
+        f"{core.name} is still leader of term {core.term}, although it has committed a "
+        f"configuration (entry {core.config_index}) in which it is not a voter",
     )
 
 
-def about_transfer(core: Core) -> str:
+def about_transfer(core: Core) -> InvariantViolation | None:
     """A leader whose successor does not take over within an election timeout takes writes again (thesis 3.10).
 
     One that has planned to wait longer, or still waits after a later heartbeat, blocks every write until it is deposed.
     """
     role = core.role
     if not isinstance(role, Leader) or role.transfer_to is None:
-        return ""
+        return None
     if role.transfer_to == core.name:
-        return (
-            f"Transfer: {core.name}, leader of term {core.term}, rejects writes during a transfer to itself"
+        return InvariantViolation(
+            "Transfer", f"{core.name}, leader of term {core.term}, rejects writes during a transfer to itself"
         )
     sent_us = core.heartbeat_us - core.options.heartbeat_us
     if sent_us <= role.transfer_until_us <= core.now_us + core.options.election_timeout_us_max:
-        return ""
-    return (
-        f"Transfer: {core.name}, leader of term {core.term}, rejects writes for longer than an election "
-        f"timeout while it waits for {role.transfer_to} to take over"
+        return None
+    return InvariantViolation(
+        "Transfer",
+        f"{core.name}, leader of term {core.term}, rejects writes for longer than an election "
+        f"timeout while it waits for {role.transfer_to} to take over",
     )
 
 
-def _about_log(core: Core) -> str:
+def _about_log(core: Core) -> InvariantViolation | None:
     """It goes on where the snapshot ends."""
     snapshot = core.snapshot
     if snapshot is None or (kept := core.log.term(snapshot.index)) in (None, snapshot.term):
-        return ""
-    return (
-        f"Log Matching: on {core.name}, entry {snapshot.index} has term {kept} in the log, but term "
-        f"{snapshot.term} in the snapshot"
+        return None
+    return InvariantViolation(
+        "Log Matching",
+        f"on {core.name}, entry {snapshot.index} has term {kept} in the log, but term "
+        f"{snapshot.term} in the snapshot",
     )
 
 

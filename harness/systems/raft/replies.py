@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.systems.raft.model import StoreModel, decode_entry, to_json
 from splitbrain.raft import api
 from splitbrain.raft.kv import KeyValue
@@ -13,7 +14,7 @@ from splitbrain.raft.node import Node
 SHOWN_CHARACTERS = 200
 
 
-def modelled(machine_class: type[KeyValue], report: Callable[[str], None]) -> type[KeyValue]:
+def modelled(machine_class: type[KeyValue], report: Callable[[InvariantViolation], None]) -> type[KeyValue]:
     """Return a state machine whose instances share one model, and report where they differ from it.
 
     The attribute `node` of an instance must be set before it is used.
@@ -54,9 +55,12 @@ def modelled(machine_class: type[KeyValue], report: Callable[[str], None]) -> ty
         def _compare(self, subject: str, command: object, actual: object, expected: object) -> None:
             if (actual_text := _text(actual)) != (expected_text := _text(expected)):
                 report(
-                    f"Model: on {self.node.name} at entry {model_index}, "
-                    f"{subject.format(_short(_text(command)))} is {_short(actual_text)}, but the "
-                    f"reference model gives {_short(expected_text)}"
+                    InvariantViolation(
+                        "Model",
+                        f"on {self.node.name} at entry {model_index}, "
+                        f"{subject.format(_short(_text(command)))} is {_short(actual_text)}, but the "
+                        f"reference model gives {_short(expected_text)}",
+                    )
                 )
 
     return Modelled

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.raft.api import Query, Reply, Request, Response
 from splitbrain.raft.node import Node
 
@@ -24,7 +25,7 @@ class Watch(Protocol):
     def last_committed(self) -> int:
         """The last entry that any node has committed."""
 
-    def broken(self, sentence: str) -> None:
+    def broken(self, violation: InvariantViolation) -> None:
         """Something is."""
 
 
@@ -65,15 +66,17 @@ def answering(node_class: type[Node], watch: Watch) -> type[Node]:
     return Answering
 
 
-def _about_second(name: str, request: Request, first: int, index: int) -> str:
-    return (
-        f"Exactly Once: {name} applied request {request.seq} of client {request.client} twice, at log "
-        f"entries {first} and {index}"
+def _about_second(name: str, request: Request, first: int, index: int) -> InvariantViolation:
+    return InvariantViolation(
+        "Exactly Once",
+        f"{name} applied request {request.seq} of client {request.client} twice, at log "
+        f"entries {first} and {index}",
     )
 
 
-def _about_read(name: str, applied_index: int, committed: int) -> str:
-    return (
-        f"Fresh Reads: {name} served a read after applying only up to entry {applied_index}, but entry {committed} "
-        "was committed before the read began"
+def _about_read(name: str, applied_index: int, committed: int) -> InvariantViolation:
+    return InvariantViolation(
+        "Fresh Reads",
+        f"{name} served a read after applying only up to entry {applied_index}, but entry {committed} "
+        "was committed before the read began",
     )

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import count
 
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.raft.api import Range
 from splitbrain.raft.kv import KeyValue
 from splitbrain.raft.node import Node
@@ -22,8 +23,8 @@ FIRST, EVERY = 6, 16
 EVERYTHING = Range("", "")
 
 
-def compared(machine_class: type[KeyValue], broken: Callable[[str], None]) -> type[KeyValue]:
-    """The same state machine, whose snapshots are looked at; `broken` is told what is wrong, in a sentence.
+def compared(machine_class: type[KeyValue], broken: Callable[[InvariantViolation], None]) -> type[KeyValue]:
+    """The same state machine, whose snapshots are looked at; `broken` is called with each violation.
 
     Its `node` is to be set before it is used.
     """
@@ -37,7 +38,11 @@ def compared(machine_class: type[KeyValue], broken: Callable[[str], None]) -> ty
         def snapshot(self) -> bytes:
             data = snapshot(self)
             if is_due(next(taken)) and self._again(data).digest() != self.digest():
-                broken(f"Whole Snapshots: {self.node.name} took a snapshot that lacks part of its state")
+                broken(
+                    InvariantViolation(
+                        "Whole Snapshots", f"{self.node.name} took a snapshot that lacks part of its state"
+                    )
+                )
             return data
 
         def restore(self, data: bytes) -> None:
@@ -50,13 +55,18 @@ def compared(machine_class: type[KeyValue], broken: Callable[[str], None]) -> ty
             again = self._again(data)
             if again.digest() != self.digest():
                 broken(
-                    f"Whole Snapshots: {self.node.name} installed a snapshot, but kept state that is not "
-                    "in the snapshot"
+                    InvariantViolation(
+                        "Whole Snapshots",
+                        f"{self.node.name} installed a snapshot, but kept state that is not in the snapshot",
+                    )
                 )
             elif _answer(again) != _answer(self):
                 broken(
-                    f"Whole Snapshots: {self.node.name} installed a snapshot, but its answers to queries "
-                    "do not match the snapshot"
+                    InvariantViolation(
+                        "Whole Snapshots",
+                        f"{self.node.name} installed a snapshot, but its answers to queries "
+                        "do not match the snapshot",
+                    )
                 )
 
         def _again(self, data: bytes) -> KeyValue:

@@ -9,32 +9,35 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.raft.core import Core, Leader
 from splitbrain.raft.node import Node
 
 
-def lease_beside(core: Core, nodes: Iterable[Node]) -> str:
-    """Who still has a lease of an earlier term while this node leads, in a sentence; "" where nobody has.
+def lease_beside(core: Core, nodes: Iterable[Node]) -> InvariantViolation | None:
+    """Who still has a lease of an earlier term while this node leads; None where nobody has.
 
     Args:
         core: of the node to be looked at.
         nodes: all nodes, as they live now.
     """
     if not core.options.lease_reads or not isinstance(core.role, Leader):
-        return ""
+        return None
     if core.role.has_asked and core._lease_holds(core.role):  # noqa: SLF001 - the one decision
-        return (
-            f"Sole Lease: {core.name}, leader of term {core.term}, asked another node to take over, but "
-            "kept its read lease, so it can serve stale reads"
+        return InvariantViolation(
+            "Sole Lease",
+            f"{core.name}, leader of term {core.term}, asked another node to take over, but "
+            "kept its read lease, so it can serve stale reads",
         )
     for node in nodes:
         other = node.core
         if isinstance(other.role, Leader) and other.term < core.term and _has_lease(node):
-            return (
-                f"Sole Lease: {core.name} is leader of term {core.term} while {node.name}, leader of term "
-                f"{other.term}, still holds a read lease and can serve stale reads"
+            return InvariantViolation(
+                "Sole Lease",
+                f"{core.name} is leader of term {core.term} while {node.name}, leader of term "
+                f"{other.term}, still holds a read lease and can serve stale reads",
             )
-    return ""
+    return None
 
 
 def _has_lease(node: Node) -> bool:

@@ -14,8 +14,10 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import Any
 
-from splitbrain.checkers.words import BEFORE
+from msgspec.structs import replace
+
 from splitbrain.harness.systems.base import CommittedRequests
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.systems.raft.disks import DiskLook
 from splitbrain.harness.systems.raft.leadership import Leadership
 from splitbrain.harness.systems.raft.promises import Promises, about_transfer
@@ -36,7 +38,7 @@ class InvariantWatch:
     """Over all nodes of one cluster.
 
     Attributes:
-        violations: sentences; at most one.
+        violations: at most one.
         violated_us: when that was seen, on the clock that this was given.
         on_violated: is called then, if anybody wants to know at once.
         is_idle: see `harness.systems.base.Watch`.
@@ -46,7 +48,7 @@ class InvariantWatch:
     """
 
     def __init__(self, now_us: Callable[[], int]) -> None:
-        self.violations: list[str] = []
+        self.violations: list[InvariantViolation] = []
         self.violated_us: int | None = None
         self.on_violated: Callable[[], None] | None = None
         self.is_idle = False
@@ -96,7 +98,10 @@ class InvariantWatch:
                 while len(committed_us) + 1 in self._invariants.committed:
                     committed_us.append(self._now_us())
         except InvariantViolated as violated:
-            self.broken(str(violated), f"{BEFORE}{'; '.join(violated.before)}")
+            name = violated.property_name
+            self.broken(
+                InvariantViolation(name, str(violated).removeprefix(f"{name}: "), preceding=violated.before)
+            )
 
     @property
     def last_committed(self) -> int:
@@ -120,8 +125,11 @@ class InvariantWatch:
         other, expected = self._digests.setdefault(index, (name, digest))
         if digest != expected and not self.violations:
             self.broken(
-                f"Equal States: {other} and {name} have applied the same entries up to index {index}, but "
-                "hold different data"
+                InvariantViolation(
+                    "Equal States",
+                    f"{other} and {name} have applied the same entries up to index {index}, but "
+                    "hold different data",
+                )
             )
 
     def finish(self) -> None:
@@ -141,14 +149,13 @@ class InvariantWatch:
             if core is not None and (stuck := about_transfer(core)):
                 self.broken(stuck)
 
-    def broken(self, sentence: str, before: str = "") -> None:
-        """Note the first thing that is wrong, a sentence."""
+    def broken(self, violation: InvariantViolation) -> None:
+        """Record the first violation, with its time."""
         if self.violations:
             return
         self.violated_us = self._now_us()
         seen_s = (self.violated_us - self.opened_us) / 1e6
-        when = f"at {seen_s:.3f} s" if self.opened_us else f"{seen_s:.3f} s after the nodes were started"
-        self.violations.append(f"{sentence}, seen {when}{before}")
+        self.violations.append(replace(violation, detected_s=seen_s, during_startup=not self.opened_us))
         if self.on_violated is not None:
             self.on_violated()
 

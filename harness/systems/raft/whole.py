@@ -16,6 +16,7 @@ from typing import Any
 
 from splitbrain.harness.sim.kernel.failures import eio
 from splitbrain.harness.systems.base import Machine
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.systems.raft.recovery import MonitoredWal
 from splitbrain.harness.systems.raft.service import RaftService
 from splitbrain.harness.systems.raft.simulated import SIM_OPTIONS, OperatedNode
@@ -112,7 +113,7 @@ class WholeServer(OperatedNode):
 
     def _report_recovery(self, problem: str) -> None:
         if not self._machine.is_disk_damaged and not self._watch.is_idle:
-            self._watch.broken(f"Recovery: {self._machine.name} {problem}")
+            self._watch.broken(InvariantViolation("Recovery", f"{self._machine.name} {problem}"))
 
     def _observe(self, event: str, **fields: Any) -> None:
         self._machine.observe(event, **fields)

@@ -12,8 +12,11 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from splitbrain.checkers import History, Op, check_linearizable, encode_header, encode_op
+from splitbrain.checkers.drawing import Box, Figure
 from splitbrain.harness.archive.packing import pack
 from splitbrain.harness.config import Config
+from splitbrain.harness.record.legacy import deaths_of
+from splitbrain.harness.record.results import StoredCheck, StoredFault
 from splitbrain.harness.report import page
 from splitbrain.harness.report.page import charts, nodes, operations, words
 from splitbrain.harness.subjects.single_run import run
@@ -127,7 +130,7 @@ def test_what_nodes_did_wrong_is_told_on_the_clock_of_the_run_with_who_led(tmp_p
     found = run(config, store_in=tmp_path)
     results = json.loads((found.directory / "results.json").read_text())
     seen = Seen((found.directory / "report.html").read_text())
-    assert re.search(rf"Equal States: .* seen at {results['wrong_s']:.3f} s", seen.said)
+    assert re.search(rf"Equal States: .*detected at {results['wrong_s']:.3f} s", seen.said)
     _, _, led = seen.said.partition("Leaders before the failure")
     assert re.search(r"n\dterm 1", led)
 
@@ -212,8 +215,8 @@ def test_reigns_end_with_whatever_ends_them(tmp_path):
     ]
     assert nodes.reigns_of(tmp_path / "nothing", 9) == []
     # A process that was killed says nothing; the fault does.
-    kill = {"kind": "kill-leader", "description": "kill leader: n3", "start_s": 6.5}
-    deaths = nodes.deaths_of([kill, kill | {"start_s": None}], ("n1", "n2", "n3"))
+    kill = {"id": "1", "kind": "kill-leader", "description": "kill leader: n3"}
+    deaths = deaths_of([StoredFault(**kill, start_s=6.5), StoredFault(**kill)], ("n1", "n2", "n3"))
     assert nodes.reigns_of(tmp_path / "events", 9_000_000, deaths)[-1].stop_us == 6_500_000
 
 
@@ -222,12 +225,17 @@ def test_operations_are_named_where_they_are_mentioned():
         "  [1..2]  process 3  write <b>    ok  0.1 s .. 0.2 s",
         "  [1] cannot be, after [7..9], for r k [1]",
     ]
-    text = words.told(lines, {7: words.Known("read -> 5", "n2"), 1: words.Known("", "n4")})
+    figure = Figure("", "", (Box(1, "3", "write <b>", "ok", 1, 2),))
+    text = words.to_html(
+        StoredCheck(valid=False, lines=lines),
+        figure,
+        {7: words.Known("read -> 5", "n2"), 1: words.Known("", "n4")},
+    )
     assert "on n4" in text
     assert "<b>read -&gt; 5</b> [7..9]" in text
     assert "<b>write &lt;b&gt;</b> [1]" in text
     # A list is no operation where no table names its number.
-    assert ">[1]</a>" not in words.told(["r k [1]"], {})
+    assert ">[1]</a>" not in words.to_html(StoredCheck(valid=False, lines=["r k [1]"]), None, {})
 
 
 def test_a_value_that_only_a_refused_operation_wrote_is_not_called_the_initial_one():
@@ -274,7 +282,7 @@ def test_a_partition_says_who_is_cut_off_and_fault_counts_agree(failed, tmp_path
     results = json.loads(file.read_text())
     partition = results["fault_events"][0] | {
         "kind": "partition",
-        "description": "partition leader: n2 | n4 n5",
+        "text": "n2 is cut off from n4, n5",
         "start_s": 0.0,
         "stop_s": None,
     }

@@ -11,7 +11,7 @@ from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.shrink.attempt import MemoryRecorder, attempt
 from splitbrain.harness.sim.kernel.failures import NothingToDamage
-from splitbrain.harness.verdict.effect import Overlaps, Span, spans_of, to_json, without_effect
+from splitbrain.harness.verdict.effect import Overlaps, Span, spans_of, stored_fault, without_effect
 from splitbrain.nemesis.live.membership import MembershipDriver
 from splitbrain.nemesis.live.proof import Evidence, judge_link, merge
 from splitbrain.nemesis.plan.faults import (
@@ -41,24 +41,24 @@ ONE = {"aim": "one", "nodes": ("n2",)}
 LEADER = {"aim": "leader", "nodes": ("n2",)}
 PROVED = {
     "partition": (Partition(topology="one", nodes=("n2",)), "was not answered"),
-    "latency": (Latency(**ONE, delay_ms=40), "a round trip takes 8"),
-    "loss": (Loss(**ONE, probability=0.5), "of 20 probes were not answered"),
-    "reset": (Reset(**ONE, probability=0.5), "of 20 probes were not answered"),
-    "rate": (Rate(**ONE, rate_kbit=1000), "packets met it"),
+    "latency": (Latency(**ONE, delay_ms=40), "took 8"),
+    "loss": (Loss(**ONE, probability=0.5), "of 20 probes"),
+    "reset": (Reset(**ONE, probability=0.5), "of 20 probes"),
+    "rate": (Rate(**ONE, rate_kbit=1000), "it affected"),
     "kill": (Kill(**ONE), "n2 is down"),
     "pause": (Pause(**ONE), "n2 is paused"),
-    "slow": (Slow(**LEADER, factor=30), "slow"),
+    "slow": (Slow(**LEADER, factor=30), "short pause"),
     "crash": (Crash(**LEADER, point="after-sync"), "is down, either from the injected crash"),
-    "clock": (ClockSkew(**ONE, offset_ms=-5000), "ahead by -5000 ms"),
+    "clock": (ClockSkew(**ONE, offset_ms=-5000), "behind by 5000 ms"),
     "drift": (ClockDrift(**ONE, drift_ppm=50_000), "n2 gained 60.0 ms"),
     "strobe": (ClockStrobe(**ONE, delta_ms=700, period_ms=50), "jumped by 700 ms"),
-    "disk": (Disk(**LEADER, sync_delay_ms=20), "sync_delay_ms"),
+    "disk": (Disk(**LEADER, sync_delay_ms=20), "delayed fsync"),
     "stall": (Disk(**LEADER, stalled=True), "stalled"),
     "power": (PowerLoss(**LEADER), "is down"),
-    "lies": (LyingDisk(**LEADER), "lying_sync"),
+    "lies": (LyingDisk(**LEADER), "skipped fsync"),
     "damage": (DiskDamage(**ONE, damage="bit-flip", amount=1, places=(0.5,)), "damaged"),
     "remove": (Membership(**ONE, change="remove"), "the voters are n1 n3"),
-    "transfer": (Membership(**ONE, change="transfer"), "n2 leads"),
+    "transfer": (Membership(**ONE, change="transfer"), "the leader is n2"),
 }
 
 
@@ -241,15 +241,15 @@ def test_operations_overlap_a_fault_as_they_should():
     spans = spans_of(done.ops)
     (record,) = done.record.faults
     overlaps = Overlaps(spans)
-    shown = to_json(record, overlaps)
+    shown = stored_fault(record, overlaps)
     inside = [
         span
         for span in spans
         if span.invoked_ns <= record.stopped_ns and span.completed_ns >= record.started_ns
     ]
-    assert shown["overlapped_ops"] == overlaps.count(record) == len(inside) > 20
-    assert shown["overlapped_indexes"] == sorted(span.place for span in inside)
-    assert sum(shown["overlapped_by_outcome"].values()) == len(inside)
+    assert shown.overlapped_ops == overlaps.count(record) == len(inside) > 20
+    assert list(shown.overlapped_indexes) == sorted(span.place for span in inside)
+    assert sum(shown.overlapped_by_outcome.values()) == len(inside)
 
 
 def test_an_operation_that_never_ended_overlaps_all_that_came_after():
@@ -267,11 +267,12 @@ def test_kinds_without_effect_are_named_with_the_reason():
     window = FaultRecord(replace(armed(Kill(**ONE), "joint"), kind="kill-new-leader"))
     overlaps = Overlaps([Span(0, 5, 15, "ok")])
     kinds = ["kill", "kill-leader", "pause", "kill-new-leader", "disk"]
-    assert without_effect(kinds, [hit, idle, unproved, window], overlaps) == {
-        "kill-leader": "no operation overlapped it",
-        "pause": "no probe confirmed that it was active",
-        "kill-new-leader": "it was never triggered",
-        "disk": "none was planned: the run is too short for it, or has too few nodes",
+    missing = without_effect(kinds, [hit, idle, unproved, window], overlaps)
+    assert {kind: finding.reason for kind, finding in missing.items()} == {
+        "kill-leader": "no-overlap",
+        "pause": "unconfirmed",
+        "kill-new-leader": "not-triggered",
+        "disk": "not-planned",
     }
     assert hit.kind == "kill"
 
@@ -320,7 +321,7 @@ def test_a_fault_that_nothing_in_the_run_can_set_off_is_refused(cli, tmp_path):
     ],
 )
 def test_what_probes_of_a_link_say(there, back, found, verdict):
-    assert judge_link("a->b", there, back, found).verdict == verdict
+    assert judge_link(("a", "b"), there, back, found).verdict == verdict
 
 
 def test_one_refutation_weighs_more_than_proofs():
@@ -469,7 +470,7 @@ def test_a_burst_that_is_too_quick_for_the_cluster_does_not_pile_up():
     assert all(record.is_late for record in injector.faults if record not in injected)
     assert injector.problems == []
     missing = without_effect(["partition"], [r for r in injector.faults if r.is_late], Overlaps([]))
-    assert missing == {"partition": "the cluster was too slow for it"}
+    assert missing["partition"].reason == "too-late"
 
 
 @pytest.mark.parametrize("fault", [PowerLoss(aim="all", nodes=("n1", "n2", "n3")), LyingDisk(**ONE)])

@@ -9,6 +9,7 @@ from splitbrain.harness.clusters.real.leaders import ClaimRecorder
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.real.run_loop import RunLoop
 from splitbrain.harness.record.node_events import NodeEvent, encode
+from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.systems.raft.service import RaftService
 from splitbrain.harness.verdict.election_safety import violations
 
@@ -51,7 +52,9 @@ def test_two_logged_leaders_of_one_term_are_a_violation():
     assert found() is None
     assert found((0.1, "n1", 1), (0.5, "n2", 2), (0.7, "n2", 2)) == []
     assert found((0.1, "n1", 1), (0.5, "n2", 2), (0.75, "n3", 2), (1, "n1", 4), (2, "n2", 4)) == [
-        "Election Safety: term 2 had 2 leaders: n2 from 0.500 s, n3 from 0.750 s; so had 1 other terms"
+        InvariantViolation(
+            "Election Safety", "term 2 had 2 leaders: n2 from 0.500 s, n3 from 0.750 s; so had 1 other terms"
+        )
     ]
 
 

@@ -40,20 +40,20 @@ def mutated(module, function, change):
     )
 
 
-#: By name: the focus, the mutant, and how its evidence begins.
+#: By name: the focus, the mutant, and the invariant that it violates.
 MUTANTS = {
-    "reply": (COMMANDS, ("keys", "delete", "setdefault(key, old)  =>  pass"), "Model: "),
-    "expiry": (COMMANDS, ("kv", "next_end_us", "opened)  =>  True"), "Model: "),
-    "watch-limit": (COMMANDS, ("keys", "_trim_events", "self.compacted = forgotten.mod_revision  =>  pass"), "Model: "),
-    "quota": (COMMANDS, ("kv", "_check_growth", "quota_bytes)  =>  False"), "Model: "),
-    "lease-in-transfer": (COMMANDS, ("core.reads", "_lease_holds", "=>  role.has_asked"), "Sole Lease: "),
+    "reply": (COMMANDS, ("keys", "delete", "setdefault(key, old)  =>  pass"), "Model"),
+    "expiry": (COMMANDS, ("kv", "next_end_us", "opened)  =>  True"), "Model"),
+    "watch-limit": (COMMANDS, ("keys", "_trim_events", "self.compacted = forgotten.mod_revision  =>  pass"), "Model"),
+    "quota": (COMMANDS, ("kv", "_check_growth", "quota_bytes)  =>  False"), "Model"),
+    "lease-in-transfer": (COMMANDS, ("core.reads", "_lease_holds", "=>  role.has_asked"), "Sole Lease"),
     "transfer-to-self": (
-        COMMANDS, ("core.elections", "_start_transfer", "=>  target not in self.voters"), "Transfer: ",
+        COMMANDS, ("core.elections", "_start_transfer", "=>  target not in self.voters"), "Transfer",
     ),
-    "overlapping-change": (COMMANDS, ("core.membership", "_refuses_config", "1  =>  0"), "Membership: "),
-    "unread-log": (FILES, ("wal", "_read_segment", "found is None  =>  True"), "Recovery: "),
-    "unsynced-log": (FILES, ("wal", "commit", "self.disk.sync(name)  =>  pass"), "Recovery: "),
-    "torn-tail": (FILES, ("wal", "_cut_tail", "at == 0  =>  True"), "Recovery: "),
+    "overlapping-change": (COMMANDS, ("core.membership", "_refuses_config", "1  =>  0"), "Membership"),
+    "unread-log": (FILES, ("wal", "_read_segment", "found is None  =>  True"), "Recovery"),
+    "unsynced-log": (FILES, ("wal", "commit", "self.disk.sync(name)  =>  pass"), "Recovery"),
+    "torn-tail": (FILES, ("wal", "_cut_tail", "at == 0  =>  True"), "Recovery"),
 }  # fmt: skip
 
 
@@ -64,7 +64,7 @@ def test_a_default_sweep_reports_the_mutant_and_not_the_correct_store(name):
         result = found_within(
             40,
             lambda number: run_task(task_of(focus, number)),
-            until=lambda result: any(line.startswith(invariant) for line in result.evidence),
+            until=lambda result: f"invariants: {invariant} (raft)" in result.signatures,
         )
     assert result.valid == "invalid"
     assert run_task(task_of(focus, result.seed // PERIOD)).valid == "valid"
@@ -137,4 +137,4 @@ def test_the_log_is_not_blamed_for_a_damaged_disk(fault):
         depth="whole", faults=(fault, "kill"), time_limit_s=4.0, rate_hz=50.0, fault_intensity=2.5
     )
     for seed in range(4):
-        assert not any("Recovery: " in line for line in run_task(Task(config, seed, keep=False)).evidence)
+        assert "invariants: Recovery (raft)" not in run_task(Task(config, seed, keep=False)).signatures

@@ -31,7 +31,7 @@ def failing(tmp_path_factory):
     plan = next(plan for plan in drawn if attempt(plan).violations)
     execution = execute(plan, store.create(directory, plan), QuietProgress())
     lines = read_history(execution.run_dir / store.HISTORY).lines
-    return plan, real_nodes.FailingRun.find(plan, lines, execution.result)
+    return plan, real_nodes.FailingRun.find(plan, lines, execution.results)
 
 
 def search(failing, tmp_path, monkeypatch, tries=3, run=execute):
@@ -54,7 +54,7 @@ def test_a_run_comes_down_to_a_small_one_that_is_stored_and_invalid(failing, tmp
     shrunk, steps = search(failing, tmp_path, monkeypatch)
     assert shrunk.cases, steps
     assert len(shrunk.case.ops) + len(shrunk.case.final) <= len(plan.ops) // 4
-    assert shrunk.run.execution.result["valid"] is False
+    assert shrunk.run.execution.results.valid is False
     assert shrunk.run.violation.is_like(original.violation)
     assert 1 <= shrunk.tries <= 3
     assert [step.number for step in steps] == list(range(1, shrunk.attempts + 1))
@@ -76,7 +76,7 @@ def test_what_never_fails_again_is_tried_so_often_and_no_more(failing, tmp_path,
 def test_ctrl_c_ends_the_search_and_not_only_a_run(failing, tmp_path, monkeypatch):
     def interrupted(plan, run_dir, progress):
         execution = execute(plan, run_dir, progress)
-        execution.result["interrupted"] = True
+        execution.results.interrupted = True
         return execution
 
     shrunk, steps = search(failing, tmp_path, monkeypatch, run=interrupted)
@@ -94,10 +94,10 @@ def test_a_crash_is_shrunk_to_a_run_with_the_same_crash(tmp_path, monkeypatch):
     plan = plans.draw(Config(nodes=1, time_limit_s=0.5, rate_hz=40.0, faults=(), recovery_s=0.0), 3)
     first = execute(plan, store.create(tmp_path / "first", plan), QuietProgress())
     lines = read_history(first.run_dir / store.HISTORY).lines
-    original = real_nodes.FailingRun.find(plan, lines, first.result)
+    original = real_nodes.FailingRun.find(plan, lines, first.results)
     shrunk, _ = search((plan, original), tmp_path, monkeypatch, tries=1)
     assert len(shrunk.case.ops) + len(shrunk.case.final) == 1
-    assert shrunk.run.execution.result["signature"] == first.result["signature"]
+    assert shrunk.run.execution.results.signature == first.results.signature
 
 
 def test_the_first_guess_is_what_the_report_names_with_the_first_operation_of_its_clients(failing):
@@ -136,7 +136,7 @@ def test_who_added_what_a_wrong_read_lacks_is_in_the_first_guess():
     lines.append(Op(len(lines), 6 * 10**9, read.worker, "invoke", "read", read.key))
     lines.append(Op(len(lines), 6 * 10**9 + 1, read.worker, "ok", "read", read.key, seen))
     violation = Violation(read.key, lines[-1].index, lines[-1].time_ns, "set")
-    (_, small), *_ = counterexample.candidates(plan, lines, {"checks": {}}, violation)
+    (_, small), *_ = counterexample.candidates(plan, lines, None, violation)
     assert lost in small.ops
     assert len(small.ops) < len(adds)
 

@@ -35,8 +35,8 @@ def test_a_second_vote_in_a_term_is_seen_where_it_is_given(depth):
     for seed in range(10):
         check = run(seed, bug="vote-twice", depth=depth, rate_hz=5.0, concurrency=2)
         if check.valid == "invalid":
-            assert "changed its vote in term" in check.lines[0]
-            assert ", seen at " in check.lines[0] or "after the nodes were started" in check.lines[0]
+            assert check.findings[0].invariant == "Monotonic Vote"
+            assert check.findings[0].detected_s > 0
             return
     pytest.fail("no seed showed it")
 

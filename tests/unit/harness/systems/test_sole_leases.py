@@ -27,11 +27,6 @@ def leading(name, term, lease_us=0, now_us=0, **options):
 )
 def test_a_lease_of_an_earlier_term_must_have_ended_by_the_clock_of_its_node(old, is_broken):
     new = leading("b", 2, lease_reads=True)
-    said = lease_beside(new.core, [old, new])
-    assert said == (
-        "Sole Lease: b is leader of term 2 while a, leader of term 1, still holds a read lease and "
-        "can serve stale reads"
-        if is_broken
-        else ""
-    )
+    violation = lease_beside(new.core, [old, new])
+    assert (violation and violation.invariant) == ("Sole Lease" if is_broken else None)
     assert old.core.now_us == 0, "a look changes nothing"

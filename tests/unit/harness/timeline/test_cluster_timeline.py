@@ -15,12 +15,13 @@ from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
 from splitbrain.harness.plan.search import nondefault_settings
 from splitbrain.harness.record.events import Event, Kind
 from splitbrain.harness.report.timeline import cluster
-from splitbrain.harness.report.timeline.explanation import GUARANTEES, INVARIANTS, LINEARIZABILITY, explain
+from splitbrain.harness.report.timeline.explanation import GUARANTEES, LINEARIZABILITY, explain
 from splitbrain.harness.report.timeline.text import ROWS_MAX, render
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.shrinking import timeline
+from splitbrain.harness.systems.invariants import INVARIANTS
 from splitbrain.harness.systems.raft import simulated
 from splitbrain.harness.verdict.signature import CRASH
 from splitbrain.harness.verdict.violations import INVARIANT, LIVENESS, Violation
@@ -49,11 +50,8 @@ NODES = ("n1", "n2", "n3", "n4", "n5")
     ],
 )  # fmt: skip
 def test_a_fault_is_told_in_words_that_need_no_manual(fault, begins, heals):
-    described = resolve(fault, NODES, Now(leader="n2")).description
-    assert (descriptions.describe_injection(described), descriptions.describe_heal(described)) == (
-        begins,
-        heals,
-    )
+    text = descriptions.describe(fault, resolve(fault, NODES, Now(leader="n2")).details)
+    assert (text.injection, text.heal) == (begins, heals)
 
 
 @pytest.mark.parametrize(
@@ -107,7 +105,7 @@ def read(process, value):
 )  # fmt: skip
 def test_a_stale_read_is_told_with_what_it_missed(lines, says):
     ops = history(*lines)
-    assert says in explain(ops, Violation("k", len(ops) - 1, 0, "etcd-register"), (), None)
+    assert says in explain(ops, Violation("k", len(ops) - 1, 0, "etcd-register"), None)
 
 
 @pytest.mark.parametrize(
@@ -123,7 +121,7 @@ def test_a_stale_read_is_told_with_what_it_missed(lines, says):
 )  # fmt: skip
 def test_nothing_is_called_out_of_date_that_may_be_right(lines):
     ops = history(*lines)
-    assert explain(ops, Violation("k", len(ops) - 1, 0, "etcd-register"), (), None) == LINEARIZABILITY
+    assert explain(ops, Violation("k", len(ops) - 1, 0, "etcd-register"), None) == LINEARIZABILITY
 
 
 STRICT = ("invalid: violates strict-serializable (G-single-realtime) with checker list-append: 2 operations",)
@@ -133,7 +131,7 @@ ASKED, SAW = (1, "invoke", "txn", [["r", "x", None]]), (1, "ok", "txn", [["r", "
 
 def test_a_transaction_that_misses_what_was_confirmed_is_named():
     def reason(lines, evidence=STRICT):
-        return explain(history(*lines), Violation(None, 3, 0, "list-append"), (), None, evidence)
+        return explain(history(*lines), Violation(None, 3, 0, "list-append"), None, evidence)
 
     said = reason([*APPENDED, ASKED, SAW])
     assert "client 0's append of 1 to x completed" in said
@@ -148,16 +146,11 @@ def test_each_other_kind_of_failure_has_its_reason():
     demand = LivenessPlan(("n1", "n2"), (), (PlannedOp(0, 0, "write", "k", 1),), 3, 10_000, by_kind=True)
     silent = LivenessRecord(demand, {0: 2}, {0: "write"})
     assert "some clients got no response to any write." in explain(
-        [], Violation(None, 0, 0, LIVENESS), (), silent
+        [], Violation(None, 0, 0, LIVENESS), silent
     )
-    assert "exception of its own" in explain([], Violation(None, 0, 0, CRASH), (), None)
+    assert "exception of its own" in explain([], Violation(None, 0, 0, CRASH), None)
     known = Violation(None, 0, 0, INVARIANT + "Election Safety")
-    assert (
-        explain([], known, ("Election Safety: n1 and n2 both lead term 2",), None)
-        == INVARIANTS["Election Safety"]
-    )
-    unknown = Violation(None, 0, 0, INVARIANT + "Own Rule")
-    assert explain([], unknown, ("Own Rule: n1 has two hats",), None).startswith("Own Rule: n1 has two hats.")
+    assert explain([], known, None) == INVARIANTS["Election Safety"].rationale
 
 
 def test_a_story_names_the_bug_the_settings_and_the_members_and_leaves_out_who_was_turned_away():

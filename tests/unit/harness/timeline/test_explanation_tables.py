@@ -7,16 +7,17 @@ from pathlib import Path
 
 import splitbrain.harness.systems.raft as adapters
 from splitbrain.checkers.catalogue import CHECKERS
-from splitbrain.harness.report.timeline.explanation import GUARANTEES, INVARIANTS
+from splitbrain.harness.report.timeline.explanation import GUARANTEES
+from splitbrain.harness.systems.invariants import INVARIANTS
 from splitbrain.raft import invariants
 
 
 def test_no_invariant_is_without_a_reason():
     files = [Path(invariants.__file__), *Path(adapters.__file__).parent.glob("*.py")]
-    name = re.compile(r'(?:_violated\(\s*|\bf)"([A-Z][\w-]*(?: [A-Z][\w-]*)*)(?:: |",)')
+    name = re.compile(r'(?:_violated\(\s*|InvariantViolation\(\s*)"([A-Z][\w-]*(?: [A-Z][\w-]*)*)(?:: |",)')
     named = {found for file in files for found in name.findall(file.read_text(encoding="utf-8"))}
     assert len(named) >= 12
-    assert not named - set(INVARIANTS), "say in harness/report/timeline/explanation.py why it must hold"
+    assert not named - set(INVARIANTS), "say in harness/systems/invariants.py why it must hold"
 
 
 def test_no_checker_is_without_a_promise():

@@ -6,7 +6,8 @@ from collections import Counter
 
 import pytest
 
-from splitbrain.harness.report import plot
+from splitbrain.harness.record.results import StoredFault
+from splitbrain.harness.report import axes, plot
 from splitbrain.harness.verdict.effect import NEVER_NS, Span
 from splitbrain.nemesis.plan.kinds import FAULTS
 
@@ -15,8 +16,8 @@ SVG = "{http://www.w3.org/2000/svg}"
 
 
 def event(id_, start_s, stop_s, **more):
-    told = {"id": id_, "kind": "partition", "description": "<n1 | n2>", "proof": "proved"}
-    return told | {"start_s": start_s, "stop_s": stop_s} | more
+    told = {"id": id_, "kind": "partition", "text": "<n1 | n2>", "proof": "proved"}
+    return StoredFault(**told, start_s=start_s, stop_s=stop_s, **more)
 
 
 def span(at_ms, took_ms, outcome):
@@ -65,13 +66,13 @@ def test_faults_of_no_kind_and_those_that_were_set_off():
         event("isolate-new-leader-1.2", 3.0, 4.0),
         event("x-1", 0.0, 9.0, set_off=2),
     ]
-    bands = plot.bands_of(events, 9.0)
+    bands = axes.bands_of(events, 9.0)
     assert [(band.kind, band.start_s) for band in bands] == [
         ("partition", 1.0),
         ("isolate-new-leader", 3.0),
     ]
-    strange = plot.Band("no such thing", 0, 1, "")
-    assert strange.shade == plot.SHADE_OF_OTHERS
+    strange = axes.Band("no such thing", 0, 1, "")
+    assert strange.shade == axes.SHADE_OF_OTHERS
 
 
 def test_a_run_without_operations_and_one_with_very_many():

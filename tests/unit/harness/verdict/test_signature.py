@@ -4,10 +4,13 @@ import pytest
 
 from splitbrain import Config, Op, draw_plan
 from splitbrain.checkers.models import model_by_name
+from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.linearizable import check_model
-from splitbrain.harness.verdict.signature import crash_anomaly, signature
+from splitbrain.harness.verdict.run_checks import check_harness
+from splitbrain.harness.verdict.signature import signature
+from splitbrain.nemesis.node_exits import NodeExit
 
 LOAD_END_NS = 1000
 
@@ -91,11 +94,9 @@ def test_it_is_the_same_on_two_machines():
 
 
 def test_a_crash_comes_before_what_it_caused():
-    crash = crash_anomaly("n1 ended with exit code 3, last output: ready / assertion failed: log is corrupt")
-    checks = [
-        Check("stats", "unknown", ("no cas",)),
-        Check("harness", "unknown", ("...",), {"anomaly": crash}),
-    ]
+    output = "ready / assertion failed: log is corrupt"
+    record = RunRecord(exits=[NodeExit("n1", 1, "status", "n1 ended", error=output)], problems=["n1 ended"])
+    checks = [Check("stats", "unknown", ("no cas",)), check_harness(record)]
     assert signature(checks, "db.py:Toy") == "harness: crash: assertion failed: log is corrupt (Toy)"
 
 

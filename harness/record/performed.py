@@ -7,29 +7,30 @@ chance. So a replay takes the times at which faults were really injected, and th
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
 from msgspec.structs import replace
 
+from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.record.results import StoredFault, read_results
 
 
-def performed(plan: Plan, results_file: Path) -> Plan:
-    """Return the plan for a replay of the run with these results; the simulator performs a plan as it is."""
+def performed(plan: Plan, run_dir: Path) -> Plan:
+    """Return the plan for a replay of a stored run; the simulator performs a plan as it is."""
     if plan.config.cluster_kind.is_simulated:
         return plan
     try:
-        records = {record["id"]: record for record in json.loads(results_file.read_bytes())["fault_events"]}
-    except (OSError, ValueError, KeyError, TypeError):  # the run was killed
+        records = {record.id: record for record in read_results(run_dir).fault_events}
+    except ConfigError:  # the run was killed
         return replace(plan, is_replay=True)
     faults = []
     for event in plan.faults:
-        record = records.get(event.id, {})
-        if record.get("is_late"):
+        record = records.get(event.id, StoredFault(id=event.id, kind=""))
+        if record.is_late:
             continue
-        start_ms, stop_ms = record.get("requested_ms") or (event.start_ms, event.stop_ms)
+        start_ms, stop_ms = record.requested_ms or (event.start_ms, event.stop_ms)
         faults.append(
-            replace(event, start_ms=start_ms, stop_ms=max(stop_ms, start_ms + 1), leader=record.get("leader"))
+            replace(event, start_ms=start_ms, stop_ms=max(stop_ms, start_ms + 1), leader=record.leader)
         )
     return replace(plan, faults=tuple(sorted(faults, key=lambda event: event.start_ms)), is_replay=True)

@@ -1,0 +1,181 @@
+"""What the checks of a run find, as values; each satisfies `harness.verdict.checks.Finding`.
+
+Some results of `anomaly` read like sentences, because releases cut signatures from messages. They are identifiers now.
+"""
+
+# ruff: noqa: D102 - the protocol describes the methods
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Literal
+
+import msgspec
+
+from splitbrain.checkers.words import counted
+from splitbrain.harness.config.requirements import TEST_WAS_OVER
+from splitbrain.harness.verdict.signature import normalize
+from splitbrain.nemesis.node_exits import NodeExit
+
+PARTS_SHOWN = 5
+_EXCEPTION_DETAIL = re.compile(
+    r" \(.*\)(?=['\"]\)$)"
+)  # ends an exception's message, and varies with the data
+
+Reason = Literal[
+    "not-planned", "not-triggered", "too-late", "not-injected", "no-overlap", "unconfirmed", "no-request", "test-ended",
+]  # fmt: skip
+_REASONS: Mapping[Reason, str] = {
+    "not-planned": "it was never scheduled (the run is too short, has too few nodes, or was shrunk)",
+    "not-triggered": "it was never triggered",
+    "too-late": "the cluster was so slow that the fault's scheduled time had passed",
+    "not-injected": "it could not be injected",
+    "no-overlap": "no operation overlapped it",
+    "unconfirmed": "no probe confirmed that it was active",
+    "no-request": "the test made no request after it was injected",
+    "test-ended": TEST_WAS_OVER,
+}
+
+
+class _Finding(msgspec.Struct, frozen=True, tag_field="code"):
+    pass
+
+
+class NodeCrashed(_Finding, frozen=True, tag="node-crashed"):
+    """A node ended, and no fault excuses it.
+
+    Attributes:
+        error: its exception, or else the last line of its output.
+        function: where the exception was raised; empty if that is unknown.
+    """
+
+    node: str
+    incarnation: int
+    message: str
+    error: str
+    function: str = ""
+
+    @classmethod
+    def of(cls, ended: NodeExit) -> NodeCrashed:
+        """Create the finding for an exit that has no excuse."""
+        error = ended.error or ended.message
+        if not ended.function:  # lines of output are joined by either separator
+            error = error.strip().rpartition("\n")[2].rpartition(" / ")[2].strip()
+        return cls(ended.node, ended.incarnation, ended.message, error, ended.function)
+
+    def lines(self) -> tuple[str, ...]:
+        return (self.message,)
+
+    def anomaly(self) -> str:
+        if self.function:
+            return f"crash: {normalize(_EXCEPTION_DETAIL.sub('', self.error))} in {self.function}"
+        return f"crash: {normalize(self.error)}"
+
+
+class ReplicasDiffer(_Finding, frozen=True, tag="replicas-differ"):
+    """At one position of the log, `nodes` hold other data than the largest group, `others`; `parts` says where."""
+
+    nodes: tuple[str, ...]
+    others: tuple[str, ...]
+    position: str
+    detected_s: float
+    parts: tuple[str, ...]
+
+    def lines(self) -> tuple[str, ...]:
+        headline = (
+            f"{', '.join(self.nodes)} {'holds' if len(self.nodes) == 1 else 'hold'} data different from "
+            f"{', '.join(self.others)} at {self.position}, seen at {self.detected_s:.3f} s"
+        )
+        if not self.parts:
+            return (headline,)
+        more = f" and {len(self.parts) - PARTS_SHOWN} more" if len(self.parts) > PARTS_SHOWN else ""
+        return headline, f"they differ in: {', '.join(self.parts[:PARTS_SHOWN])}{more}"
+
+    def anomaly(self) -> str:
+        verb = "holds another state" if len(self.nodes) == 1 else "hold other states"
+        return normalize(
+            f"{', '.join(self.nodes)} {verb} than {', '.join(self.others)} at {self.position}, seen at "
+            f"{self.detected_s:.3f} s"
+        )
+
+
+class NoProgress(_Finding, frozen=True, tag="no-progress"):
+    """Clients of a healthy majority did not complete `needed` operations within `bound_s`.
+
+    Attributes:
+        stuck: how many operations each of these clients completed.
+        unanswered: for some of them, a kind of operation that got no response.
+        faults: those that were still active on the other nodes.
+    """
+
+    healthy: tuple[str, ...]
+    clients: int
+    needed: int
+    bound_s: float
+    stuck: dict[int, int]
+    unanswered: dict[int, str]
+    faults: tuple[str, ...]
+
+    def lines(self) -> tuple[str, ...]:
+        worst = min(self.stuck, key=lambda client: (self.stuck[client], client))
+        kind, faults = self.unanswered.get(worst), "; ".join(self.faults) or "none"
+        return (
+            (
+                f"no progress after a majority was healed: each of its clients must complete {self.needed} operations "
+                f"within {self.bound_s:g} s, with a response for every kind of operation, but {len(self.stuck)} of "
+                f"{self.clients} did not"
+            ),
+            f"healthy nodes: {', '.join(self.healthy)}; faults still active on the other nodes: {faults}",
+            f"client {worst} completed {counted(self.stuck[worst], 'operation')} in that time"
+            + (f"; every {kind} request failed or timed out" if kind else ""),
+        )
+
+    def anomaly(self) -> str:
+        return (
+            "no progress: # of # clients of a healthy majority did not get # operations answered within # s"
+        )
+
+
+class FaultWithoutEffect(_Finding, frozen=True, tag="fault-without-effect"):
+    """No fault of a kind had an effect; `evidence` is the first observation of a probe."""
+
+    kind: str
+    reason: Reason
+    evidence: str = ""
+
+    def explanation(self) -> str:
+        """Return the reason in words."""
+        return _REASONS[self.reason] + (f" ({self.evidence})" if self.evidence else "")
+
+    def lines(self) -> tuple[str, ...]:
+        return (f"fault {self.kind} had no effect: {self.explanation()}",)
+
+    def anomaly(self) -> str:
+        return f"fault {self.kind} had no effect: {self.reason}"
+
+
+class NoSuccess(_Finding, frozen=True, tag="no-success"):
+    """Some kind of operation never succeeded; `cause` is the explanation of the checker `stats`."""
+
+    operations: int
+    cause: str
+
+    def lines(self) -> tuple[str, ...]:
+        return (self.cause,)
+
+    def anomaly(self) -> str:
+        count = f", # operation{'s' * (self.operations != 1)}" if self.operations else ""
+        return f"unknown: outcomes of operations{count}"
+
+
+class IncompleteLog(_Finding, frozen=True, tag="incomplete-log"):
+    """The system did not export its whole committed log."""
+
+    cause: str
+
+    def lines(self) -> tuple[str, ...]:
+        return (f"--with-log needs the system's complete committed log, but {self.cause}",)
+
+    def anomaly(self) -> str:
+        return normalize(f"there is no complete log: {self.cause}")
