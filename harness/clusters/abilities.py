@@ -49,7 +49,7 @@ def library_of(ability: str) -> str | None:
 
 
 class Examination(NamedTuple):
-    """What a kind of cluster can do on the actual machines.
+    """The faults that a kind of cluster supports on the actual machines.
 
     Attributes:
         network: the results of the probes for network faults; None for a simulated network.

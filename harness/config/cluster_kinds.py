@@ -15,7 +15,7 @@ from splitbrain.harness.errors import ConfigError
 
 @dataclass(frozen=True, slots=True)
 class ClusterKind:
-    """What is known about a kind of cluster without loading it.
+    """The capabilities of a kind of cluster that are known without loading it.
 
     Attributes:
         settings: the fields of `Config` that apply to this kind, of those that do not apply to all.

@@ -8,7 +8,7 @@ from splitbrain.harness.record.recorder import Recorder
 
 
 class Progress(Protocol):
-    """Who wants to know how far a run is."""
+    """A display of a run's progress."""
 
     def update(self, now_s: float, recorder: Recorder, faults_in_force: list[str]) -> None:
         """Called a few times per second of the run."""

@@ -91,7 +91,7 @@ def test_an_adapter_sees_the_leaders_that_the_built_in_driver_reads_from_the_log
 @pytest.mark.long
 @pytest.mark.parametrize(
     "system",
-    [("--bug", "quorum-one-short"), (*RAFT, "--system-option", "bug=quorum-one-short")],
+    [("--bug", "quorum-of-answers"), (*RAFT, "--system-option", "bug=quorum-of-answers")],
     ids=["built-in", "adapter"],
 )
 def test_isolated_nodes_that_elect_themselves_violate_election_safety(tmp_path, system):

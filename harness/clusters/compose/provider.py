@@ -35,7 +35,7 @@ TAKEN = ("clients", "status", "events", "lb")  # files that a run has beside the
 
 
 def with_nodes(config: Config) -> Config:
-    """The same configuration, in which each node has its name: of a service, or of a container.
+    """Return the configuration with the name of each node's service or container.
 
     Raises:
         ConfigError: there is no such service, or nothing is named.
@@ -64,7 +64,7 @@ def with_nodes(config: Config) -> Config:
 
 
 def require() -> None:
-    """Refuse where nothing of this kind can be had.
+    """Check that this machine can inject faults into the user's containers.
 
     Raises:
         SetupError: we are not root, or there is no engine, or one whose containers are not reached from here.
@@ -82,7 +82,7 @@ def require() -> None:
 
 
 def check(plan: Plan) -> None:
-    """Refuse a plan that cannot be performed on these containers from here.
+    """Reject a plan that cannot be performed on these containers from here.
 
     Raises:
         ConfigError: a container does not suit, or a fault has no means.

@@ -121,7 +121,7 @@ class DockerMachines(Machines):
             raise SetupError(f"cluster 'docker': {what}: {short(error)}") from None
 
     async def _can_dial_directly(self) -> bool:
-        """Whether containers are reached by their addresses: somebody answers there, if only by refusing."""
+        """Whether containers are reachable by their addresses; a refused connection proves that too."""
         if not self._box.is_near():
             return False
         address = (self._addresses[self._names[0]], self.service.client_port)

@@ -42,7 +42,7 @@ NO_SHIM = (
 
 @functools.cache
 def probe() -> Abilities:
-    """What can be done to the network of a container here; takes about a second, once.
+    """Test which network faults work in a container; this takes about a second, once.
 
     Raises:
         SetupError: no engine, no image, or the container did not start.
@@ -52,7 +52,7 @@ def probe() -> Abilities:
             raise SetupError(f"cluster 'docker': {why}; make it with: splitbrain images build")
         box = Box(client)
         try:
-            return asyncio.run(_tried(box))
+            return asyncio.run(_probe_container(box))
         except NetworkError as error:
             raise SetupError(f"cluster 'docker': {error}") from None
         except SplitbrainError:
@@ -63,15 +63,15 @@ def probe() -> Abilities:
             box.remove()
 
 
-def _known() -> Abilities:
-    """The same, as it was when it was last tried with this image and this engine."""
+def _cached_probe() -> Abilities:
+    """Return the cached result of `probe` for this image and this engine."""
     return remembered.recall(
         f"docker {images.node_image()} {os.environ.get('DOCKER_HOST')}", probe, Abilities
     )
 
 
-async def _tried(box: Box) -> Abilities:
-    """What a container can. The engine makes one to its end, also when we are told to stop: so that is waited for."""
+async def _probe_container(box: Box) -> Abilities:
+    """Probe a new container. The engine completes its creation even after an interrupt, so that is awaited."""
     await asyncio.to_thread(box.create, "probe", images.node_image(), ["sleep", "60"])
     await asyncio.to_thread(box.start, "probe")
     reach = box.reach()
@@ -88,7 +88,7 @@ def libraries() -> tuple[str, ...]:
 
 
 def check(plan: Plan) -> None:
-    """Refuse a plan that cannot be performed in containers here; builds images that are missing.
+    """Reject a plan that cannot be performed in containers here; builds images that are missing.
 
     Raises:
         ConfigError: a fault has no means.
@@ -96,8 +96,8 @@ def check(plan: Plan) -> None:
     """
     with contextlib.closing(engine()) as client:
         promised.check(client, limits_of(plan))
-        images.ensure(client, _say, balancer=plan.config.via == "lb")
-        system_image.ensure(client, system_of(plan.config).service, _say)
+        images.ensure(client, _log, balancer=plan.config.via == "lb")
+        system_image.ensure(client, system_of(plan.config).service, _log)
         system_image.check_programs(client, system_of(plan.config), plan.nodes)
         for prefix in installations(plan):
             if not containers.sees_our_files(client, prefix):
@@ -111,7 +111,7 @@ def check(plan: Plan) -> None:
                 "not see: splitbrain runs in a container; start that container with -v "
                 f"{place}:{place}, or remove these faults"
             )
-    backend = backends.choose(_known())
+    backend = backends.choose(_cached_probe())
     there = (*libraries(), *(["disk"] if fuse_disks.is_used(plan) else []))
     others = [name for name in abilities.DOCKER if abilities.library_of(name) in (None, *there)]
     reasons = dict.fromkeys(
@@ -124,7 +124,7 @@ def check(plan: Plan) -> None:
         raise ConfigError(str(error)) from None
 
 
-def _say(line: str) -> None:
+def _log(line: str) -> None:
     sys.stderr.write(f"cluster 'docker': {line}\n")
 
 
@@ -146,4 +146,4 @@ def create(plan: Plan, system: Driver, run_dir: Path | None) -> RealCluster:
     """Create the cluster of one run."""
     assert system.service is not None, "the registry has checked the driver"
     assert run_dir is not None, "real nodes need a directory"
-    return RealCluster(DockerMachines(plan, system.service, run_dir, backends.choose(_known())))
+    return RealCluster(DockerMachines(plan, system.service, run_dir, backends.choose(_cached_probe())))

@@ -11,5 +11,5 @@ Rules of this module
 Theory of operation
     `nemesis.linux.netns` makes the network, `nemesis.linux.network` breaks it by tc or by a queue of packets, signals
     do the rest. Clients talk to nodes from the bridge's side: no rule ever names it, so they reach a node that is cut
-    off from its peers. The data directories of nodes stay in the run's directory, for whoever wants to look.
+    off from its peers. The data directories of nodes stay in the run's directory.
 """

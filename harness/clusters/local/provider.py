@@ -29,10 +29,10 @@ from splitbrain.nemesis.plan.faults import FaultError
 
 @functools.cache
 def probe() -> Abilities:
-    """What can be done to a network of namespaces on this machine; takes about half a second, once.
+    """Test which network faults work in namespaces on this machine; this takes about half a second, once.
 
     Raises:
-        SetupError: there are no namespaces to be had.
+        SetupError: namespaces are not available.
     """
     try:
         with Netns(("probe",)) as net:
@@ -41,13 +41,13 @@ def probe() -> Abilities:
         raise SetupError(f"cluster 'local': {error}") from None
 
 
-def _known() -> Abilities:
-    """The same, as it was when it was last tried."""
+def _cached_probe() -> Abilities:
+    """Return the cached result of `probe`."""
     return remembered.recall("local", probe, Abilities)
 
 
 def check(plan: Plan) -> None:
-    """Refuse a plan that this machine cannot perform.
+    """Reject a plan that this machine cannot perform.
 
     Raises:
         ConfigError: a fault has no means here.
@@ -57,7 +57,7 @@ def check(plan: Plan) -> None:
         raise SetupError("cluster 'local': setpriv not found; on Debian: apt-get install util-linux")
     try:
         faults = (event.fault for event in plan.faults)
-        backends.check_faults(faults, plan.nodes, backends.choose(_known()), abilities.LOCAL)
+        backends.check_faults(faults, plan.nodes, backends.choose(_cached_probe()), abilities.LOCAL)
     except FaultError as error:
         raise ConfigError(str(error)) from None
     if plan.config.via == "lb":
@@ -83,4 +83,4 @@ def create(plan: Plan, system: Driver, run_dir: Path | None) -> RealCluster:
     """Create the cluster of one run."""
     assert system.service is not None, "the registry has checked the driver"
     assert run_dir is not None, "real nodes need a directory"
-    return RealCluster(LocalMachines(plan, system.service, run_dir, backends.choose(_known())))
+    return RealCluster(LocalMachines(plan, system.service, run_dir, backends.choose(_cached_probe())))

@@ -1,4 +1,4 @@
-"""What all clusters of real processes share. Each module imports only those below it.
+"""The common parts of all clusters of real processes. Each module imports only those below it.
 
 cluster      opens and closes the cluster, and collects its results
 target       the faults and probes that the nemesis calls

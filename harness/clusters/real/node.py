@@ -31,7 +31,7 @@ class Incarnation:
 
 @dataclass(slots=True)
 class RealNode:
-    """What the harness knows of a node.
+    """The state of a node, as the harness has observed it.
 
     Attributes:
         is_up: it was started, and was neither killed nor seen to exit since.

@@ -32,7 +32,7 @@ RANDOM_CLIENTS = 3
 
 
 class SimCluster(SimulatedCluster[SimHost]):
-    """See the module; one instance serves one run."""
+    """A cluster whose nodes exchange messages as values; one instance serves one run."""
 
     def __init__(self, plan: Plan, system: SimDriver) -> None:
         streams = Streams(plan.seed)
@@ -180,7 +180,7 @@ class SimTransport:
         self._cluster.loop.post(at_us - self._cluster.loop.now_us, self._on_timer, at_us)
 
     def _on_timer(self, at_us: int) -> None:
-        """Whoever has waited long enough waits no longer."""
+        """Time out the requests that are due."""
         if at_us != self._timer_us:
             return  # one for an earlier time has taken its place
         self._timer_us = 0
@@ -199,7 +199,7 @@ class SimTransport:
 
 
 class _Exchange:
-    """A request under way, and its answer."""
+    """A request in flight, and its response."""
 
     __slots__ = ("answer", "cluster", "host", "until_us")
 

@@ -29,7 +29,7 @@ from splitbrain.nemesis.plan.faults import FaultError
 
 @functools.cache
 def probe(hosts: tuple[str, ...], key: str | None, known_hosts: str | None) -> Abilities:
-    """What can be done to the network of all of these hosts; tried once.
+    """Test which network faults work on all of these hosts; the result is cached.
 
     Raises:
         SetupError: a host cannot be reached or used.
@@ -42,7 +42,7 @@ async def _probe(site: Site) -> Abilities:
     try:
         await site.open()
         await site.install(())
-        said = await asyncio.gather(*(_tried(site, node) for node in site.nodes))
+        said = await asyncio.gather(*(_probe_host(site, node) for node in site.nodes))
         await site.close()
     finally:
         site.drop()
@@ -54,7 +54,7 @@ async def _probe(site: Site) -> Abilities:
     return Abilities(merged)
 
 
-async def _tried(site: Site, node: str) -> Abilities:
+async def _probe_host(site: Site, node: str) -> Abilities:
     if site.facts[node].sudo == "false":
         reason = f"sudo asks for a password; let {site.pool.hosts[node].user} run a root shell without one (NOPASSWD)"
         return Abilities(dict.fromkeys(backends.PROBES, reason))
@@ -65,7 +65,7 @@ async def _tried(site: Site, node: str) -> Abilities:
 
 
 def check(plan: Plan) -> None:
-    """Refuse a plan that cannot be performed on these hosts.
+    """Reject a plan that cannot be performed on these hosts.
 
     Raises:
         ConfigError: there are no hosts, or a fault has no means.
@@ -73,7 +73,7 @@ def check(plan: Plan) -> None:
     """
     if not plan.config.hosts:
         raise ConfigError("cluster 'ssh' needs hosts; give each with --node user@host")
-    _refuse_twice(plan.config.hosts)
+    _reject_duplicates(plan.config.hosts)
     backend = backends.choose(probe(*login_of(plan.config)))
     try:
         faults = (event.fault for event in plan.faults)
@@ -84,7 +84,7 @@ def check(plan: Plan) -> None:
         balancer.require()
 
 
-def _refuse_twice(hosts: Sequence[str]) -> None:
+def _reject_duplicates(hosts: Sequence[str]) -> None:
     """Two nodes of one machine would want the same ports there."""
     seen: dict[tuple[str, int] | str, None] = {}
     for text in hosts:

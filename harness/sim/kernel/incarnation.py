@@ -1,4 +1,4 @@
-"""What has happened to one incarnation of a simulated program, as evidence for `nemesis.node_exits`."""
+"""The record of one incarnation of a simulated program, as evidence for `nemesis.node_exits`."""
 
 from __future__ import annotations
 

@@ -58,7 +58,7 @@ class RaftDriver(Driver):
         self.simulation = self.random_commands = self
 
     def with_options(self, options: Mapping[str, Any]) -> RaftDriver:
-        """The same system, whose nodes have these options; they are those of `python -m splitbrain.raft`."""
+        """Return a driver whose nodes have these options; they are those of `python -m splitbrain.raft`."""
         return RaftDriver(options)
 
     def numbers(self, contract: str) -> Literal["store", "key"] | None:
@@ -128,7 +128,7 @@ class RaftClient:
         return asyncio.get_running_loop().time
 
     async def invoke(self, f: str, key: Any, value: Any) -> Outcome:
-        """What the workload's contract says, within the operation's time."""
+        """Perform an operation by the workload's contract, within its timeout."""
         self.logged = []
         self._deadline_s = self._now_s() + self._options.op_timeout_ms / 1000
         self._asking = False
@@ -193,7 +193,7 @@ class RaftClient:
         return Outcome("fail", error="refused", node=attempts.node)
 
     async def close(self) -> None:
-        """Whatever is still answered finds nobody."""
+        """Close the connections; late responses are discarded."""
         await self._transport.close()
 
     def _take(self, response: api.Response, command: api.Command, attempts: _Attempts) -> Outcome | None:
