@@ -52,7 +52,7 @@ Result = dict[str, Any]
 def run(system: str, workload: str, options: list[str], folder: Path) -> Result:
     """Run once, and append the result to the file."""
     command = [sys.executable, "-m", "splitbrain", "run", "--cluster", "local", "--system", system]
-    command += ["--workload", workload, "--nodes", str(systems.by_name(system).service.node_count or 3)]
+    command += ["--workload", workload, "--nodes", str(systems.by_name(system).node_count or 3)]
     command += [*options, "--store", str(folder / "store"), "--json"]
     package = SYSTEMS[system][0]
     if package and (SERVERS / package / "bin").is_dir():
@@ -101,7 +101,7 @@ def run_system(system: str, args: argparse.Namespace) -> None:
     options = [*rate, "--time-limit", str(time_limit_s), "--failover", str(failover_s)]
     options += ["--restart", str(restart_s), "--fault", "kill"]
     driver = systems.by_name(system)
-    options += ["--fault", "pause" if driver.service.node_count == 1 else "partition"]
+    options += ["--fault", "pause" if driver.node_count == 1 else "partition"]
     for workload in driver.contracts:
         if workload != first and workload not in done:
             run(system, workload, options, args.folder)

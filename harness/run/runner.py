@@ -110,7 +110,7 @@ def run(
         runner.result.problems += cluster.left()
     runner.injector.close()
     runner.result.problems += runner.injector.problems
-    runner.result.exits[:0] = cluster.exits()
+    runner.result.exits[:0] = _exits_of(cluster)
     runner.result.problems += runner.result.crashes
     runner.result.violations = cluster.violations()
     runner.result.violated_ns = cluster.violated_ns() if isinstance(cluster, Insight) else None
@@ -125,6 +125,12 @@ def run(
     runner.result.nodes = plan.nodes
     runner.result.leader_changes = runner.injector.leader_changes
     return runner.result
+
+
+def _exits_of(cluster: Cluster) -> list[NodeExit]:
+    """Return the exits of the nodes. A cluster that was written for version 0.3.0 or older has only their messages."""
+    deaths = getattr(cluster, "deaths", None)
+    return cluster.exits() if deaths is None else [NodeExit("", 1, "status", message) for message in deaths()]
 
 
 def _node_events(cluster: Cluster, runner: _Runner) -> list[NodeEvent]:

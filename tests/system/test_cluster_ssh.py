@@ -17,6 +17,7 @@ import pytest
 from splitbrain.harness.clusters.docker import containers, images
 from splitbrain.harness.clusters.docker.containers import Box
 from splitbrain.harness.clusters.ssh import provider as ssh
+from splitbrain.harness.clusters.ssh import site as ssh_site
 from splitbrain.harness.clusters.ssh.connections import CommandError, Pool, parse_host, pool_for
 from splitbrain.harness.clusters.ssh.site import Site
 from splitbrain.harness.errors import SetupError
@@ -162,8 +163,8 @@ def test_hosts_clean_up_by_themselves(hosts, tmp_path, number):
 
 def test_a_host_that_hears_nothing_any_more_cleans_up(hosts, tmp_path, monkeypatch):
     """The network was cut and the harness killed: the connection never ended, and all stayed on the host."""
-    monkeypatch.setattr(ssh.site, "SILENCE_S", 2.0)
-    monkeypatch.setattr(ssh.site, "BEAT_S", 0.5)
+    monkeypatch.setattr(ssh_site, "SILENCE_S", 2.0)
+    monkeypatch.setattr(ssh_site, "BEAT_S", 0.5)
     names, (key, known), _ = hosts
     site = Site(pool_for(NODES, list(names.values()), key, known))
 

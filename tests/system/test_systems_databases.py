@@ -29,7 +29,7 @@ def results(summary):
 def judged(tmp_path, system, *options):
     """What one run gave, of which nothing is left; skipped where the server is missing."""
     found = by_name(system)
-    nodes = [f"n{number + 1}" for number in range(found.service.node_count or 3)]
+    nodes = [f"n{number + 1}" for number in range(found.node_count or 3)]
     if server := FROM_CONDA.get(system.partition(":")[0]):
         if not (SERVERS / server / "bin").is_dir():
             pytest.skip(f"no {server}; install it with: .ci/prepare servers {server}")

@@ -59,7 +59,7 @@ def test_without_a_compiler_the_fault_is_refused(monkeypatch, tmp_path):
 def test_where_no_library_can_be_loaded_the_fault_is_refused(monkeypatch):
     """The dynamic loader leaves it out and says so to nobody: the fault would have had no effect."""
     monkeypatch.setattr(local, "probe", abilities)
-    monkeypatch.setattr(local.os, "statvfs", lambda _: types.SimpleNamespace(f_flag=os.ST_NOEXEC))
+    monkeypatch.setattr(os, "statvfs", lambda _: types.SimpleNamespace(f_flag=os.ST_NOEXEC))
     with pytest.raises(SetupError, match=r"the fault 'clock' loads a library from .*noexec.* TMPDIR"):
         clusters.check(planned("clock"))
     clusters.check(planned("kill"))
