@@ -38,7 +38,7 @@ _MEANINGS = {
     "duplicated": "an element appeared more often than it was added",
     "unexpected": "a value appeared that no client had sent",
     "diverged": "two clients saw different data",
-    "malformed": "a response has the wrong form",
+    "malformed": "a response has the wrong form",  # only in runs that version 0.3.0 or older stored
     "not-in-queue": "a dequeue returned an element that the queue did not hold",
     "not-empty": "a dequeue found nothing although the queue held elements",
     "queue order": "elements were dequeued out of order",

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import json
-import re
 import sys
 from typing import Any
 
@@ -62,16 +61,6 @@ def _breaks(bug: Any) -> str:
     )
 
 
-def _cited(reference: str) -> str:
-    """Name the document of each section and figure.
-
-    >>> _cited("etcd-io/etcd#741; thesis 6.4; Figure 2")
-    "etcd-io/etcd#741; Ongaro's Raft thesis, section 6.4; Raft paper, Figure 2"
-    """
-    reference = re.sub(r"(^|; )(section|[Ff]igure) ", r"\1Raft paper, \2 ", reference)
-    return re.sub(r"\bthesis ", "Ongaro's Raft thesis, section ", reference)
-
-
 def _details(bug: Any) -> list[str]:
     """Return the lines under a bug's summary."""
     if not bug.breaks:
@@ -79,7 +68,7 @@ def _details(bug: Any) -> list[str]:
     return [
         f"effects: {_breaks(bug).replace('liveness', 'loss of liveness')}",
         f"exposed by: {_needs(bug)}",
-        f"references: {_cited(bug.reference)}",
+        f"references: {bug.reference}",
     ]
 
 

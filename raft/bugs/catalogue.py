@@ -57,7 +57,7 @@ _ALL = (
         summary="the leader answers reads from its memory without confirming that it still leads",
         breaks=("SR",),
         needs=("P",),
-        reference="etcd-io/etcd#741; hashicorp/consul#54; thesis 6.4",
+        reference="etcd-io/etcd#741; hashicorp/consul#54; Ongaro's Raft thesis, section 6.4",
         core=defects.StaleRead,
     ),
     Bug(
@@ -65,7 +65,7 @@ _ALL = (
         summary="a new leader serves reads before an entry of its own term is committed",
         breaks=("SR",),
         needs=("P", "C"),
-        reference="etcd-io/etcd#7331; tikv/tikv#6340; thesis 6.4",
+        reference="etcd-io/etcd#7331; tikv/tikv#6340; Ongaro's Raft thesis, section 6.4",
         core=defects.ReadBeforeOwnCommit,
     ),
     Bug(
@@ -92,7 +92,7 @@ _ALL = (
         summary="a vote is granted without being persisted",
         breaks=("SB", "LW"),
         needs=("C",),
-        reference="bakwc/PySyncObj#84; vesoft-inc/nebula#3415; Figure 2",
+        reference="bakwc/PySyncObj#84; vesoft-inc/nebula#3415; Raft paper, Figure 2",
         core=defects.VoteNotPersisted,
     ),
     Bug(
@@ -124,7 +124,7 @@ _ALL = (
         summary="a follower grants its vote to every candidate, even twice in one term",
         breaks=("SB", "LW"),
         needs=("P",),
-        reference="Figure 2, RequestVote rule 2",
+        reference="Raft paper, Figure 2, RequestVote rule 2",
         core=defects.VoteTwice,
     ),
     Bug(
@@ -140,7 +140,7 @@ _ALL = (
         summary="voters compare logs by length first, instead of by last term first",
         breaks=("LW",),
         needs=("P", "C"),
-        reference="openraft a48a3282; section 5.4.1",
+        reference="openraft a48a3282; Raft paper, section 5.4.1",
         core=defects.UptodateWrongOrder,
     ),
     Bug(
@@ -148,7 +148,7 @@ _ALL = (
         summary="a voter grants its vote in a new term without checking that the candidate's log is up to date",
         breaks=("LW",),
         needs=("P",),
-        reference="section 5.4.1",
+        reference="Raft paper, section 5.4.1",
         core=defects.UptodateSkipped,
     ),
     Bug(
@@ -156,7 +156,7 @@ _ALL = (
         summary="an entry of an earlier term is committed by counting its replicas",
         breaks=("LW", "DV"),
         needs=("P", "C"),
-        reference="logcabin/logcabin#44; bakwc/PySyncObj#169; canonical/raft#220; Figure 8",
+        reference="logcabin/logcabin#44; bakwc/PySyncObj#169; canonical/raft#220; Raft paper, Figure 8",
         core=defects.CommitPriorTerm,
         node=defects.WaitsOn,
     ),
@@ -167,7 +167,7 @@ _ALL = (
         ),
         breaks=("LW",),
         needs=("P", "C"),
-        reference="RedisLabs/redisraft#14; section 5.3",
+        reference="RedisLabs/redisraft#14; Raft paper, section 5.3",
         core=defects.AckBeforeMajority,
     ),
     Bug(
@@ -175,7 +175,7 @@ _ALL = (
         summary="an entry is committed while it is still one replica short of a majority",
         breaks=("LW",),
         needs=("P", "C"),
-        reference="hashicorp/raft 163a55f; section 5.3",
+        reference="hashicorp/raft 163a55f; Raft paper, section 5.3",
         core=defects.QuorumOneShort,
     ),
     Bug(
@@ -194,7 +194,7 @@ _ALL = (
         ),
         breaks=("LW",),
         needs=("D", "C"),
-        reference="hashicorp/raft 0f31a01; openraft 9540c904; section 5.3",
+        reference="hashicorp/raft 0f31a01; openraft 9540c904; Raft paper, section 5.3",
         core=defects.TruncateWithoutConflict,
     ),
     Bug(
@@ -202,7 +202,7 @@ _ALL = (
         summary="a follower adopts the leader's commit index before it knows that the logs agree",
         breaks=("DV",),
         needs=("P",),
-        reference="Figure 2, AppendEntries rule 5",
+        reference="Raft paper, Figure 2, AppendEntries rule 5",
         core=defects.FollowerCommitsUnchecked,
     ),
     Bug(
@@ -213,7 +213,7 @@ _ALL = (
         ),
         breaks=("DV", "LW"),
         needs=("P",),
-        reference="microsoft/CCF#2803; section 5.3",
+        reference="microsoft/CCF#2803; Raft paper, section 5.3",
         core=defects.StaleSuffixRetained,
     ),
     Bug(
@@ -241,7 +241,7 @@ _ALL = (
         summary="a retried write is applied again",
         breaks=("DU",),
         needs=("P", "C", "D"),
-        reference="etcd-io/jetcd#1444; etcd-io/etcd#14890; thesis 6.3",
+        reference="etcd-io/jetcd#1444; etcd-io/etcd#14890; Ongaro's Raft thesis, section 6.3",
         machine=defects.RetryNotDeduped,
     ),
     Bug(
@@ -268,7 +268,7 @@ _ALL = (
         ),
         breaks=("SR",),
         needs=("P", "D", "Z"),
-        reference="tikv/tikv#964; sofastack/sofa-jraft#34; thesis 6.4.1",
+        reference="tikv/tikv#964; sofastack/sofa-jraft#34; Ongaro's Raft thesis, section 6.4.1",
         core=defects.LeaseTooLong,
         options={"lease_reads": True},
     ),
@@ -277,7 +277,7 @@ _ALL = (
         summary="a snapshot stores the keys and values, but not the client sessions that detect retried writes",
         breaks=("DU", "DV"),
         needs=("C", "P"),
-        reference="logcabin 445f383; thesis 6.3",
+        reference="logcabin 445f383; Ongaro's Raft thesis, section 6.3",
         machine=defects.SessionNotInSnapshot,
         options={"snapshot_entries": 8, "snapshot_trailing": 0},
     ),
@@ -286,7 +286,7 @@ _ALL = (
         summary="a membership configuration stays active after its log entry was truncated",
         breaks=("SB", "LV"),
         needs=("M", "P"),
-        reference="camunda/camunda#57393; canonical/raft#250; section 6",
+        reference="camunda/camunda#57393; canonical/raft#250; Raft paper, section 6",
         core=defects.ConfigNotRolledBack,
     ),
     Bug(
@@ -294,7 +294,7 @@ _ALL = (
         summary=("during joint consensus, only the new voters need a majority; the old voters are ignored"),
         breaks=("SB", "LW"),
         needs=("M", "P"),
-        reference="section 6; etcd-io/raft e515a67",
+        reference="Raft paper, section 6; etcd-io/raft e515a67",
         core=defects.JointOneMajority,
     ),
     Bug(
@@ -318,7 +318,7 @@ _ALL = (
         summary="each node forgets client sessions by its own timer, without an entry in the log",
         breaks=("DU", "DV"),
         needs=("P",),
-        reference="thesis 6.3",
+        reference="Ongaro's Raft thesis, section 6.3",
         node=coordination.SessionExpiryNotReplicated,
     ),
     Bug(

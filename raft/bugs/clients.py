@@ -130,7 +130,7 @@ CLIENTS = (
         ),
         breaks=("DU",),
         needs=("P", "C", "D"),
-        reference="thesis 6.3",
+        reference="Ongaro's Raft thesis, section 6.3",
         machine=SessionsForgottenEarly,
     ),
     Bug(
@@ -138,7 +138,7 @@ CLIENTS = (
         summary="a deposed leader reports success for writes that may never be committed",
         breaks=("LW",),
         needs=("P",),
-        reference="section 8; hashicorp/raft#561",
+        reference="Raft paper, section 8; hashicorp/raft#561",
         node=AbandonedReportedDone,
     ),
     Bug(
@@ -149,7 +149,7 @@ CLIENTS = (
         ),
         breaks=("LW",),
         needs=("P",),
-        reference="section 5.3",
+        reference="Raft paper, section 5.3",
         node=AnsweredByIndex,
     ),
     Bug(
@@ -206,7 +206,7 @@ CLIENTS = (
         summary="requests from an expired session are applied, so a retry can be applied twice",
         breaks=("DU",),
         needs=("D",),
-        reference="thesis 6.3",
+        reference="Ongaro's Raft thesis, section 6.3",
         machine=ExpiredSessionRuns,
     ),
 )

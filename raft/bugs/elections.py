@@ -207,7 +207,7 @@ ELECTIONS = (
         summary="a candidate counts every response as a vote, even a rejection",
         breaks=("SB", "LW"),
         needs=("P",),
-        reference="openraft b06cbb37; section 5.2",
+        reference="openraft b06cbb37; Raft paper, section 5.2",
         core=RefusalCounted,
     ),
     Bug(
@@ -226,7 +226,7 @@ ELECTIONS = (
         ),
         breaks=("SB", "LW"),
         needs=("P",),
-        reference="section 5.2",
+        reference="Raft paper, section 5.2",
         core=QuorumOfAnswers,
     ),
     Bug(
@@ -245,7 +245,7 @@ ELECTIONS = (
         ),
         breaks=("LW",),
         needs=("P", "C"),
-        reference="section 5.4.1",
+        reference="Raft paper, section 5.4.1",
         core=UptodateByTerm,
     ),
     Bug(
@@ -253,7 +253,7 @@ ELECTIONS = (
         summary="a voter compares the candidate's log only with its own commit index, which may lag",
         breaks=("LW",),
         needs=("P", "C"),
-        reference="section 5.4.1",
+        reference="Raft paper, section 5.4.1",
         core=UptodateByCommit,
     ),
     Bug(
@@ -269,7 +269,7 @@ ELECTIONS = (
         summary="a node that has had a leader rejects all other candidates, even after that leader is gone",
         breaks=("LV",),
         needs=("C",),
-        reference="etcd-io/etcd#8334; thesis 4.2.3",
+        reference="etcd-io/etcd#8334; Ongaro's Raft thesis, section 4.2.3",
         core=StickinessNeverEnds,
     ),
     Bug(
@@ -277,7 +277,7 @@ ELECTIONS = (
         summary="a leader does not count itself when it checks that it still reaches a majority (CheckQuorum)",
         breaks=("LV",),
         needs=("C",),
-        reference="thesis 6.2",
+        reference="Ongaro's Raft thesis, section 6.2",
         core=LeaderNotCountedInContact,
     ),
     Bug(
@@ -323,7 +323,7 @@ ELECTIONS = (
         summary="a candidate does not follow the leader of its own term",
         breaks=("LV",),
         needs=("P",),
-        reference="section 5.2",
+        reference="Raft paper, section 5.2",
         core=CandidateIgnoresLeader,
     ),
 )

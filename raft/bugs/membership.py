@@ -208,7 +208,7 @@ MEMBERSHIP = (
         summary="a second change of membership begins while the first one is not committed",
         breaks=("SB", "LW"),
         needs=("M", "P"),
-        reference="thesis 4.1; section 6",
+        reference="Ongaro's Raft thesis, section 4.1; Raft paper, section 6",
         core=ChangeWhileOpen,
     ),
     Bug(
@@ -227,7 +227,7 @@ MEMBERSHIP = (
         ),
         breaks=("LV",),
         needs=("M", "C"),
-        reference="section 6",
+        reference="Raft paper, section 6",
         core=ChangeNotTakenOver,
     ),
     Bug(
@@ -243,7 +243,7 @@ MEMBERSHIP = (
         summary="a leader that is being removed counts itself towards the majority of the new configuration",
         breaks=("LW",),
         needs=("M", "P"),
-        reference="hashicorp/raft#81; thesis 4.2.2",
+        reference="hashicorp/raft#81; Ongaro's Raft thesis, section 4.2.2",
         core=RemovedLeaderCounted,
     ),
     Bug(
@@ -254,7 +254,7 @@ MEMBERSHIP = (
         ),
         breaks=("SB", "LW"),
         needs=("M", "P"),
-        reference="section 6",
+        reference="Raft paper, section 6",
         core=JointSkipped,
     ),
     Bug(
@@ -262,7 +262,7 @@ MEMBERSHIP = (
         summary="a leader moves to the new configuration before the joint configuration is committed",
         breaks=("SB", "LW"),
         needs=("M", "P"),
-        reference="section 6",
+        reference="Raft paper, section 6",
         core=JointLeftEarly,
     ),
     Bug(
@@ -273,7 +273,7 @@ MEMBERSHIP = (
         ),
         breaks=("LV",),
         needs=("M", "P"),
-        reference="a bug in splitbrain 0.1.0; thesis 3.10",
+        reference="a bug in splitbrain 0.1.0; Ongaro's Raft thesis, section 3.10",
         core=TransferOutlastsReads,
     ),
     Bug(
@@ -297,7 +297,7 @@ MEMBERSHIP = (
         summary="a node that is asked to take over becomes leader without an election",
         breaks=("SB",),
         needs=("M", "P"),
-        reference="thesis 3.10",
+        reference="Ongaro's Raft thesis, section 3.10",
         core=TransferWithoutElection,
     ),
     Bug(
@@ -305,7 +305,7 @@ MEMBERSHIP = (
         summary="a leader rejects writes forever if the target of a leadership transfer does not answer",
         breaks=("LV",),
         needs=("M", "C"),
-        reference="thesis 3.10",
+        reference="Ongaro's Raft thesis, section 3.10",
         core=TransferNeverGivenUp,
     ),
     Bug(

@@ -253,7 +253,7 @@ REPLICATION = (
         summary="a follower acknowledges entries that do not match its log, without storing them",
         breaks=("LW",),
         needs=("P",),
-        reference="Figure 2, AppendEntries rule 2",
+        reference="Raft paper, Figure 2, AppendEntries rule 2",
         core=MismatchAcked,
     ),
     Bug(
@@ -264,7 +264,7 @@ REPLICATION = (
         ),
         breaks=("LW", "DV"),
         needs=("P",),
-        reference="Figure 2, AppendEntries rule 2",
+        reference="Raft paper, Figure 2, AppendEntries rule 2",
         core=LogMatchesByIndex,
     ),
     Bug(
@@ -283,7 +283,7 @@ REPLICATION = (
         summary="a re-elected leader reuses its followers' match indexes from its earlier term",
         breaks=("LW",),
         needs=("P",),
-        reference="ktoso/akka-raft#58; Figure 2, matchIndex",
+        reference="ktoso/akka-raft#58; Raft paper, Figure 2, matchIndex",
         core=ProgressKept,
     ),
     Bug(
@@ -302,7 +302,7 @@ REPLICATION = (
         summary="a follower applies entries as soon as it has them, before they are committed",
         breaks=("DV",),
         needs=("P",),
-        reference="Figure 2, AppendEntries rule 5",
+        reference="Raft paper, Figure 2, AppendEntries rule 5",
         core=CommitsWhatItReceives,
     ),
     Bug(
@@ -313,7 +313,7 @@ REPLICATION = (
         ),
         breaks=("DV",),
         needs=("P",),
-        reference="Figure 2, AppendEntries rule 5",
+        reference="Raft paper, Figure 2, AppendEntries rule 5",
         core=CommitsWholeLog,
     ),
     Bug(

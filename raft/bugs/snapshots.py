@@ -261,7 +261,7 @@ SNAPSHOTS = (
         summary="a node restored from a snapshot reuses session identifiers",
         breaks=("DU", "DV"),
         needs=("C", "P"),
-        reference="logcabin 445f383; thesis 6.3",
+        reference="logcabin 445f383; Ongaro's Raft thesis, section 6.3",
         machine=NamesNotInSnapshot,
     ),
     Bug(
@@ -269,7 +269,7 @@ SNAPSHOTS = (
         summary="keys that were deleted come back when a snapshot is installed",
         breaks=("DV",),
         needs=("P",),
-        reference="section 7",
+        reference="Raft paper, section 7",
         machine=SnapshotMerged,
     ),
     Bug(
@@ -280,7 +280,7 @@ SNAPSHOTS = (
         ),
         breaks=("DV",),
         needs=("P",),
-        reference="section 7",
+        reference="Raft paper, section 7",
         machine=OldOrderKept,
     ),
     Bug(
@@ -298,7 +298,7 @@ SNAPSHOTS = (
         summary="a vote is sent before it is synced; the disk is synced only five times a second",
         breaks=("SB",),
         needs=("C",),
-        reference="vesoft-inc/nebula#3415; Figure 2",
+        reference="vesoft-inc/nebula#3415; Raft paper, Figure 2",
         core=VoteBeforeFsync,
         node=SyncsNowAndThen,
     ),
@@ -307,7 +307,7 @@ SNAPSHOTS = (
         summary="a node's persisted vote is deleted when a snapshot replaces its log",
         breaks=("SB",),
         needs=("C",),
-        reference="Figure 2, votedFor; section 7",
+        reference="Raft paper, Figure 2, votedFor; Raft paper, section 7",
         core=VoteLostWithLog,
     ),
     Bug(
@@ -323,7 +323,7 @@ SNAPSHOTS = (
         summary="a restarted node applies its whole log, committed or not",
         breaks=("DV",),
         needs=("C", "P"),
-        reference="bakwc/PySyncObj#197; Figure 2, commitIndex",
+        reference="bakwc/PySyncObj#197; Raft paper, Figure 2, commitIndex",
         core=LogTakenForCommitted,
     ),
     Bug(
@@ -334,7 +334,7 @@ SNAPSHOTS = (
         ),
         breaks=("LW",),
         needs=("D",),
-        reference="figure 13, step 6",
+        reference="Raft paper, figure 13, step 6",
         core=RightTailDropped,
     ),
     Bug(

@@ -1,0 +1,301 @@
+"""Models of registers: one value, a string with appends, and several values with transactions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from splitbrain.checkers.history import READS, WRITES, Operation
+from splitbrain.checkers.models.effects import Effect, Inconsistent, State
+from splitbrain.checkers.models.protocol import Model, RegisterCode
+from splitbrain.checkers.usage import Use
+from splitbrain.checkers.values import Map, freeze, show, show_apart
+
+
+def _unknown_f(model: str, operation: Operation, known: str) -> str:
+    return f"model {model} does not support the operation {operation.f!r} (it supports {known})"
+
+
+_MISFIT = Inconsistent("is not an operation of this model")
+
+
+_READS_AND_WRITES = {**dict.fromkeys(READS, Use.RESULT), **dict.fromkeys(WRITES, Use.ARGUMENT)}
+
+
+@dataclass(frozen=True, slots=True)
+class Register:
+    """A register per key: read, write and, where ``cas`` is True, compare-and-set.
+
+    The four variants differ in two questions. *What does an ok read of nil say?* Nothing at all
+    (``strict_nil`` False: the convention of Knossos), or that the key is absent (True: etcd). *What does a
+    refused cas say?* Nothing (``uses_mismatch`` False), or that the value differed (True).
+
+    Attributes:
+        name: name of the model.
+        start: initial value of every key, in canonical form.
+        cas: whether ``cas`` is understood; its argument is the pair ``[old, new]``.
+        strict_nil: whether an ok read of nil means that the value is nil.
+        uses_mismatch: whether a refused cas constrains.
+        delete: whether ``delete`` is understood: it makes the key absent (nil).
+    """
+
+    name: str
+    start: Hashable = None
+    cas: bool = False
+    strict_nil: bool = False
+    uses_mismatch: bool = False
+    delete: bool = False
+
+    @property
+    def by_key(self) -> bool:
+        """Each key is an object of its own."""
+        return True
+
+    @property
+    def uses(self) -> Mapping[str, Use]:
+        """The parts of each operation that `step` looks at."""
+        return {**_READS_AND_WRITES, "cas": Use.ARGUMENT, "delete": Use.NOTHING}
+
+    def initial(self) -> State:
+        """The state before the first operation."""
+        return self.start
+
+    def effect(self, operation: Operation) -> Effect:
+        """See `Effect`."""
+        if operation.f in READS:
+            return Effect.PURE
+        if operation.f in WRITES or (self.delete and operation.f == "delete"):
+            return Effect.OVERWRITE
+        return Effect.GENERAL
+
+    def register_code(self, operation: Operation) -> RegisterCode | None:
+        """The operation in the words of `RegisterCode`; ``("read",)`` is a read that says nothing."""
+        f, argument = operation.f, operation.argument
+        if f in READS:
+            silent = operation.result is None and not self.strict_nil
+            return ("read",) if silent else ("read", operation.result)
+        if f in WRITES:
+            return ("write", argument)
+        if f == "cas" and self.cas and isinstance(argument, tuple) and len(argument) == 2:
+            return ("differs", argument[0]) if operation.status == "mismatch" else ("cas", *argument)
+        if f == "delete" and self.delete:
+            return ("write", None)
+        return None
+
+    def step(self, state: State, operation: Operation, /) -> State | Inconsistent:
+        """See `Model.step`."""
+        code = self.register_code(operation)
+        if code is None:
+            return _MISFIT
+        return _REGISTER_STEPS[str(code[0])](state, code)
+
+    def misfit(self, operation: Operation) -> str | None:
+        """See the function `misfit`."""
+        if self.register_code(operation) is not None:
+            return None
+        if operation.f == "cas" and self.cas:
+            return f"cas needs the pair [old, new], not {show(operation.argument)}"
+        known = ["read", "write", *(["cas"] if self.cas else []), *(["delete"] if self.delete else [])]
+        return _unknown_f(self.name, operation, ", ".join(known))
+
+
+def _step_read(state: State, code: RegisterCode) -> State | Inconsistent:
+    if len(code) == 1 or state == code[1]:
+        return state
+    return Inconsistent(_holds(state, f"read {show(code[1])}"))
+
+
+def _step_write(_state: State, code: RegisterCode) -> State | Inconsistent:
+    return code[1]
+
+
+def _step_cas(state: State, code: RegisterCode) -> State | Inconsistent:
+    return code[2] if state == code[1] else Inconsistent(_holds(state, f"expected {show(code[1])}"))
+
+
+def _step_differs(state: State, code: RegisterCode) -> State | Inconsistent:
+    if state != code[1]:
+        return state
+    return Inconsistent(f"failed its comparison although the value was the expected {show(state)}")
+
+
+_REGISTER_STEPS: dict[str, Callable[[State, RegisterCode], State | Inconsistent]] = {
+    "read": _step_read,
+    "write": _step_write,
+    "cas": _step_cas,
+    "differs": _step_differs,
+}
+
+
+def _holds(state: State, saw: str) -> str:
+    return f"{saw} while the value was {show(state)}"
+
+
+@dataclass(frozen=True, slots=True)
+class StringKv:
+    """A map of strings: ``get``, ``put`` and ``append`` per key; an absent key is the empty string."""
+
+    start: str = ""
+    name: str = "string-kv"
+    by_key: bool = True
+
+    @property
+    def uses(self) -> Mapping[str, Use]:
+        """The parts of each operation that `step` looks at."""
+        return {**_READS_AND_WRITES, "append": Use.ARGUMENT}
+
+    def initial(self) -> State:
+        """The state before the first operation."""
+        return self.start
+
+    def effect(self, operation: Operation) -> Effect:
+        """See `Effect`."""
+        if operation.f in READS:
+            return Effect.PURE
+        return Effect.OVERWRITE if operation.f in WRITES else Effect.BLIND
+
+    def step(self, state: str, operation: Operation, /) -> State | Inconsistent:
+        """See `Model.step`."""
+        f, argument = operation.f, operation.argument
+        if f in READS:
+            result = "" if operation.result is None else operation.result
+            if result == state:
+                return state
+            got, held = show_apart(result, state)
+            if operation.result is None:
+                got = "null (an absent key)"
+            return Inconsistent(f"returned {got} while the value was {held}")
+        if not isinstance(argument, str):
+            return _MISFIT
+        return argument if f in WRITES else state + argument
+
+    def reaches(self, state: str, operation: Operation) -> bool:
+        """A string grows at its end until something is put in its place."""
+        if operation.f not in READS:
+            return True
+        result = "" if operation.result is None else operation.result
+        return isinstance(result, str) and result.startswith(state)
+
+    def misfit(self, operation: Operation) -> str | None:
+        """See the function `misfit`."""
+        if operation.f in READS:
+            is_text = isinstance(operation.result, str | None)
+            return (
+                None if is_text else f"{operation.f} must return a string, not {show(operation.result, 60)}"
+            )
+        if operation.f not in WRITES and operation.f != "append":
+            return _unknown_f(self.name, operation, "get, put, append")
+        if isinstance(operation.argument, str):
+            return None
+        return f"{operation.f} needs a string, not {show(operation.argument)}"
+
+
+_NO_VALUES = Map()
+
+
+#: The initial value of a key of which nobody said what it is.
+ANYTHING = ("anything",)
+
+
+@dataclass(frozen=True, slots=True)
+class MultiRegister:
+    """Registers read and written in transactions: ``[["read", key, value], ["write", key, value], ...]``.
+
+    A read of nil says nothing, unless `strict_nil`. The keys are one object: a transaction may touch several of them.
+    Where operations have a key as well, that of a group, each group is an object of its own. Where no initial value is
+    given, nobody knows what a key held at first, and the first read of it settles that.
+
+    Attributes:
+        start: initial values by key; ``default`` for a key that is not in it.
+        default: see ``start``; `ANYTHING` where it is not known.
+        strict_nil: an ok read of nil found nil.
+    """
+
+    start: Map = _NO_VALUES
+    default: Hashable = None
+    name: str = "multi-register"
+    strict_nil: bool = False
+
+    @property
+    def by_key(self) -> bool:
+        """Each group is an object of its own."""
+        return True
+
+    def initial(self) -> State:
+        """The state before the first operation."""
+        return self.start
+
+    def effect(self, operation: Operation) -> Effect:
+        """See `Effect`."""
+        steps = _transaction(operation)
+        settles = self.default is ANYTHING  # then even a read may change what is known of a key
+        if not settles and steps is not None and all(_plain(step[0]) in {"read", "r"} for step in steps):
+            return Effect.PURE
+        return Effect.GENERAL
+
+    def step(self, state: Map, operation: Operation, /) -> State | Inconsistent:
+        """See `Model.step`."""
+        steps = _transaction(operation)
+        if steps is None:
+            return _MISFIT
+        values = dict(state)
+        for what, raw_key, value in steps:
+            key = _plain(raw_key)
+            if _plain(what) in {"write", "w"}:
+                values[key] = value
+            elif value is None and not (self.strict_nil and operation.status == "ok"):
+                continue
+            elif values.get(key, self.default) is ANYTHING:
+                values[key] = value
+            elif values.get(key, self.default) != value:
+                return Inconsistent(
+                    _holds(values.get(key, self.default), f"read {show(value)} from key {show(key)}")
+                )
+        return Map(sorted(values.items(), key=lambda pair: show(pair[0])))
+
+    def misfit(self, operation: Operation) -> str | None:
+        """See the function `misfit`."""
+        steps = _transaction(operation)
+        if steps is not None and all(_plain(step[0]) in {"read", "r", "write", "w"} for step in steps):
+            return None
+        wrong = operation.result if operation.status == "ok" else operation.argument
+        return (
+            f"{operation.f} needs [[read, key, value], [write, key, value], ...], not {show(wrong, 60)} "
+            "(transactions of append and r are for --checker list-append)"
+        )
+
+
+def _transaction(operation: Operation) -> tuple[tuple[Hashable, Hashable, Hashable], ...] | None:
+    """The steps of a transaction with the values it saw where it completed, None where it is none."""
+    steps = operation.result if operation.status == "ok" else operation.argument
+    if not isinstance(steps, tuple) or not all(isinstance(step, tuple) and len(step) == 3 for step in steps):
+        return None
+    return steps
+
+
+def _plain(word: Hashable) -> Hashable:
+    """A keyword without its colon: ``:read`` in EDN is ``read`` elsewhere."""
+    return word.removeprefix(":") if isinstance(word, str) else word
+
+
+def string_kv(initial: Any) -> Model:
+    """Create the model of strings with this initial state."""
+    if initial is not None and not isinstance(initial, str):
+        raise ValueError(f"initial value {show(freeze(initial))} of string-kv is not a string: give a string")
+    return StringKv(initial or "")
+
+
+def multi_register(initial: Any) -> MultiRegister:
+    """Create the model of several registers with this initial state."""
+    if not isinstance(initial, Mapping):
+        return MultiRegister(default=ANYTHING if initial is None else freeze(initial))
+    pairs = [(_plain(freeze(key)), freeze(value)) for key, value in initial.items()]
+    return MultiRegister(start=Map(sorted(pairs, key=lambda pair: show(pair[0]))))
+
+
+def strict_multi_register(initial: Any) -> Model:
+    """Create the model of several registers, in which nil is a value, with this initial state."""
+    start = multi_register(initial).start if isinstance(initial, Mapping) else _NO_VALUES
+    default = None if isinstance(initial, Mapping) else freeze(initial)
+    return MultiRegister(start, default, "strict-multi-register", strict_nil=True)
