@@ -9,6 +9,7 @@ import pytest
 
 import splitbrain
 from splitbrain.harness.record.node_events import NodeEvent, leaderships, merge, read
+from splitbrain.harness.record.results import read_results
 from splitbrain.harness.shrink.real_nodes import FailingRun
 from splitbrain.harness.systems.raft.service import RaftService
 from tests.system.schedules import double_vote_options
@@ -67,7 +68,9 @@ def test_a_defect_after_an_injected_crash_is_reported(cli, tmp_path, defect, nod
         splitbrain.read_plan(run_dir / "plan.json"),
         splitbrain.read_history(run_dir / "history.jsonl").lines,
     )
-    assert (FailingRun.find(plan, ops, results) is not None) == bool(code), "every failure can be shrunk"
+    assert (FailingRun.find(plan, ops, read_results(run_dir)) is not None) == bool(code), (
+        "every failure can be shrunk"
+    )
 
 
 @pytest.mark.long
