@@ -5,8 +5,6 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.subjects import run_task
-from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.systems.raft.disks import DiskLook, lost_in_restart
 from splitbrain.harness.systems.raft.snapshots import compared
 from splitbrain.raft.api import Put, Request
@@ -21,6 +19,7 @@ from splitbrain.raft.core import (
 )
 from splitbrain.raft.kv import KeyValue, encode_command
 from splitbrain.raft.storage import MemoryStorage
+from tests.support.invariants import brief, violated_in
 
 WRITTEN = (SaveHardState(3, "b"), SaveEntries(tuple(Entry(at, 2, EntryKind.NOOP) for at in (1, 2))))
 
@@ -62,11 +61,11 @@ def node(now=WRITTEN, later=(), is_damaged=False):
     ],
 )
 def test_what_a_restart_would_change_is_told(later, says):
-    assert lost_in_restart(node(later=later)).removesuffix(": records are missing") == says
+    assert brief(lost_in_restart(node(later=later))).removesuffix(": records are missing") == says
 
 
 def test_a_node_is_not_to_blame_for_a_damaged_disk():
-    assert lost_in_restart(node(later=(TruncateFrom(1),), is_damaged=True)) == ""
+    assert lost_in_restart(node(later=(TruncateFrom(1),), is_damaged=True)) is None
 
 
 def test_a_node_is_looked_at_when_its_term_or_its_snapshot_is_new():
@@ -75,7 +74,7 @@ def test_a_node_is_looked_at_when_its_term_or_its_snapshot_is_new():
     assert look.look()
     assert not look.look()
     looked_at.core.term = 4
-    assert look.look().startswith("Monotonic Term: ")
+    assert look.look().invariant == "Monotonic Term"
 
 
 @pytest.mark.parametrize(
@@ -87,7 +86,7 @@ def test_a_node_is_looked_at_when_its_term_or_its_snapshot_is_new():
 )
 def test_nodes_that_nobody_restarts_show_what_a_restart_would_break(bug, says):
     config = Config(bug=bug, time_limit_s=2.0, recovery_s=1.0, nodes=3, faults=())
-    assert run_task(Task(config, 1, keep=False)).evidence[0].startswith(says)
+    assert violated_in(config, 1)[0].startswith(says)
 
 
 class OldOrderKept(KeyValue):
@@ -111,7 +110,7 @@ def test_a_restored_machine_answers_from_what_was_restored(machine_class, is_rig
     other = KeyValue()
     other.apply(encode_command(Request("c", 1, Put("y", 1))))
     machine.restore(other.snapshot())
-    assert said == (
+    assert list(map(brief, said)) == (
         []
         if is_right
         else ["Whole Snapshots: a installed a snapshot, but its answers to queries do not match the snapshot"]

@@ -6,8 +6,6 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.subjects import run_task
-from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.systems.raft.leadership import Leadership
 from splitbrain.harness.systems.raft.promises import Promises
 from splitbrain.raft.bugs.snapshots import KeepsWrongTail
@@ -27,6 +25,7 @@ from splitbrain.raft.core import Config as Members
 from splitbrain.raft.core import Core as Node
 from splitbrain.raft.core.progress import Progress
 from splitbrain.raft.core.roles import Candidate, Leader
+from tests.support.invariants import brief, violated_in
 from tests.tiers import found_within
 
 COMPACTED = {"snapshot_entries": 15, "snapshot_trailing": 0}
@@ -34,9 +33,7 @@ COMPACTED = {"snapshot_entries": 15, "snapshot_trailing": 0}
 
 def broken_by(bug, **settings):
     config = Config(bug=bug, **{"time_limit_s": 5.0, "recovery_s": 1.0, "nodes": 3, "faults": (), **settings})
-    result = run_task(Task(config, 1, keep=False))
-    assert "invariants" in result.broken
-    return result.evidence[0]
+    return violated_in(config, 1)[0]
 
 
 @pytest.mark.parametrize("bug", ["leader-counts-unsynced", "sync-covers-later-writes", "quorum-one-short"])
@@ -95,8 +92,8 @@ def written(term, index, *names):
 
 
 def test_a_leader_needs_the_votes_of_a_majority():
-    assert written(2, 2, "n1", "n2", "n3").check(Core()) == ""
-    said = written(2, 2, "n1", "n2").check(Core())
+    assert written(2, 2, "n1", "n2", "n3").check(Core()) is None
+    said = brief(written(2, 2, "n1", "n2").check(Core()))
     assert said == (
         "Durable Votes: n1 became leader of term 2, but only 2 of the 5 voters (n1, n2) had written "
         "a vote for it to disk"
@@ -105,9 +102,9 @@ def test_a_leader_needs_the_votes_of_a_majority():
 
 def test_only_entries_of_the_own_term_are_committed_by_counting():
     promises, core = written(1, 1, "n1", "n2", "n3", "n4", "n5"), Core()
-    assert promises.check(core) == ""
+    assert promises.check(core) is None
     core.commit_index = 1
-    assert "entry 1 of term 1 as leader of term 2" in promises.check(core)
+    assert "entry 1 of term 1 as leader of term 2" in promises.check(core).event
 
 
 def test_of_a_joint_configuration_both_majorities_have_the_entry_until_the_commit_ends_it():
@@ -115,19 +112,19 @@ def test_of_a_joint_configuration_both_majorities_have_the_entry_until_the_commi
     for names, is_enough in ((("n1", "n2"), False), (("n1", "n3", "n4"), True)):
         promises, core = written(2, 2, *names), Core()
         core.config = Members(("n1",))
-        assert promises.check(core) == ""
+        assert promises.check(core) is None
         promises._looks["n1"] = (2, 0, joint, 0)  # what the last look saw
         core.config, core.commit_index = joint, 2
-        assert (promises.check(core) == "") is is_enough
+        assert (promises.check(core) is None) is is_enough
 
 
 def test_a_leader_ends_the_change_of_membership_that_it_finds_committed():
     """Else no other change could begin, and every commit needed both majorities for ever."""
     promises, core = written(2, 3, "n1", "n2"), Core()
     core.config = Members(("n1",), outgoing=("n2",))
-    assert promises.check(core) == ""
+    assert promises.check(core) is None
     core.commit_index = 3
-    assert promises.check(core) == (
+    assert brief(promises.check(core)) == (
         "Membership: n1, leader of term 2, has committed the joint configuration of entry 3, but does not append the "
         "new configuration"
     )
@@ -139,9 +136,9 @@ def test_a_leader_counts_on_a_follower_for_what_it_has_on_disk_or_had():
     core.role = Leader({"n3": follower})
     follower.match_index = 2
     promises.confirmed("n3", [SaveEntries((Entry(2, 3, EntryKind.NOOP),))])  # by the next leader
-    assert promises.check(core) == ""
+    assert promises.check(core) is None
     follower.match_index = 3
-    assert promises.check(core).startswith(
+    assert brief(promises.check(core)).startswith(
         "Acknowledgement: n1, leader of term 2, counts entry 3 as replicated on n3, "
     )
 
@@ -149,9 +146,9 @@ def test_a_leader_counts_on_a_follower_for_what_it_has_on_disk_or_had():
 def test_a_log_goes_on_where_its_snapshot_ends():
     promises, core = written(2, 2, "n1", "n2", "n3"), Core()
     core.snapshot = Snapshot(2, 2, core.config, b"")
-    assert promises.check(core) == ""
+    assert promises.check(core) is None
     core.snapshot = Snapshot(1, 2, core.config, b"")
-    assert "entry 1 has term 1 in the log, but term 2 in the snapshot" in promises.check(core)
+    assert "entry 1 has term 1 in the log, but term 2 in the snapshot" in promises.check(core).event
 
 
 @pytest.mark.parametrize(("core_class", "follows"), [(Node, True), (KeepsWrongTail, False)])
@@ -183,12 +180,11 @@ def test_a_follower_whose_log_does_not_refuses_all_that_comes_after_the_snapshot
 )  # fmt: skip
 def test_what_no_client_may_notice_is_seen_in_the_node(bug, settings, says):
     config = Config(bug=bug, **{"time_limit_s": 5.0, "recovery_s": 1.0, "rate_hz": 100.0, **settings})
-    result = found_within(
+    assert found_within(
         30,
-        lambda seed: run_task(Task(config, seed, keep=False)),
-        until=lambda result: any(re.match(says, line) for line in result.evidence),
+        lambda seed: violated_in(config, seed),
+        until=lambda found: any(re.match(says, line) for line in found),
     )
-    assert "invariants" in result.broken
 
 
 def test_a_takeover_that_nobody_asked_for_is_seen():
@@ -200,6 +196,6 @@ def test_a_takeover_that_nobody_asked_for_is_seen():
     leader.term, leader.role = 4, Leader({"n1": Progress(1)})
     other.term, other.role, other.voted_for = 5, Candidate(transfer=True), "n2"
     nodes = [SimpleNamespace(name="n1", core=leader), SimpleNamespace(name="n2", core=other)]
-    assert "n2 acts on a leadership transfer that n1" in Leadership().check(other, nodes)
+    assert "n2 acts on a leadership transfer that n1" in Leadership().check(other, nodes).event
     leader.role.has_asked = True
-    assert Leadership().check(other, nodes) == ""
+    assert Leadership().check(other, nodes) is None
