@@ -1,4 +1,4 @@
-"""What a person sees while a run goes on; plain lines where the output is not a terminal.
+"""The progress display of a run; plain lines where the output is not a terminal.
 
 This is the only place of a run that looks at a real clock, and nothing of the run depends on it.
 """
@@ -50,7 +50,7 @@ class PlainProgress:
 
 
 class LiveProgress:
-    """A bar, counts and the faults in force, redrawn in place; a context manager."""
+    """A bar, counts and the active faults, redrawn in place; a context manager."""
 
     def __init__(self, console: Console, plan: Plan) -> None:
         self._plan = plan

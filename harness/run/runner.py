@@ -300,9 +300,9 @@ class _Runner:
             )
 
         healed_ns = max((fault.stopped_ns or 0 for fault in self.result.faults), default=0)
-        writes = write_probe.writes_to_repeat(self.recorder.ops, healed_ns)
         recovery.is_healed = not self.injector.problems
         if recovery.is_healed and not recovery.damaged and not unexcused(self.cluster.exits()):
+            writes = write_probe.writes_to_repeat(self.recorder.ops, healed_ns)
             recovery.write_error = await write_probe.probe(writes, connect, recovery.timeout_s)
 
     def _final_of_used_keys(self) -> list[PlannedOp]:

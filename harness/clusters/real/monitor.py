@@ -151,9 +151,8 @@ class Monitor:
         while time.monotonic() < deadline_s:
             statuses = await self.statuses()
             silent = [name for name, status in statuses.items() if status is None]
-            if not silent and (
-                not elected or self.claims.leader(statuses) or config.bug
-            ):  # it may prevent elections
+            # A seeded bug may prevent elections.
+            if not silent and (not elected or self.claims.leader(statuses) or config.bug):
                 return
             for name in self._nodes:
                 await self._supervisor.is_up(name)

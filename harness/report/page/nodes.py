@@ -8,13 +8,6 @@ from typing import NamedTuple
 
 from splitbrain.harness.record.node_events import NodeEvent, leaderships, merge, read
 
-KILLS = (
-    "kill",
-    "power-loss",
-    "torn-write",
-    "lying-disk",
-)  # what kinds of faults begin with that end a process
-
 
 class Reign(NamedTuple):
     """A node led, in that term; None where nobody said in which."""
