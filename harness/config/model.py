@@ -95,6 +95,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         online: whether to check a register history while it is recorded, and stop at the first violation.
         stop_when_broken: whether to stop as soon as nodes violate a protocol invariant. Otherwise the run continues, to
             show the effect on clients.
+        keep_going: whether a run on real nodes continues to its time limit after a violation is found.
         with_log: whether to store the system's committed log, and add a check that trusts it; see docs/algorithms.md.
         via: how clients find the leader: `nodes` (each is assigned to a node, and follows its redirects), `leader`
             (each stays with the node that responded last), `lb` (all use the load balancer), `own` (each uses only its
@@ -165,6 +166,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
     damaged_nodes: int | None = None
     upgrade_to: str | None = None
     require_failover: bool | None = None
+    keep_going: bool = False
 
     @property
     def is_scenario(self) -> bool:

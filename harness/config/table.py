@@ -305,6 +305,10 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             help="with --liveness: the time within which the majority must make progress",
         ),
         Setting(
+            "keep_going", "--keep-going",
+            help="on real nodes, continue to the time limit after a violation is found (default: stop soon after it)",
+        ),
+        Setting(
             "online", "--online",
             help="check the history during the run, and stop at the first violation; needs a register workload with "
             "--unique-values and --option cas=false",
