@@ -39,6 +39,9 @@ SSH: Mapping[str, str] = _REAL
 LOCAL: Mapping[str, str] = DOCKER
 # The user's containers, left as they are.
 COMPOSE: Mapping[str, str] = dict.fromkeys(SIGNALS, "signals") | {"custom": "requests"}
+VIRTUAL: Mapping[str, str] = {
+    name: how for name, how in _REAL.items() if "library" not in how
+} | dict.fromkeys((*abilities.NETWORK, *abilities.CLOCK, *SIGNALS), "simulation")
 
 
 def library_of(ability: str) -> str | None:

@@ -93,7 +93,7 @@ def _check_driver(config: Config, system: Driver) -> None:
     if kind.is_simulated and system.simulation is None and not system.command:
         raise ConfigError(
             f"the system {system.name} needs real nodes, and cannot run in the simulator (cluster {kind.name!r}); "
-            "add --cluster local, docker or ssh"
+            "add --cluster local, docker or ssh, or --cluster virtual for exact replays"
         )
     if config.random_commands and system.random_commands is None:
         raise ConfigError(

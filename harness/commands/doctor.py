@@ -171,8 +171,6 @@ def _report(cluster: str, config: Config) -> ClusterReport:
         network, others, missing_shims = clusters.provider_of(cluster).examine(config)
     except SetupError as error:
         return ClusterReport(False, str(error), {})
-    if network is None:
-        return ClusterReport(True, "", {name: FaultReport(True, "simulation") for name in FAULTS})
     refusals = by_ability(missing_shims)
     return ClusterReport(True, "", {name: fault_report(name, network, others, refusals) for name in FAULTS})
 
@@ -184,23 +182,26 @@ def by_ability(refusals: Mapping[str, str]) -> dict[str, str]:
 
 
 def fault_report(
-    name: str, found: Abilities, others: Mapping[str, str], refusals: Mapping[str, str]
+    name: str, found: Abilities | None, others: Mapping[str, str], refusals: Mapping[str, str]
 ) -> FaultReport:
     """What becomes of a kind of fault, given what the machine can do.
 
     Args:
         name: the kind.
-        found: means for the network.
+        found: the backends for the network; None if it is simulated, and listed in `others`.
         others: means for what is not the network.
         refusals: why some of those do not work.
     """
-    backend = backends.choose(found)
+    backend = None if found is None else backends.choose(found)
     drawn = itertools.islice(FAULTS[name].draw(NODES, Random(1)), FAULTS_DRAWN)
     needs = sorted({need for fault in drawn for need in backends.needs(fault, NODES)})
     by: list[str] = []
+    means: str | None
     for need in needs:
-        means = backend.means(need) if need in NETWORK_FIELDS else others.get(need)
-        reason = backend.reason(need) if need in NETWORK_FIELDS else refusals.get(need, "")
+        if backend is not None and need in NETWORK_FIELDS:
+            means, reason = backend.means(need), backend.reason(need)
+        else:
+            means, reason = others.get(need), refusals.get(need, "")
         if means is None or need in refusals:
             return FaultReport(False, "", reason or "not supported on this cluster", remedy(reason))
         by.append(means)

@@ -54,7 +54,7 @@ class LiveProgress:
 
     def __init__(self, console: Console, plan: Plan) -> None:
         self._plan = plan
-        self._unit = " simulated" if plan.config.cluster_kind.is_simulated else ""
+        self._unit = " simulated" if plan.config.cluster_kind.has_virtual_time else ""
         self._live = Live(console=console, refresh_per_second=10, transient=True)
 
     def __enter__(self) -> Self:

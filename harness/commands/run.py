@@ -100,7 +100,7 @@ def print_summary(execution: Execution, console: Console, again: str = "") -> No
     verdict = result.verdict
     times = (
         "{:.1f} s simulated in {:.1f} s"
-        if execution.plan.config.cluster_kind.is_simulated
+        if execution.plan.config.cluster_kind.has_virtual_time
         else "ran for {:.1f} s, {:.1f} s in total"
     )
     console.print()

@@ -21,8 +21,9 @@ class ClusterKind:
         settings: the fields of `Config` that apply to this kind, of those that do not apply to all.
         programs: where the server's programs are: installed on this `machine`, `mounted` from it or built into an
             image, installed on `remote` hosts, or `provided` with the nodes.
-        is_simulated: time is virtual, so faults and operations happen exactly when they are planned.
-        is_deterministic: a seed fixes all that the cluster does.
+        is_simulated: the nodes are part of the simulator, so faults and operations happen exactly as planned.
+        is_deterministic: a seed determines all that the cluster does.
+        is_traced: real servers run on virtual time. A seed determines nearly every run, and a second run checks that.
         is_parallel: several runs at once do not disturb each other.
         names_nodes: the nodes are called as in `Config.hosts`, and not n1, n2 and so on.
         needs_hosts: it cannot even be examined without `Config.hosts`.
@@ -33,9 +34,15 @@ class ClusterKind:
     programs: Literal["machine", "mounted", "remote", "provided"] = "provided"
     is_simulated: bool = False
     is_deterministic: bool = False
+    is_traced: bool = False
     is_parallel: bool = False
     names_nodes: bool = False
     needs_hosts: bool = False
+
+    @property
+    def has_virtual_time(self) -> bool:
+        """Whether the clock of a run is the simulator's."""
+        return self.is_simulated or self.is_traced
 
 
 _PROGRAMS = ("binaries", "upgrade_to", "disk_backend")
@@ -51,6 +58,9 @@ CLUSTER_KINDS = {
         ClusterKind("docker", (*_PROGRAMS, *_RESOURCES, "image"), programs="mounted"),
         ClusterKind("ssh", (*_PROGRAMS, "hosts"), programs="remote", needs_hosts=True),
         ClusterKind("compose", ("hosts", "compose_file"), names_nodes=True),
+        ClusterKind(
+            "virtual", ("binaries", "upgrade_to"), programs="machine", is_traced=True, is_parallel=True
+        ),
     )
 }
 

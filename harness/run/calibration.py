@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -121,12 +120,12 @@ class _Calibration:
 
     async def _served_within(self, nodes: Sequence[str], limit_s: float) -> float | None:
         """Return how long it takes until there is a leader and these nodes answer clients; None after the limit."""
-        started_s = time.monotonic()
+        started_s = asyncio.get_running_loop().time()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(limit_s):
                 while True:
                     if await self._cluster.leader() is not None and await self._is_serving(tuple(nodes)):
-                        return time.monotonic() - started_s
+                        return asyncio.get_running_loop().time() - started_s
                     await asyncio.sleep(POLL_S)
         return None
 

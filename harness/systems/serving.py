@@ -36,6 +36,7 @@ import asyncio
 import contextlib
 import contextvars
 import functools
+import gc
 import hashlib
 import inspect
 import json
@@ -518,6 +519,9 @@ async def _main(place: str, answers: TextIO, keys: str = "") -> None:
             register(options[option])
         system = with_options(system_at(name), options)
         register_secrets_of(system)
+        # On a virtual cluster, the times of later collections must not depend on which imports were cached.
+        gc.freeze()
+        gc.collect()
         await serve(system, answers, keys)
     finally:
         sys.stderr.flush()

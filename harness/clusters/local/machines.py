@@ -18,7 +18,7 @@ from splitbrain.harness.clusters.real import balancer, kept, scratch, shims
 from splitbrain.harness.clusters.real.cgroups import Groups
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import Launch, Machines
-from splitbrain.harness.clusters.real.process import state_of
+from splitbrain.harness.clusters.real.process import describe_exit, state_of
 from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
@@ -141,10 +141,7 @@ class LocalMachines(Machines):
     # -- processes ----------------------------------------------------------------------------------------------
 
     async def exit_status(self, node: str) -> str | None:
-        code = self._processes[node].poll()
-        if code is None:
-            return None
-        return f"signal {signal.Signals(-code).name}" if code < 0 else f"exit code {code}"
+        return describe_exit(self._processes[node].poll())
 
     async def kill(self, node: str) -> None:
         tree.send(self._processes[node].pid, signal.SIGKILL)

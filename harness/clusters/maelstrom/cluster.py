@@ -24,8 +24,9 @@ from splitbrain.harness.clusters.maelstrom.network import MessageNetwork
 from splitbrain.harness.clusters.maelstrom.pace import INIT_S, Machine, Pace
 from splitbrain.harness.clusters.maelstrom.real_time import RealTimePace
 from splitbrain.harness.clusters.maelstrom.services import served, services
-from splitbrain.harness.clusters.maelstrom.virtual_time import VirtualTimePace, find_tracer
+from splitbrain.harness.clusters.maelstrom.virtual_time import VirtualTimePace
 from splitbrain.harness.clusters.sim.base import SimulatedCluster
+from splitbrain.harness.clusters.tracing import find_tracer
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.errors import ConfigError, CutShort, SetupError
 from splitbrain.harness.plan import Plan

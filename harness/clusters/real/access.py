@@ -133,9 +133,7 @@ class AdapterAccess(NodeAccess):
 
     def __init__(self, machines: Machines) -> None:
         super().__init__(machines)
-        self.clients = Clients(
-            self._service, machines.client_command, machines.addresses, machines.log_file("clients")
-        )
+        self.clients = Clients(machines)
 
     def transport(self) -> ClientsTransport:
         return ClientsTransport(self.clients)

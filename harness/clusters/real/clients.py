@@ -12,21 +12,17 @@ Theory of operation
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import itertools
 import json
-import os
-from collections.abc import Callable, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Mapping
 from typing import Any
 
 from splitbrain.harness.clusters.base import RefusedError
+from splitbrain.harness.clusters.real.machines import Machines, PipedProcess
 from splitbrain.harness.config.credentials.masking import read_tail
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.systems.base import Digests, Service
-from splitbrain.nemesis.linux.children import start
+from splitbrain.harness.systems.base import Digests
 
-LINE_BYTES_MAX = 64 << 20
 UNANSWERED = ("open", "close")
 VERSION_CHARS = 200
 TAIL_BYTES = 4096
@@ -34,27 +30,12 @@ DIGESTS_TIMEOUT_S = 5.0
 
 
 class Clients:
-    """That process.
+    """The clients' process of the cluster on these machines."""
 
-    Args:
-        service: the system.
-        command: puts in front of a command line what brings it into the network of the nodes.
-        addresses: returns those of the nodes; a restart may change one.
-        log: where it writes what is no answer.
-    """
-
-    def __init__(
-        self,
-        service: Service,
-        command: Callable[[Sequence[str]], Sequence[str]],
-        addresses: Callable[[], Mapping[str, str]],
-        log: Path,
-    ) -> None:
-        self._service = service
-        self._command = command
-        self._addresses = addresses
-        self._log = log
-        self._process: asyncio.subprocess.Process | None = None
+    def __init__(self, machines: Machines) -> None:
+        self._machines, self._service, self._addresses = machines, machines.service, machines.addresses
+        self._log = machines.log_file("clients")
+        self._process: PipedProcess | None = None
         self._reader: asyncio.Task[None] | None = None
         self._starting = asyncio.Lock()
         self._numbers = itertools.count()
@@ -146,15 +127,10 @@ class Clients:
         return [name, addresses[name], "", addresses]
 
     async def _start(self) -> None:
-        with self._log.open("ab") as log:
-            self._process = await start(
-                *self._command(self._service.serving_argv()),
-                stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, stderr=log,
-                start_new_session=True, limit=LINE_BYTES_MAX,
-            )  # fmt: skip
+        self._process = await self._machines.start_clients(self._service.serving_argv())
         self._reader = asyncio.create_task(self._read(self._process))
 
-    async def _read(self, process: asyncio.subprocess.Process) -> None:
+    async def _read(self, process: PipedProcess) -> None:
         assert process.stdout is not None, "a pipe was asked for"
         async for line in process.stdout:
             number, said = json.loads(line)
@@ -184,8 +160,7 @@ class Clients:
     def kill(self) -> None:
         """End it at once; also where there is no event loop any more."""
         if self._process is not None and self._process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(self._process.pid, 9)
+            self._machines.kill_clients(self._process)
 
 
 class ClientsTransport:

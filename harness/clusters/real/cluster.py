@@ -36,9 +36,9 @@ T = TypeVar("T")
 class RealCluster(RealTarget):
     """A `harness.clusters.base.Cluster` on these machines; one instance serves one run."""
 
-    def __init__(self, machines: Machines) -> None:
+    def __init__(self, machines: Machines, loop: RunLoop | None = None) -> None:
         self.kind = machines.plan.config.cluster
-        self._loop = RunLoop()
+        self._loop = loop or RunLoop()
         super().__init__(machines, self._loop)
         self._tasks: list[asyncio.Task[None]] = []
         self._server_version = ""
@@ -84,7 +84,9 @@ class RealCluster(RealTarget):
     async def _get_ready(self) -> None:
         """Wait for the nodes. An election takes time but no CPU, so network faults are prepared meanwhile."""
         await self.monitor.wait_until_ready(elected=False)
-        if self.machines.network is not None:
+        if self.machines.network is None:
+            await self.monitor.wait_until_ready()
+        else:
             steps = [
                 asyncio.ensure_future(self.machines.network.open()),
                 asyncio.ensure_future(self.monitor.wait_until_ready()),

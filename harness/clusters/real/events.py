@@ -11,7 +11,6 @@ import asyncio
 import bisect
 import contextlib
 import itertools
-import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -46,7 +45,7 @@ class EventStream:
     def record(self, node: str, event: str, **fields: Any) -> None:
         """Store an event that the harness has observed."""
         if len(self._observed) < EVENTS_MAX:
-            self._observed.append(NodeEvent(time.monotonic(), node, event, fields))
+            self._observed.append(NodeEvent(self._loop.monotonic_ns() / 1e9, node, event, fields))
 
     def publish(self, node: str, event: str, fields: Mapping[str, Any]) -> None:
         """Pass an event to the listeners."""

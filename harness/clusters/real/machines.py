@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import os
 import signal
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 from splitbrain.harness.clusters.real import shims
 from splitbrain.harness.clusters.real.cgroups import limits_of
@@ -19,7 +21,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.base import (
     Service,
 )
-from splitbrain.nemesis.linux import power
+from splitbrain.nemesis.linux import children, power
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.network import Network
 from splitbrain.nemesis.target import (
@@ -31,6 +33,36 @@ from splitbrain.nemesis.target import (
 PROBE_TIMEOUT_MS = 400.0
 
 Launch = Callable[[str], Awaitable[None]]
+
+LINE_BYTES_MAX = 64 << 20  # from the clients' process
+
+
+class Input(Protocol):
+    """The standard input of a `PipedProcess`."""
+
+    def write(self, data: bytes) -> None:
+        """Write without waiting."""
+
+    def is_closing(self) -> bool:
+        """Return whether it takes no more data."""
+
+
+class PipedProcess(Protocol):
+    """The part of `asyncio.subprocess.Process` that the harness uses of the clients' process."""
+
+    @property
+    def pid(self) -> int: ...
+
+    @property
+    def returncode(self) -> int | None: ...
+
+    @property
+    def stdin(self) -> Input | None: ...
+
+    @property
+    def stdout(self) -> asyncio.StreamReader | None: ...
+
+    async def wait(self) -> object: ...
 
 
 class Machines(ABC):
@@ -84,6 +116,19 @@ class Machines(ABC):
     def client_command(self, argv: Sequence[str]) -> Sequence[str]:
         """Wrap a command line, so that it runs where those addresses can be reached."""
         return argv
+
+    async def start_clients(self, argv: Sequence[str]) -> PipedProcess:
+        """Start the clients' process where it reaches the nodes."""
+        with self.log_file("clients").open("ab") as log:
+            return await children.start(
+                *self.client_command(argv), stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, stderr=log,
+                start_new_session=True, limit=LINE_BYTES_MAX,
+            )  # fmt: skip
+
+    def kill_clients(self, process: PipedProcess) -> None:
+        """Kill that process; this needs no event loop."""
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(process.pid, signal.SIGKILL)
 
     @abstractmethod
     async def dial(self, node: str) -> Connection:

@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import json
 import math
-import time
 from collections.abc import Callable, Sequence
 from typing import Any, cast
 
@@ -92,7 +91,7 @@ class Monitor:
     async def statuses(self) -> dict[str, Any]:
         """Poll all nodes."""
         answers = await asyncio.gather(*map(self._status, self._nodes))
-        self._latest = time.monotonic(), dict(zip(self._nodes, answers, strict=True))
+        self._latest = asyncio.get_running_loop().time(), dict(zip(self._nodes, answers, strict=True))
         return self._latest[1]
 
     async def _status(self, name: str) -> Any:
@@ -101,7 +100,7 @@ class Monitor:
     async def primaries(self) -> Sequence[str]:
         """Return all nodes that claim to lead."""
         at_s, statuses = self._latest
-        if time.monotonic() - at_s >= RECENT_S:
+        if asyncio.get_running_loop().time() - at_s >= RECENT_S:
             statuses = await self.statuses()
         term_of = self._service.leader_term
         return [
@@ -146,9 +145,9 @@ class Monitor:
         """Wait until all nodes respond and, if `elected`, one of them leads; or raise `SetupError`."""
         config, logs = self._machines.plan.config, self._machines.directory / "nodes"
         timeout_s = self._service.ready_timeout_s
-        deadline_s = time.monotonic() + timeout_s
+        deadline_s = asyncio.get_running_loop().time() + timeout_s
         silent: list[str] = []
-        while time.monotonic() < deadline_s:
+        while asyncio.get_running_loop().time() < deadline_s:
             statuses = await self.statuses()
             silent = [name for name, status in statuses.items() if status is None]
             # A seeded bug may prevent elections.
@@ -170,14 +169,14 @@ class Monitor:
 
         Returns a description of each node that runs but never responded.
         """
-        deadline_s = time.monotonic() + self._service.ready_timeout_s
+        deadline_s = asyncio.get_running_loop().time() + self._service.ready_timeout_s
         silent = list(self._nodes)
         while True:
             up = [name for name in self._nodes if await self._supervisor.is_up(name)]
             statuses = await self.statuses()
             silent = [name for name in silent if name in up and statuses[name] is None]
             is_ready = up and all(statuses[name] is not None for name in up) and self.claims.leader(statuses)
-            if is_ready or time.monotonic() > deadline_s:
+            if is_ready or asyncio.get_running_loop().time() > deadline_s:
                 return {name: mask(self._access.why_silent([name])) for name in silent}
             await asyncio.sleep(READY_POLL_S)
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import signal
+
 from splitbrain.nemesis.target import ProcessState
 
 # How far a clock is ahead: with the library in front, as the node has it, and without. What nobody shifts, the
@@ -30,3 +32,10 @@ def state_of(stat: str) -> ProcessState:
     """
     letter = (stat.rpartition(")")[2].split() or ["X"])[0]
     return "down" if letter in "ZX" else "paused" if letter in "Tt" else "running"
+
+
+def describe_exit(code: int | None) -> str | None:
+    """Describe a `subprocess.Popen.returncode`; None while the process runs."""
+    if code is None:
+        return None
+    return f"signal {signal.Signals(-code).name}" if code < 0 else f"exit code {code}"

@@ -10,7 +10,6 @@ Theory of operation
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable, Sequence
 
 from splitbrain.harness.record.replicas import Replicas
@@ -43,14 +42,14 @@ class ReplicaWatch:
     async def watch(self) -> None:
         """Until cancelled, or until there is no more to find."""
         while not self.replicas.is_broken:
-            began_s = time.monotonic()
+            began_s = asyncio.get_running_loop().time()
             await self._ask_all()
-            await asyncio.sleep(max(INTERVAL_S, PAUSES * (time.monotonic() - began_s)))
+            await asyncio.sleep(max(INTERVAL_S, PAUSES * (asyncio.get_running_loop().time() - began_s)))
 
     async def settle(self) -> None:
         """The load is over, and all faults are healed."""
-        deadline_s = time.monotonic() + SETTLE_S
-        while time.monotonic() < deadline_s and not self.replicas.is_broken:
+        deadline_s = asyncio.get_running_loop().time() + SETTLE_S
+        while asyncio.get_running_loop().time() < deadline_s and not self.replicas.is_broken:
             told = await self._ask_all()
             if len(told) > 1 and len({next(iter(digests)) for digests in told}) == 1:
                 return

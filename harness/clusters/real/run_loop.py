@@ -37,24 +37,28 @@ class RunLoop:
     """
 
     def __init__(self) -> None:
-        self.opened_ns = time.monotonic_ns()
+        self.opened_ns = self.monotonic_ns()
         self.problems: list[str] = []
         self._closed_ns: int | None = None
         self._main: asyncio.Task[Any] | None = None
         self._is_interrupted = False
         self._has_begun = False
 
+    def monotonic_ns(self) -> int:
+        """Read the clock of the event loop."""
+        return time.monotonic_ns()
+
     def now_ns(self) -> int:
         """Return the nanoseconds since the cluster was ready; the clock stops when it is closed."""
-        return (self._closed_ns or time.monotonic_ns()) - self.opened_ns
+        return (self._closed_ns or self.monotonic_ns()) - self.opened_ns
 
     def start_clock(self) -> None:
         """Make this moment time 0."""
-        self.opened_ns, self._has_begun = time.monotonic_ns(), True
+        self.opened_ns, self._has_begun = self.monotonic_ns(), True
 
     def stop_clock(self) -> None:
         """Make this moment the end of the run."""
-        self._closed_ns = time.monotonic_ns()
+        self._closed_ns = self.monotonic_ns()
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]], close: Callable[[], Awaitable[None]]) -> T:
         """Run `main`, and then `close` if the clock is still running.
@@ -63,14 +67,19 @@ class RunLoop:
             CutShort: the run failed after it had begun.
         """
         try:
-            with asyncio.Runner() as runner:
-                return runner.run(self._guard(main, close))
+            return self._drive(main, close)
         except asyncio.CancelledError:
             raise Interrupted("interrupted") from None
         except Exception as error:
             if not self._has_begun:
                 raise
             raise CutShort(f"the run ended at {self.now_ns() / 1e9:.1f} s: {_message(error)}") from error
+
+    def _drive(
+        self, main: Callable[[], Coroutine[Any, Any, T]], close: Callable[[], Awaitable[None]], /
+    ) -> T:
+        with asyncio.Runner() as runner:
+            return runner.run(self._guard(main, close))
 
     async def _guard(
         self, main: Callable[[], Coroutine[Any, Any, T]], close: Callable[[], Awaitable[None]]

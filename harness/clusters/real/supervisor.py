@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import signal
-import time
 from collections.abc import Callable
 
 from splitbrain.harness.clusters.real.disks import Disk
@@ -79,8 +78,8 @@ class Supervisor:
             await self._machines.send_signal(
                 name, signal.SIGCONT
             )  # a signal to a tree of processes stops them first
-            deadline_s = time.monotonic() + SHUTDOWN_TIMEOUT_S
-            while await self.is_up(name) and time.monotonic() < deadline_s:  # noqa: ASYNC110 - another process
+            deadline_s = asyncio.get_running_loop().time() + SHUTDOWN_TIMEOUT_S
+            while await self.is_up(name) and asyncio.get_running_loop().time() < deadline_s:  # noqa: ASYNC110 - another process
                 await asyncio.sleep(SHUTDOWN_POLL_S)
 
     async def pause(self, name: str) -> None:

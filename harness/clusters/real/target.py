@@ -90,7 +90,7 @@ class RealTarget:
         await self.supervisor.kill(node)
 
     async def start(self, node: str) -> None:
-        if self.machines.network is not None and not await self.supervisor.is_up(node):
+        if self.machines.nodes[node].incarnations and not await self.supervisor.is_up(node):
             await self.supervisor.launch(node)
             self.monitor.versions.started(node)
 

@@ -245,9 +245,7 @@ class SimulatedCluster(Generic[M]):
 
     async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
         """Probes over the link and back, all at this moment."""
-        rtts_us = [self.network.probe_us(src, dst) for _ in range(count)]
-        answered = tuple(rtt_us / US_PER_MS for rtt_us in rtts_us if rtt_us is not None)
-        return LinkProbe(count, len(answered), answered)
+        return self.network.probe(src, dst, count)
 
     async def probe_process(self, node: str) -> ProcessState:
         """What the host says."""

@@ -188,7 +188,7 @@ class SimLoop(asyncio.AbstractEventLoop):
                     if count > spins_at:
                         self._raise_livelock()
                 if self._halted:
-                    self._end_early()
+                    self.raise_if_halted()
                     return
                 if not heap:
                     if main is None:
@@ -209,7 +209,8 @@ class SimLoop(asyncio.AbstractEventLoop):
         finally:
             self.events_run = count
 
-    def _end_early(self) -> None:
+    def raise_if_halted(self) -> None:
+        """Raise the exception of `interrupt` or `fail`, if either was called."""
         if self._interrupted:
             raise Interrupted("interrupted")
         if self._failure is not None:

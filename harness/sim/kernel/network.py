@@ -25,7 +25,7 @@ import msgspec
 from splitbrain.harness.config.seeds import Dice, HasRandom, Streams
 from splitbrain.harness.sim.kernel.link_control import LinkControl
 from splitbrain.harness.sim.kernel.loop import SimLoop
-from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
+from splitbrain.nemesis.target import HEALTHY, LinkProbe, LinkRule, Ruleset
 
 RETRANSMIT_US = 200_000  # Linux's shortest retransmission timeout; it doubles each time
 RETRANSMISSIONS_MAX = 8
@@ -302,6 +302,12 @@ class SimNetwork:
         if self.wire is not None:
             self.wire.arrived(link.src, link.dst, message)
         self._receivers[link.dst](link.src, message)
+
+    def probe(self, src: str, dst: str, count: int) -> LinkProbe:
+        """Send probes over a link and back, all at this moment."""
+        rtts_us = [self.probe_us(src, dst) for _ in range(count)]
+        answered = tuple(rtt_us / 1000 for rtt_us in rtts_us if rtt_us is not None)
+        return LinkProbe(count, len(answered), answered)
 
     def probe_us(self, src: str, dst: str) -> int | None:
         """Return the round-trip time of a probe, or None if it is lost; probes have random streams of their own."""

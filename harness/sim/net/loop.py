@@ -18,11 +18,12 @@ from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.loop import US_PER_S, SimLoop
 from splitbrain.harness.sim.kernel.network import RETRANSMIT_US
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
-from splitbrain.harness.sim.net import resolver, transports
+from splitbrain.harness.sim.net import resolver
+from splitbrain.harness.sim.net.pipe import LOCAL_US, RETRY_US_MIN, blocked
 from splitbrain.harness.sim.net.ports import ANY, ANY6, family_of, is_address, plain, seen, source_address
 from splitbrain.harness.sim.net.protocols import NetHost, NetProcess, NetWorld
 from splitbrain.harness.sim.net.sockets import SimSocket, file_part, grouped_errors
-from splitbrain.harness.sim.net.transports import DatagramEndpoint, Endpoint, Server, blocked, connected
+from splitbrain.harness.sim.net.transports import DatagramEndpoint, Endpoint, Server, connected
 
 CONNECT_TIMEOUT_US = 20_000_000
 _RealSocket = socket.socket
@@ -240,7 +241,7 @@ class NetLoop(SimLoop):
         await self._send_handshake(here, target)
         # The kernel of a paused host would accept, and the program would see the connection after the pause.
         while target.paused and port in target.ports:  # noqa: ASYNC110 - a pause has no event
-            await sleep(transports.RETRY_US_MIN / US_PER_S)
+            await sleep(RETRY_US_MIN / US_PER_S)
         number = (local_addr[1] if local_addr else 0) or here.free_port()
         for requested in addresses:
             address = plain(requested)
@@ -279,7 +280,7 @@ class NetLoop(SimLoop):
     async def _send_handshake(self, src: NetHost, dst: NetHost) -> None:
         """Send one packet of a handshake, and retransmit it while the link loses it or is blocked."""
         network, started_us, timeout_us = self._world.network, self.now_us, RETRANSMIT_US
-        flight_us, is_lost = transports.LOCAL_US, False
+        flight_us, is_lost = LOCAL_US, False
         if src is not dst:
             flight_us, is_lost = network.launch(src.name, dst.name)
         await sleep(flight_us / US_PER_S)
@@ -294,7 +295,7 @@ class NetLoop(SimLoop):
         if blocked(self._world, src.name, dst.name):
             self._world.emit("network", f"delays a new connection between {src.name} and {dst.name}")
         while blocked(self._world, src.name, dst.name):
-            await self._back_off(src, dst, started_us, transports.RETRY_US_MIN)
+            await self._back_off(src, dst, started_us, RETRY_US_MIN)
 
     async def _back_off(self, src: NetHost, dst: NetHost, started_us: int, wait_us: int) -> None:
         self._world.current().host.incarnation.broken_us = self.now_us

@@ -148,6 +148,10 @@ class Ports:
             if bound.address in (address, ANY, ANY6):
                 yield bound.owner
 
+    def owners(self, port: Port) -> list[Any]:
+        """Return the listeners on a port, whatever their address."""
+        return [bound.owner for bound in self._by_port.get(port, ())]
+
     def has(self, owner: Any) -> bool:
         """Whether the owner listens on any port."""
         return any(bound.owner is owner for listening in self._by_port.values() for bound in listening)

@@ -1,10 +1,8 @@
 """The asyncio transports of simulated TCP connections, servers and UDP sockets.
 
 Theory of operation
-    A connection is two endpoints, each an asyncio transport, and one pipe for each direction. A segment arrives after
-    the link's delay, and never before its predecessor. A lost segment is retransmitted. While the link is blocked, the
-    first segment is retransmitted with backoff until it passes or the sender times out, after `TIMEOUT_US` or its
-    ``TCP_USER_TIMEOUT``. So bytes arrive whole and in order, or the connection is reset.
+    A connection is two endpoints, each an asyncio transport, and one `Pipe` for each direction. A sender times
+    out after `TIMEOUT_US`, or its ``TCP_USER_TIMEOUT``.
 
     A partition leaves a connection half-open. When a process dies, its kernel resets its connections; if the reset
     cannot pass, the peer learns of it when it next sends a segment that does.
@@ -20,201 +18,23 @@ import errno
 import functools
 import socket
 import sys
-from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any
 
-import msgspec
-
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.failures import Crashed, os_error
-from splitbrain.harness.sim.kernel.loop import SimTimer
-from splitbrain.harness.sim.kernel.network import RETRANSMIT_US
 from splitbrain.harness.sim.net import ports
+from splitbrain.harness.sim.net.pipe import CHUNK_BYTES, EOF, Pipe, blocked, transit_us
 from splitbrain.harness.sim.net.protocols import NetProcess, NetWorld
 from splitbrain.harness.sim.net.sockets import ReceiveBuffer, SimSocket
 
 TIMEOUT_US = 60_000_000  # of data that is not acknowledged; Linux gives up after minutes
-RETRY_US_MIN, RETRY_US_MAX = 200_000, 3_000_000
-RETRANSMIT_US_MAX = 120_000_000  # Linux's
 HIGH_WATER = 64 * 1024
-CHUNK_BYTES = 256 * 1024  # the most that asyncio reads at once
 KERNEL_BYTES = 1024 * 1024  # the socket buffers of both kernels
 HELD_DATAGRAMS_MAX = 256  # while reading is paused; a kernel drops the rest, too
 DATAGRAM_BYTES_MAX = 65_507
-LOCAL_US = 20
-IMMEDIATE_MAX = 100  # segments of a socket pair in one instant
-SHOWN_BYTES = 60  # of a stalled segment, for the observer
 
 Address = tuple[str, int]
-EOF = None  # a pipe carries bytes, `EOF`, or `_RESET`
-_RESET = b""
-
-
-class _Segment(msgspec.Struct, gc=False):
-    """Bytes in flight; `retry_us` is the next retransmission timeout of a lost segment, and otherwise 0."""
-
-    at_us: int
-    item: bytes | None
-    sent_us: int
-    retry_us: int = 0
-
-
-class Pipe:
-    """One direction of a connection."""
-
-    def __init__(self, world: NetWorld, sender: Endpoint, receiver: Endpoint) -> None:
-        self._world = world
-        self._sender = sender
-        self._receiver = receiver
-        self._src, self.dst = sender.host, receiver.host
-        self._queue: deque[_Segment] = deque()
-        self._stalled_us: int | None = None
-        self._retry_us = RETRY_US_MIN
-        self._timer: SimTimer | None = None
-        self.is_immediate = False  # as for a socket pair, which is read in the loop's next iteration
-        self._instant_us, self._sent_in_instant = 0, 0
-
-    def push(self, item: bytes | None) -> None:
-        """Send bytes, or the end of the stream."""
-        size_bytes = len(item) if item is not None else 0
-        loop, network = self._world.loop, self._world.network
-        flight_us, retry_us = LOCAL_US, 0
-        if self._src != self.dst:
-            if network.may_reset and network.resets(self._src, self.dst):
-                item = _RESET  # what was written is gone, and only the receiver is told
-            flight_us, is_lost = network.launch(self._src, self.dst, size_bytes)
-            if is_lost:
-                flight_us += RETRANSMIT_US
-                retry_us = 2 * RETRANSMIT_US
-        elif self._takes_no_time():
-            flight_us = 0
-        self._queue.append(_Segment(loop.now_us + flight_us, item, loop.now_us, retry_us))
-        if self._timer is None:
-            self._timer = timer = SimTimer(self._due, ())
-            if self.is_immediate and not flight_us:
-                loop.post_ready(timer.fire)
-            else:
-                loop.post(flight_us, timer.fire)
-
-    def _takes_no_time(self) -> bool:
-        """Whether the next segment arrives in this instant; an endless exchange must let time pass."""
-        if not self.is_immediate:
-            return False
-        now_us = self._world.loop.now_us
-        self._sent_in_instant = self._sent_in_instant + 1 if now_us == self._instant_us else 1
-        self._instant_us = now_us
-        return self._sent_in_instant <= IMMEDIATE_MAX
-
-    def cut(self, size_bytes: int) -> None:
-        """Keep only the first `size_bytes` of the data in flight."""
-        kept: deque[_Segment] = deque()
-        for segment in self._queue:
-            size_bytes -= len(segment.item or b"")
-            if size_bytes < 0:
-                break
-            kept.append(segment)
-        self._queue = kept
-
-    def pull(self) -> None:
-        """Deliver all data at once if both ends are on one host."""
-        while self._src == self.dst and self._queue:
-            item = self._queue.popleft().item
-            self._sender.delivered(len(item or b""))
-            self._receiver.receive(item)
-
-    def drop(self) -> None:
-        """Discard the data in flight."""
-        self._queue.clear()
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-
-    def resume(self) -> None:
-        """Resume delivery, because the receiver reads again."""
-        if self._queue and self._timer is None:
-            if self._takes_no_time():
-                self._timer = SimTimer(self._due, ())
-                self._world.loop.post_ready(self._timer.fire)
-            else:
-                self._wait_until(self._world.loop.now_us)
-
-    def _wait_until(self, at_us: int) -> None:
-        loop = self._world.loop
-        self._timer = loop.schedule(at_us - loop.now_us, self._due)
-
-    def _due(self) -> None:
-        self._timer = None
-        control = self._world.network.control
-        if control.held and control.waits(self._src, self.dst, self.resume):
-            return
-        now_us = self._world.loop.now_us
-        delivered_bytes = 0
-        while self._queue and self._queue[0].at_us <= now_us:
-            if not self._passes(now_us):
-                break
-            if not self._receiver.readable:
-                return  # `resume` goes on
-            item = self._queue.popleft().item
-            if item is _RESET:
-                self.drop()
-                self._receiver.reset(os_error(errno.ECONNRESET))
-                return
-            size_bytes = len(item) if item is not None else 0
-            self._sender.delivered(size_bytes)
-            self._receiver.receive(item)
-            delivered_bytes += size_bytes
-            if delivered_bytes >= CHUNK_BYTES:  # the receiver may want to pause
-                break
-        if self._queue and self._timer is None:
-            self._wait_until(self._queue[0].at_us)
-
-    def _passes(self, now_us: int) -> bool:
-        """Whether the first segment gets through now; if not, schedule a retransmission or the timeout."""
-        first = self._queue[0]
-        if blocked(self._world, self._src, self.dst):
-            self._stall(now_us)
-            return False
-        self._stalled_us, self._retry_us = None, RETRY_US_MIN
-        if first.retry_us and self._world.network.loses(self._src, self.dst):
-            at_us, end_us = first.at_us + first.retry_us, first.sent_us + self._sender.timeout_us
-            if at_us >= end_us:
-                self._give_up_at(max(now_us, end_us))
-            first.at_us, first.retry_us = at_us, min(2 * first.retry_us, RETRANSMIT_US_MAX)
-            return False
-        first.retry_us = 0  # it is there, though its program may be yet to read it
-        return True
-
-    def _stall(self, now_us: int) -> None:
-        if self._stalled_us is None:
-            self._stalled_us = now_us
-            held = self._queue[0].item
-            what = "the end of a connection" if held is EOF else repr(bytes(held[:SHOWN_BYTES]))
-            self._world.emit("network", f"holds up {self._src} -> {self.dst}: {what}")
-        end_us = self._stalled_us + self._sender.timeout_us
-        if now_us + self._retry_us >= end_us:
-            self._give_up_at(max(now_us, end_us))
-            return
-        self._wait_until(now_us + self._retry_us)
-        self._retry_us = min(self._retry_us * 2, RETRY_US_MAX)
-
-    def _give_up_at(self, at_us: int) -> None:
-        loop = self._world.loop
-        self._timer = loop.schedule(at_us - loop.now_us, self._give_up)
-
-    def _give_up(self) -> None:
-        self.drop()
-        self._sender.reset(TimeoutError(errno.ETIMEDOUT, "Connection timed out"))
-
-
-def blocked(world: NetWorld, src: str, dst: str) -> bool:
-    """Whether the link is blocked; a host always reaches itself."""
-    return src != dst and world.network.blocked(src, dst)
-
-
-def transit_us(world: NetWorld, src: str, dst: str, size_bytes: int = 0) -> int:
-    """Draw the delay of a segment, retransmissions included."""
-    return LOCAL_US if src == dst else world.network.transit_us(src, dst, size_bytes)
 
 
 class Endpoint(asyncio.Transport):

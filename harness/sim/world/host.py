@@ -33,9 +33,10 @@ from splitbrain.harness.sim.kernel.failures import Crashed, os_error
 from splitbrain.harness.sim.kernel.incarnation import Incarnation
 from splitbrain.harness.sim.kernel.loop import NEVER_US
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
+from splitbrain.harness.sim.net.pipe import blocked, transit_us
 from splitbrain.harness.sim.net.ports import ANY, ANY6, Ports, is_broadcast, is_group, is_loopback, plain
 from splitbrain.harness.sim.net.protocols import NetHost
-from splitbrain.harness.sim.net.transports import Endpoint, blocked, transit_us
+from splitbrain.harness.sim.net.transports import Endpoint
 from splitbrain.harness.sim.patches.base import PatchedProcess, PatchedWorld
 from splitbrain.harness.sim.process.subprocesses import Child
 from splitbrain.nemesis.node_exits import Exposure

@@ -2,6 +2,7 @@
 
 tracee.c       what both uses share: attaching, hiding the vDSO, and answering a reading of the clock
 virtual_time.h a program that runs another one in steps, on the simulator's clock
+control.py     the other end of that program's control socket
 clock_skew.c   the part of the clock shim that reaches Go and static programs on a real cluster
 """
 
@@ -15,8 +16,12 @@ from pathlib import Path
 from splitbrain.nemesis.linux.shim import CAN_TRACE, ShimError, compile_c
 
 DIRECTORY = Path(__file__).parent
-SOURCES = ("scheduler.c", "syscalls.c", "timers.c", "tracee.c")
+SOURCES = (
+    "main.c", "clocks.c", "host.c", "randomness.c", "scheduler.c", "sockets.c", "syscalls.c", "threads.c",
+    "timeouts.c", "timers.c", "tracee.c", "transfers.c", "vdso.c", "waits.c",
+)  # fmt: skip
 HEADERS = ("tracee.h", "virtual_time.h")
+FLAGS = ("-fno-stack-protector",)  # the code of the vDSO must not call the C library
 
 
 def build_virtual_time(directory: Path) -> Path:
@@ -32,5 +37,5 @@ def build_virtual_time(directory: Path) -> Path:
     content = b"".join((DIRECTORY / name).read_bytes() for name in (*SOURCES, *HEADERS))
     program = directory / f"virtual-time-{hashlib.sha256(content).hexdigest()[:12]}"
     if not program.exists():
-        compile_c("virtual time", [DIRECTORY / name for name in SOURCES], program)
+        compile_c("virtual time", [DIRECTORY / name for name in SOURCES], program, *FLAGS)
     return program

@@ -36,7 +36,7 @@ static _Noreturn void serve(void) {
     if (tid < 0 || !WIFSTOPPED(status)) continue;
     int event = status >> 16, signal = WSTOPSIG(status);
     if (event == PTRACE_EVENT_SECCOMP) answer(tid);
-    if (event == PTRACE_EVENT_EXEC) prepare_image(tid);
+    if (event == PTRACE_EVENT_EXEC) prepare_image(tid, 0);
     bool is_paused = event == PTRACE_EVENT_STOP && signal != SIGTRAP;
     ptrace(is_paused ? PTRACE_LISTEN : PTRACE_CONT, tid, 0, event == 0 ? (long)signal : 0);
   }

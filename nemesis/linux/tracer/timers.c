@@ -59,14 +59,14 @@ void forget_timers(pid_t pid) {
 }
 
 static void arm(struct timer *timer, int64_t value_ns, int64_t interval_ns, bool is_absolute) {
-  int64_t origin_ns = !is_absolute ? now_ns : is_wall_clock(timer->clock) ? -wall_offset_ns : 0;
+  int64_t origin_ns = !is_absolute ? clocks->now_ns : is_wall_clock(timer->clock) ? -clocks->wall_offset_ns : 0;
   timer->due_ns = value_ns == 0 || value_ns == NEVER ? NEVER : origin_ns + value_ns;
   timer->fires_ns = with_latency(timer->due_ns);
   timer->interval_ns = interval_ns == NEVER ? 0 : interval_ns;
 }
 
 static int64_t left_ns(const struct timer *timer) {
-  return timer->fires_ns == NEVER ? 0 : timer->due_ns > now_ns ? timer->due_ns - now_ns : 1000;
+  return timer->fires_ns == NEVER ? 0 : timer->due_ns > clocks->now_ns ? timer->due_ns - clocks->now_ns : 1000;
 }
 
 /* Sets a timer from an itimerspec, or with `scale` 1000 from an itimerval, and returns the result of the call. */
@@ -93,10 +93,8 @@ static clockid_t clock_of_timerfd(int descriptor) {
 }
 
 static int set_timerfd(struct thread *thread, const registers *regs) {
-  int process = syscall(SYS_pidfd_open, thread->pid, 0);
-  int copy = syscall(SYS_pidfd_getfd, process, (int)regs->rdi, 0);
-  if (copy < 0 && (process < 0 || errno != EBADF)) fail("reach a timerfd; run with --clock real");
-  close(process);
+  int copy = copy_descriptor(thread, regs->rdi);
+  if (copy < 0 && errno != EBADF) fail("reach a timerfd; run with --clock real");
   if (copy < 0) return -EBADF;
   if (timerfd_settime(copy, 0, &(struct itimerspec){0}, NULL) != 0) { /* which also discards earlier expirations */
     close(copy);
@@ -110,7 +108,8 @@ static int set_timerfd(struct thread *thread, const registers *regs) {
 }
 
 /* Returns whether the call was emulated. */
-bool enter_timer_call(struct thread *thread, registers *regs) {
+bool emulate_timer_call(struct thread *thread) {
+  const registers *regs = &thread->call.regs;
   struct timer *timer;
   int64_t result;
   switch (regs->orig_rax) {
@@ -133,12 +132,11 @@ bool enter_timer_call(struct thread *thread, registers *regs) {
   default:
     return false;
   }
-  skip_call(thread->tid, regs, result);
-  return true;
+  return complete_call(thread, result);
 }
 
 void leave_timer_call(struct thread *thread, int64_t result) {
-  const registers *regs = &thread->at_entry;
+  const registers *regs = &thread->call.regs;
   struct timer *timer;
   int id;
   if (result != 0) return;
@@ -166,6 +164,7 @@ int64_t next_timer_ns(void) {
 
 static void send_signal(const struct timer *timer) {
   siginfo_t info = {.si_signo = timer->event.sigev_signo, .si_code = SI_TIMER};
+  expect_signal(timer->pid, info.si_signo);
   info.si_timerid = timer->id;
   info.si_value = timer->event.sigev_value;
   if (timer->event.sigev_notify == SIGEV_THREAD_ID)
@@ -192,6 +191,6 @@ void fire_next_timer(void) {
     timer->fires_ns = NEVER;
     return;
   }
-  timer->due_ns += ((now_ns - timer->due_ns) / timer->interval_ns + 1) * timer->interval_ns;
+  timer->due_ns += ((clocks->now_ns - timer->due_ns) / timer->interval_ns + 1) * timer->interval_ns;
   timer->fires_ns = with_latency(timer->due_ns);
 }

@@ -44,7 +44,7 @@ void attach(pid_t pid, int extra_options) {
   if (ptrace(PTRACE_SEIZE, pid, 0, options) != 0) fail("use ptrace");
 }
 
-pid_t start_traced(char **argv, const struct sock_filter *rules, size_t rule_count, int extra_options) {
+pid_t start_traced(char **argv, void (*prepare)(void), int extra_options) {
   int attached[2];
   exec_errno = mmap(NULL, sizeof *exec_errno, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
   if (exec_errno == MAP_FAILED || pipe2(attached, O_CLOEXEC) != 0) fail("prepare the program's start");
@@ -54,7 +54,7 @@ pid_t start_traced(char **argv, const struct sock_filter *rules, size_t rule_cou
     char byte;
     close(attached[1]);
     if (read(attached[0], &byte, 1) != 1) _exit(EXIT_CANNOT_TRACE);
-    install_filter(rules, rule_count);
+    prepare();
     /* execvp would pass a file without a #! line to the shell, which an untraced start does not do. */
     (strchr(argv[0], '/') ? execv : execvp)(argv[0], argv);
     *exec_errno = errno;
@@ -115,13 +115,14 @@ static uint64_t word_at(pid_t tid, uint64_t address) {
 }
 
 /* The stack of a new program holds argc, then argv, envp and the auxiliary vector, each terminated by zero. */
-uint64_t prepare_image(pid_t tid) {
+uint64_t prepare_image(pid_t tid, uint64_t vdso) {
   registers regs;
   if (ptrace(PTRACE_GETREGS, tid, 0, &regs) != 0) return 0;
   uint64_t at = regs.rsp + 8 * (word_at(tid, regs.rsp) + 2), random_bytes = 0;
   while (word_at(tid, at) != 0) at += 8;
   for (at += 8; word_at(tid, at) != AT_NULL; at += 16) {
-    if (word_at(tid, at) == AT_SYSINFO_EHDR) write_memory(tid, at, &(uint64_t){AT_IGNORE}, 8);
+    if (word_at(tid, at) == AT_SYSINFO_EHDR)
+      write_memory(tid, at, (uint64_t[]){vdso ? AT_SYSINFO_EHDR : AT_IGNORE, vdso}, 16);
     if (word_at(tid, at) == AT_RANDOM) random_bytes = word_at(tid, at + 8);
   }
   /* Move the vectors down to a round address. Otherwise stack addresses depend on the size of the environment, and

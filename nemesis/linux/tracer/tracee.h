@@ -43,15 +43,16 @@ void install_filter(const struct sock_filter *rules, size_t rule_count);
 void attach(pid_t pid, int extra_options);
 
 /* Starts the program and returns its process ID. If it cannot be executed, `exec_errno` is not zero when it has ended. */
-pid_t start_traced(char **argv, const struct sock_filter *rules, size_t rule_count, int extra_options);
+pid_t start_traced(char **argv, void (*prepare)(void), int extra_options);
 extern volatile int *exec_errno;
 
 /* Ends this process in the way that `status`, from waitpid, describes. */
 _Noreturn void exit_like(int status);
 _Noreturn void fail(const char *action);
 
-/* At the exec event: hides the vDSO, and returns the address of the 16 random bytes that the kernel gave the program. */
-uint64_t prepare_image(pid_t tid);
+/* At the exec event: replaces the vDSO with the one at this address, or hides it for 0. Returns the address of the 16
+ * random bytes that the kernel gave the program. */
+uint64_t prepare_image(pid_t tid, uint64_t vdso);
 
 bool read_memory(pid_t tid, uint64_t address, void *into, size_t size);
 bool write_memory(pid_t tid, uint64_t address, const void *from, size_t size);

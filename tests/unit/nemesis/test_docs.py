@@ -64,11 +64,13 @@ def test_the_kinds_are_those_of_the_code():
     families = {family: words(examples) for family, examples in cells(page, "family | examples")}
     assert list(families) == list(HUES)
     assert all(FAULTS[name].category == family for family, names in families.items() for name in names)
+    not_virtual = words(page.partition("`--cluster virtual` rejects")[2].partition(". ")[0])
     simulated = words(page.partition("Only the simulator supports")[2].partition(". ")[0])
     for name, kind in FAULTS.items():
         on_compose = kind.category in ("network", "process") and name != "crash"
         expected = set(CLUSTERS) - {"sim"} if name in simulated else set() if on_compose else {"compose"}
-        assert lacking(kind) == expected, name
+        assert lacking(kind) - {"virtual"} == expected - {"virtual"}, name
+        assert ("virtual" in lacking(kind)) == (name in not_virtual), name
     exceptions = words(page.partition("Only four kinds of fault")[2].partition(". ")[0])
     assert exceptions == [name for name, kind in FAULTS.items() if not kind.survivable]
 

@@ -13,7 +13,7 @@ from splitbrain.checkers import History, Op
 from splitbrain.checkers.workloads.availability import check_answered
 from splitbrain.harness.clusters.maelstrom import cluster, real_time
 from splitbrain.harness.clusters.maelstrom import node as node_process
-from splitbrain.harness.clusters.maelstrom.virtual_time import find_tracer
+from splitbrain.harness.clusters.tracing import find_tracer
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.verdict.report import node_time
 from tests.unit.harness.maelstrom.programs import ECHO, HEAD, READY, lines_of, results, run

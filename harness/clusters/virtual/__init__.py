@@ -1,0 +1,19 @@
+"""`--cluster virtual`: unmodified servers on the simulator's network and clock.
+
+Each node, and the process of the adapter's clients, is a host under its own tracer (`nemesis.linux.tracer`). One host
+runs at a time, and the harness moves bytes only while all of them stand still. Everything above that is the code of
+real clusters, on the simulator's event loop. Each module imports only those below it.
+
+provider     checks, examines and creates the cluster
+cluster      the event loop, and the faults that the simulator injects
+machines     the nodes and the clients' process, as `Machines`
+streams      asyncio streams to a node and to the clients' process
+host         one traced program at a time, and its steps
+environment  the files and variables that a host sees
+sockets      a host's table of sockets
+tcp, udp     the calls on one socket
+connection   the handshake and the ends of a TCP connection
+ip_socket    what TCP and UDP sockets share: addresses and options
+internet     addresses and routes
+traffic      the journal of what the hosts send
+"""

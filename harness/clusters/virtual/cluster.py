@@ -1,0 +1,84 @@
+"""A cluster of real processes on the simulator's event loop, with the simulator's network and clock faults."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from typing import Any, TypeVar
+
+from splitbrain.harness.clusters.real.cluster import RealCluster
+from splitbrain.harness.clusters.real.run_loop import RunLoop
+from splitbrain.harness.clusters.virtual.machines import VirtualMachines
+from splitbrain.harness.errors import CutShort
+from splitbrain.harness.record.facts import LogMatch
+from splitbrain.harness.sim.kernel import loop as sim_loop
+from splitbrain.nemesis.target import ClockRule, Ruleset
+
+T = TypeVar("T")
+
+
+class _VirtualRunLoop(RunLoop):
+    """Runs a coroutine on virtual time. A run that ends early needs no healing: its nodes just get no more steps."""
+
+    def __init__(self, loop: sim_loop.SimLoop) -> None:
+        self._sim = loop
+        super().__init__()
+
+    def monotonic_ns(self) -> int:
+        return self._sim.now_us * 1000
+
+    def _drive(
+        self, main: Callable[[], Coroutine[Any, Any, T]], _close: Callable[[], Awaitable[None]], /
+    ) -> T:
+        return sim_loop.run(main(), self._sim)
+
+    def interrupt(self) -> None:
+        self._sim.interrupt()
+
+
+class VirtualCluster(RealCluster):
+    """A `harness.clusters.base.Cluster` and `Stoppable`; one instance serves one run."""
+
+    machines: VirtualMachines
+
+    def __init__(self, machines: VirtualMachines) -> None:
+        super().__init__(machines, _VirtualRunLoop(machines.loop))
+        self._stop_us: int | None = None
+        self._is_cut_short = False
+
+    def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        machines = self.machines
+        try:
+            return super().run(main)
+        except CutShort:
+            self._is_cut_short = True
+            raise
+        finally:
+            self._loop.final_step(
+                lambda: machines.traffic.save(machines.directory, self._loop.opened_ns // 1000)
+            )
+
+    def stop_at(self, time_s: float) -> None:
+        """End the run at this time as if it had been interrupted, and keep the nodes' data."""
+        self._stop_us = sim_loop.to_us(time_s)
+        self.machines.keeps_data = True
+
+    async def open(self) -> None:
+        await super().open()
+        if self._stop_us is not None:
+            self.machines.loop.post(self._stop_us, self.interrupt)
+
+    def log_matches(self) -> Sequence[LogMatch] | str | None:
+        """Return the panics in the logs, unless a call that cannot be simulated may have caused them."""
+        return None if self._is_cut_short else super().log_matches()
+
+    async def set_network(self, rules: Ruleset) -> None:
+        self._packets_met = Counter(self.machines.links.met)
+        self.machines.links.set_rules(rules)
+
+    async def set_clock(self, node: str, rule: ClockRule) -> None:
+        self.machines.hosts[node].clock.set_rule(rule)
+        self.machines.hosts[node].wake(0)
+
+    async def probe_clock(self, node: str) -> float:
+        return (self.machines.hosts[node].clock.wall_us() - self.machines.loop.now_us) / 1000

@@ -1,0 +1,172 @@
+"""The machines of `--cluster virtual`."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import shutil
+import signal
+import socket
+import sys
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from splitbrain.harness.clusters.real import kept, scratch
+from splitbrain.harness.clusters.real.http import Connection
+from splitbrain.harness.clusters.real.machines import LINE_BYTES_MAX, Launch, Machines, PipedProcess
+from splitbrain.harness.clusters.real.process import describe_exit
+from splitbrain.harness.clusters.tracing import UPTIME_US, current_cpu
+from splitbrain.harness.clusters.virtual import environment, streams, udp
+from splitbrain.harness.clusters.virtual.host import Host
+from splitbrain.harness.clusters.virtual.internet import Internet
+from splitbrain.harness.clusters.virtual.traffic import Traffic
+from splitbrain.harness.config.seeds import Streams
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.sim.kernel.loop import SimLoop
+from splitbrain.harness.sim.kernel.network import SimNetwork
+from splitbrain.harness.systems.base import Service
+from splitbrain.nemesis.linux import backend
+from splitbrain.nemesis.linux.damage import inflict
+from splitbrain.nemesis.target import Damage, LinkProbe, ProcessState
+
+CLIENTS, CLIENTS_ADDRESS = "clients", "10.0.1.1"
+
+
+class VirtualMachines(Machines):
+    """Traced processes of this machine, on simulated links."""
+
+    def __init__(self, plan: Plan, service: Service, directory: Path, tracer: Path) -> None:
+        super().__init__(plan, service, directory, backend.choose(backend.parse("")))
+        self.loop = SimLoop()  # type: ignore[abstract]  # see `harness.clusters.sim`
+        self.traffic = Traffic(self.loop)
+        # As on other real clusters, only a fault loses packets.
+        self.links = SimNetwork(self.loop, Streams(plan.seed), replace(plan.network, loss=0.0, duplicate=0.0))
+        self.links.observer = functools.partial(udp.record, self.traffic, is_lost=True)
+        self.hosts: dict[str, Host] = {}
+        self.keeps_data = False
+        self._addresses = {name: f"10.0.0.{number}" for number, name in enumerate(plan.nodes, start=1)}
+        self._tracer = tracer
+        self._resources = contextlib.ExitStack()
+
+    async def open(self, launch: Launch) -> None:
+        self._create_hosts()
+        for name, node in self.nodes.items():
+            node.ahead_ns = UPTIME_US * 1000
+            await launch(name)
+
+    def _create_hosts(self) -> None:
+        resources = self._resources
+        resources.enter_context(_on_one_cpu())
+        directory = scratch.make(self.plan.config.cluster)
+        resources.callback(shutil.rmtree, directory, ignore_errors=True)
+        descriptor = os.open(directory, os.O_PATH)
+        resources.callback(os.close, descriptor)
+        internet = Internet(self.loop, self.links, self.traffic, f"/proc/self/fd/{descriptor}")
+        resources.callback(internet.close)
+        addresses = self._addresses | {CLIENTS: CLIENTS_ADDRESS}
+        for name, address in addresses.items():
+            host = self.hosts[name] = Host(
+                internet,
+                name,
+                address,
+                tracer=self._tracer,
+                streams=Streams(self.plan.seed),
+                log=self.log_file(name),
+            )
+            resources.callback(host.terminate)
+            if name == CLIENTS:
+                host.options = environment.mount_options(directory / name, addresses, None)
+            else:
+                self._data_of(name).mkdir(exist_ok=True)
+                mounts = environment.mount_options(directory / name, addresses, self._data_of(name))
+                host.options = [*mounts, "--directory", str(environment.DATA)]
+
+    def remove(self) -> None:
+        self._resources.close()
+        if self.service.keep is not None and not self.keeps_data:
+            for node in self._names:
+                kept.tidy(self._data_of(node), self.service.keep)
+
+    def facts(self) -> dict[str, Any]:
+        return {
+            "network_backend": None,
+            "preempted_hosts": [name for name, host in self.hosts.items() if host.preemptions],
+        }
+
+    # -- network
+
+    async def start_clients(self, argv: Sequence[str]) -> streams.HostProcess:
+        host = self.hosts[CLIENTS]
+        return streams.HostProcess(
+            host, host.start(argv, environment.client_variables(), has_pipes=True), LINE_BYTES_MAX
+        )
+
+    def kill_clients(self, process: PipedProcess) -> None:
+        del process
+        self.hosts[CLIENTS].terminate()
+
+    async def dial(self, node: str) -> Connection:
+        return await streams.dial(
+            self.hosts[CLIENTS].interface, self.hosts[node].interface, self.service.client_port
+        )
+
+    async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
+        return self.links.probe(src, dst, count)
+
+    # -- processes
+
+    async def start(self, node: str) -> None:
+        self.hosts[node].start(
+            self._argv(sys.executable, node, environment.DATA), environment.node_variables()
+        )
+
+    async def kill(self, node: str) -> None:
+        self.hosts[node].kill()
+
+    async def send_signal(self, node: str, number: signal.Signals) -> None:
+        host = self.hosts[node]
+        if number == signal.SIGSTOP:
+            host.is_paused = True
+        elif number == signal.SIGCONT:
+            host.resume()
+        else:
+            host.send_signal(number)
+
+    async def exit_status(self, node: str) -> str | None:
+        return describe_exit(self.hosts[node].exit_code)
+
+    async def state(self, node: str) -> ProcessState:
+        return "paused" if self.hosts[node].is_paused else "running"
+
+    # -- disks
+
+    async def damage_disk(self, node: str, damage: Damage) -> str:
+        return inflict(self._data_of(node), damage)
+
+    async def wipe(self, node: str) -> None:
+        shutil.rmtree(self._data_of(node))
+        self._data_of(node).mkdir()
+
+    def _data_of(self, node: str) -> Path:
+        return (self.directory / "nodes" / node).resolve()
+
+
+@contextlib.contextmanager
+def _on_one_cpu() -> Iterator[None]:
+    """Keep this thread and its new children on one CPU; if possible, on one that no other virtual cluster uses."""
+    allowed, cpu = os.sched_getaffinity(0), current_cpu()
+    with socket.socket(socket.AF_UNIX) as claim:
+        for candidate in (cpu, *sorted(allowed)):
+            with contextlib.suppress(OSError):
+                claim.bind(f"\0splitbrain-cpu-{candidate}")
+                cpu = candidate
+                break
+        os.sched_setaffinity(0, [cpu])
+        try:
+            yield
+        finally:
+            os.sched_setaffinity(0, allowed)

@@ -1,0 +1,55 @@
+"""Checks, examines and creates `--cluster virtual`; a `harness.clusters.registry.Provider`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from pathlib import Path
+
+from splitbrain.harness.clusters import abilities
+from splitbrain.harness.clusters.abilities import Examination
+from splitbrain.harness.clusters.base import Cluster
+from splitbrain.harness.clusters.tracing import find_tracer
+from splitbrain.harness.config import Config
+from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.systems.base import Driver
+
+
+def abilities_for(plan: Plan) -> Collection[str]:
+    """Return what this kind of cluster can inject."""
+    del plan
+    return abilities.VIRTUAL
+
+
+def check(plan: Plan) -> None:
+    """Raise `ConfigError` or `SetupError` if this machine cannot perform the plan."""
+    if plan.config.via == "lb":
+        raise ConfigError("cluster 'virtual' has no load balancer; give --via nodes or --via leader")
+    _tracer()
+
+
+def examine(config: Config) -> Examination:
+    """Return the faults of this kind of cluster, or raise `SetupError` if it cannot run here."""
+    del config
+    _tracer()
+    return Examination(None, abilities.VIRTUAL, {})
+
+
+def create(plan: Plan, system: Driver, run_dir: Path | None) -> Cluster:
+    """Create the cluster of one run."""
+    from splitbrain.harness.clusters.virtual.cluster import VirtualCluster  # noqa: PLC0415 - loads only on Linux
+    from splitbrain.harness.clusters.virtual.machines import VirtualMachines  # noqa: PLC0415
+
+    assert system.service is not None, "the registry has checked the driver"
+    assert run_dir is not None, "real nodes need a directory"
+    return VirtualCluster(VirtualMachines(plan, system.service, run_dir, _tracer()))
+
+
+def _tracer() -> Path:
+    tracer = find_tracer("--host", "probe", "10.0.0.1", "0")
+    if isinstance(tracer, str):
+        raise SetupError(
+            f"cluster 'virtual': {tracer}; it needs x86-64 Linux 5.6, ptrace and user namespaces (see "
+            "docs/virtual.md), or use --cluster docker"
+        )
+    return tracer

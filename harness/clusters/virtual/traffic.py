@@ -1,0 +1,42 @@
+"""The journal of what the hosts of a virtual cluster send, in the format of `harness.clusters.maelstrom.journal`.
+
+A server may encode a secret in ways that masking cannot recognize, so the journal has no contents: only the port, the
+size and a short checksum of each segment. That is enough to see who talked when, and where two runs diverge.
+"""
+
+from __future__ import annotations
+
+import zlib
+from pathlib import Path
+
+import msgspec
+
+from splitbrain.harness.record.files import MESSAGES
+from splitbrain.harness.sim.kernel.loop import SimLoop
+
+ROWS_MAX = 1_000_000
+CHECKSUM_MASK = 0xFFFF  # too short to confirm a guess of the contents
+
+
+class Traffic:
+    """The first `ROWS_MAX` segments and datagrams between hosts, in the order of their arrival."""
+
+    def __init__(self, loop: SimLoop) -> None:
+        self._loop = loop
+        self._rows: list[tuple[int, int, str, str, str, int, int, bool]] = []
+
+    def add(self, sent_us: int, src: str, dst: str, kind: str, data: bytes, *, is_lost: bool = False) -> None:
+        """Record that data has just arrived, or that it never will."""
+        if src != dst and len(self._rows) < ROWS_MAX:
+            checksum = zlib.crc32(data) & CHECKSUM_MASK
+            self._rows.append((sent_us, self._loop.now_us, src, dst, kind, len(data), checksum, is_lost))
+
+    def save(self, run_dir: Path, opened_us: int) -> None:
+        """Write the journal, with times that count from `opened_us`."""
+        encode = msgspec.json.Encoder().encode
+        with (run_dir / MESSAGES).open("wb") as file:
+            for sent_us, ended_us, src, dst, kind, size, checksum, is_lost in self._rows:
+                body = encode({"type": kind, "bytes": size, "checksum": checksum}).decode()
+                file.write(
+                    encode((sent_us - opened_us, ended_us - opened_us, src, dst, kind, body, is_lost)) + b"\n"
+                )

@@ -1,0 +1,109 @@
+/* The table of traced threads, and what the kernel reports about each. See virtual_time.h. */
+#include "virtual_time.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#define THREADS_MAX 32768
+
+struct thread *threads[THREADS_MAX];
+int thread_count;
+
+struct thread *find_thread(pid_t tid) {
+  for (int i = 0; i < thread_count; i++)
+    if (threads[i]->tid == tid) return threads[i];
+  return NULL;
+}
+
+pid_t real_pid(pid_t pid) {
+  for (int i = 0; i < thread_count; i++)
+    if (threads[i]->virtual_pid == pid) return threads[i]->pid;
+  return pid;
+}
+
+struct thread *find_or_add_thread(pid_t tid) {
+  struct thread *thread = find_thread(tid);
+  if (thread != NULL) return thread;
+  errno = EAGAIN;
+  if (thread_count == THREADS_MAX || (thread = malloc(sizeof *thread)) == NULL) fail("follow more threads");
+  *thread = (struct thread){
+      .tid = tid, .pid = tid, .pid_fd = -1, .state = IN_KERNEL, .deadline_ns = NEVER, .restart_deadline_ns = NEVER};
+  for (int i = 0; i < thread_count && thread->virtual_pid == 0; i++) {
+    if (threads[i]->tid != threads[i]->pid || syscall(SYS_tgkill, threads[i]->pid, tid, 0) != 0) continue;
+    thread->pid = threads[i]->pid;
+    thread->virtual_pid = threads[i]->virtual_pid;
+  }
+  if (thread->virtual_pid == 0) thread->virtual_pid = is_host ? tid : next_virtual_pid();
+  char path[64];
+  snprintf(path, sizeof path, "/proc/%d/task/%d/stat", thread->pid, tid);
+  if ((thread->stat_fd = open(path, O_RDONLY | O_CLOEXEC)) < 0 && errno != ENOENT) fail("open a thread's status");
+  return threads[thread_count++] = thread;
+}
+
+void remove_thread(struct thread *thread) {
+  int at = 0;
+  while (threads[at] != thread) at++;
+  memmove(threads + at, threads + at + 1, (--thread_count - at) * sizeof *threads);
+  unpark(thread);
+  close(thread->stat_fd);
+  close(thread->pid_fd);
+  free(thread->watched);
+  free(thread);
+}
+
+/* Returns a field of /proc/TID/stat by its number in proc(5), from 3 on. The text lasts until the next call. */
+static const char *stat_field(const struct thread *thread, int number) {
+  static char text[1024];
+  ssize_t size = pread(thread->stat_fd, text, sizeof text - 1, 0);
+  text[size > 0 ? size : 0] = '\0';
+  const char *at = strrchr(text, ')');
+  for (int field = 2; at != NULL && field < number; field++) at = strchr(at + 1, ' ');
+  return at != NULL ? at + 1 : "X";
+}
+
+char kernel_state(const struct thread *thread) { return *stat_field(thread, 3); }
+
+long cpu_ticks(const struct thread *thread) {
+  long user = atol(stat_field(thread, 14));
+  return user + atol(stat_field(thread, 15));
+}
+
+bool has_handler(const struct thread *thread, int signal) {
+  return signal > 31 || strtoull(stat_field(thread, 34), NULL, 10) >> (signal - 1) & 1;
+}
+
+static uint64_t signal_set(const char *status, const char *label) {
+  const char *line = strstr(status, label);
+  return line != NULL ? strtoull(line + strlen(label), NULL, 16) : 0;
+}
+
+void read_signal_sets(const struct thread *thread, uint64_t *pending, uint64_t *blocked) {
+  char path[64], status[16384];
+  snprintf(path, sizeof path, "/proc/%d/task/%d/status", thread->pid, thread->tid);
+  int file = open(path, O_RDONLY);
+  ssize_t size = read(file, status, sizeof status - 1);
+  close(file);
+  status[size > 0 ? size : 0] = '\0';
+  *pending = signal_set(status, "\nSigPnd:") | signal_set(status, "\nShdPnd:");
+  *blocked = signal_set(status, "\nSigBlk:");
+}
+
+/* Returns a duplicate of a thread's descriptor, or -1. That needs Linux 5.6, and containers may forbid it. */
+int copy_descriptor(struct thread *thread, int descriptor) {
+  if (thread->pid_fd < 0 && (thread->pid_fd = syscall(SYS_pidfd_open, thread->pid, 0)) < 0) return -1;
+  int copy = syscall(SYS_pidfd_getfd, thread->pid_fd, descriptor, 0);
+  if (copy >= 0 || errno != ESRCH) return copy;
+  close(thread->pid_fd); /* the main thread has ended; Linux 6.9 can open any other */
+  thread->pid_fd = syscall(SYS_pidfd_open, thread->tid, O_EXCL /* PIDFD_THREAD */);
+  return syscall(SYS_pidfd_getfd, thread->pid_fd, descriptor, 0);
+}
+
+void stat_descriptor(const struct thread *thread, int descriptor, struct stat *status) {
+  char path[64];
+  snprintf(path, sizeof path, "/proc/%d/fd/%d", thread->tid, descriptor);
+  stat(path, status);
+}
