@@ -7,6 +7,7 @@ Rules of this module
 
 from __future__ import annotations
 
+import bisect
 import itertools
 from collections.abc import Container, Hashable, Iterator, Sequence
 from typing import Any
@@ -54,25 +55,30 @@ def hints(
 
 def _read_though_failed(calls: Sequence[Call], readers: Sequence[Call], *, bare: bool) -> Iterator[str]:
     """Values that only a failed operation wrote, and that somebody saw: the commonest mistake of those who record."""
-    failed: dict[tuple[Hashable, Hashable], Call] = {}
-    for call in calls:
-        if call.status == "fail":
-            failed.update(dict.fromkeys(values_written(call), call))
+    failed: dict[tuple[Hashable, Hashable], list[Call]] = {}
+    for call in sorted(calls, key=_start):
+        for one in values_written(call) if call.status == "fail" else ():
+            failed.setdefault(one, []).append(call)
     writers = _first_writers(calls, failed) if failed else {}
     told: set[int] = set()
     for call in readers if failed else ():
         for one in values_seen(call):
-            writer, known = failed.get(one), writers.get(one, ())
+            earlier = bisect.bisect_left(failed.get(one, ()), call.complete.index, key=_start)
+            writer, known = failed[one][earlier - 1] if earlier else None, writers.get(one, ())
             if writer is None or writer.invoke.index in told or len(told) == _SHOWN:
                 continue
             if any(other is not call and other.invoke.index < call.complete.index for other in known):
                 continue
             told.add(writer.invoke.index)
             seen = show(one[1], _CHARS)
-            yield (
-                f"operation {call.span} saw {seen}, which only {writer.span} wrote, but that write "
-                f"{_why_not(writer, bare)}"
-            )
+            origin = f"{writer.span} wrote, but that write"
+            if earlier > 1:
+                origin = f"{earlier} failed operations wrote; the last of them, {writer.span},"
+            yield f"operation {call.span} saw {seen}, which only {origin} {_why_not(writer, bare)}"
+
+
+def _start(call: Call) -> int:
+    return call.invoke.index
 
 
 def _why_not(writer: Call, bare: bool) -> str:  # noqa: FBT001 - as `is_mismatch` has it
