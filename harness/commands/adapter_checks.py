@@ -266,7 +266,19 @@ class Verifier:
             return Finding(
                 what, "wrong", f"{why}connection has an unknown outcome: remove it from `refusals`"
             )
-        return Finding(what, "ok")
+        return await self._retries_after_delay(client, key, probe, what)
+
+    async def _retries_after_delay(self, client: str, key: str, probe: Probe, what: str) -> Finding:
+        """Withhold a response on a connection that stays open: some drivers retry only after a timeout."""
+        await self._surely(client, *_of(probe.write(3), key))
+        await self._clients.ask("stall")
+        answer = await self._do(client, *_of(probe.write(4), key), within_s=3 * TIMEOUT_S)
+        if answer.type != "ok":
+            return Finding(what, "ok")
+        if (await self._clients.ask("seen"))["cut"] < 2:
+            return Finding(what, "unknown", "the proxy saw no response to delay")
+        why = "a write whose response was delayed succeeded: it was sent twice; turn off retries after a timeout"
+        return Finding(what, "wrong", why)
 
     @asynccontextmanager
     async def _all_paused(self) -> AsyncIterator[None]:

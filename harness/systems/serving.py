@@ -18,6 +18,7 @@ output, `[number, answer]`, in any order.
     close CLIENT                     no answer
     tap ADDRESS PORT                 where a proxy to that node listens (`wiretap`), for `splitbrain verify`
     arm                              it swallows the next answer
+    stall                            likewise, but it leaves the connection open
     untap                            it is gone
     seen                             what was seen of the drivers, see `Server.seen`
 
@@ -282,7 +283,7 @@ class Server:
             client = self._clients.pop(rest[0])
             client.is_left = True
             self._begin(self._close(client))
-        elif what in ("tap", "arm", "untap", "seen", "fault"):
+        elif what in ("tap", "arm", "stall", "untap", "seen", "fault"):
             self._begin(self._answer(number, getattr(self, f"_{what}")(*rest)))
         elif what in ("look", "digests", "version"):
             self._begin(self._answer(number, getattr(self, f"_{what}")(Node(*rest[0]))))
@@ -381,6 +382,9 @@ class Server:
 
     async def _arm(self) -> None:
         self._wiretap.arm()
+
+    async def _stall(self) -> None:
+        self._wiretap.arm(stalls=True)
 
     async def _untap(self) -> None:
         self._wiretap.close()

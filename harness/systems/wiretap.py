@@ -2,6 +2,7 @@
 
 It listens on loopback, in the process of the clients, and passes bytes on. When it is `armed`, the answer to the
 next request is swallowed and its connection cut, once: the node has done what it was asked, and the driver cannot know.
+It can also leave that connection open and silent, which is how a delayed answer looks until the driver times out.
 
 Drivers of Python are led to it wherever they learned the address of the node, as from a sentinel or from another node:
 while it is open, `socket.connect` goes to the proxy instead. Drivers that are libraries of C must be given `ADDRESS`.
@@ -37,7 +38,7 @@ class Wiretap:
     def __init__(self) -> None:
         self.passed = 0
         self.cut = 0
-        self._armed = False
+        self._armed = self._stalls = False
         self._asked: set[Ends] = set()  # connections with a request since then
         self._server: asyncio.Server | None = None
 
@@ -69,9 +70,9 @@ class Wiretap:
         """Whether drivers are led to it."""
         return self._server is not None
 
-    def arm(self) -> None:
-        """Swallow the answer to the next request."""
-        self._armed = True
+    def arm(self, *, stalls: bool = False) -> None:
+        """Swallow the answer to the next request, and cut its connection unless the proxy `stalls`."""
+        self._armed, self._stalls = True, stalls
         self._asked.clear()
 
     async def _connect(
@@ -99,12 +100,19 @@ class Wiretap:
         *,
         is_answer: bool,
     ) -> None:
+        is_stalled = False
         with contextlib.suppress(OSError):
             while part := await reader.read(PART_BYTES):
                 if is_answer and self._armed and ends in self._asked:
                     self._armed = False
                     self.cut += 1
+                    if self._stalls:
+                        self._asked.discard(ends)
+                        is_stalled = True
+                        continue
                     break
+                if is_stalled and ends not in self._asked:  # the rest of that answer
+                    continue
                 if not is_answer:
                     self.passed += len(part)
                     self._asked.add(ends)
