@@ -43,6 +43,7 @@ SYSTEMS = {
     "pysyncobj": ("", "register"),
     "rabbitmq": ("", "total-queue"),
     "redis": ("redis-server", "set"),
+    "redis_cluster": ("redis-server", "register"),
     "zookeeper": ("", "register"),
 }
 

@@ -20,7 +20,7 @@ class Redis(System):
     log_patterns = (*PANICS, r"=== ASSERTION FAILED", r"crashed by signal", r"Guru Meditation")
     packages = ("redis-server",)
     server = "redis-server"
-    refusals = (redis.ReadOnlyError, redis.BusyLoadingError)
+    refusals: tuple[type[BaseException], ...] = (redis.ReadOnlyError, redis.BusyLoadingError)
 
     def files(self, node: Node) -> dict[str, str]:
         both = f"bind {node.address}\nprotected-mode no\n"
@@ -38,7 +38,7 @@ class Redis(System):
     def form(self, node: Node) -> None:
         """Wait until a failover is possible: each sentinel must have discovered the others and every replica."""
         for address in node.nodes.values():
-            with _to(address, self.look_timeout_s, SENTINEL_PORT) as sentinel:
+            with connection_to(address, self.look_timeout_s, SENTINEL_PORT) as sentinel:
                 known: Any = sentinel.sentinel_master("main")
                 replicas: Any = sentinel.sentinel_slaves("main")
             linked = sum(replica.get("master-link-status") == "ok" for replica in replicas)
@@ -46,17 +46,17 @@ class Redis(System):
                 raise Refused(f"the sentinel at {address} has not discovered all nodes yet")
 
     def leads(self, node: Node) -> bool:
-        with _to(node.address, self.look_timeout_s) as db:
+        with connection_to(node.address, self.look_timeout_s) as db:
             return bool(db.role()[0] == b"master")
 
     def server_version(self, node: Node) -> str:
-        info: Any = _to(node.address, self.look_timeout_s).info("server")
+        info: Any = connection_to(node.address, self.look_timeout_s).info("server")
         return str(info.get("valkey_version") or info["redis_version"])
 
     def connect(self, node: Node, timeout_s: float) -> redis.Redis:
-        with _to(node.address, timeout_s, SENTINEL_PORT) as sentinel:
+        with connection_to(node.address, timeout_s, SENTINEL_PORT) as sentinel:
             primary: Any = sentinel.sentinel_get_master_addr_by_name("main")
-        return _to(primary[0], timeout_s)
+        return connection_to(primary[0], timeout_s)
 
     def add(self, db: redis.Redis, key: str, element: Any) -> None:
         db.rpush(key, json.dumps(element))
@@ -84,6 +84,7 @@ class Valkey(Redis):
     server = "valkey-server"
 
 
-def _to(address: str, timeout_s: float, port: int = 6379) -> redis.Redis:
+def connection_to(address: str, timeout_s: float, port: int = 6379) -> redis.Redis:
+    """Connect to a server, with the driver's retries turned off."""
     once = redis.retry.Retry(redis.backoff.NoBackoff(), 0)
     return redis.Redis(address, port, socket_timeout=timeout_s, retry=once, single_connection_client=True)

@@ -1,0 +1,98 @@
+"""Redis Cluster: three shards, each a primary with one replica."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import redis
+
+from splitbrain.harness.systems.adapters.redis import Redis, connection_to
+from splitbrain.harness.systems.contract import Node, Refused
+
+SHARDS = 3
+SLOTS = 16_384
+
+
+class _Router(redis.Redis):
+    """Sends each command to its own node first, and follows one redirection; a redirected command has no effect."""
+
+    def __init__(self, address: str, timeout_s: float) -> None:
+        self._links: dict[str, redis.Redis] = {}
+        self._home, self._timeout_s = address, timeout_s
+
+    def execute_command(self, *command: Any, **options: Any) -> Any:
+        try:
+            return self._link(self._home).execute_command(*command, **options)
+        except redis.exceptions.MovedError as moved:
+            return self._link(moved.host).execute_command(*command, **options)
+
+    def _link(self, address: str) -> Any:
+        if address not in self._links:
+            try:
+                self._links[address] = connection_to(address, self._timeout_s)
+            except redis.RedisError as error:
+                raise Refused(f"no connection to {address}: {error}") from error
+        return self._links[address]
+
+    def close(self) -> None:
+        while self._links:
+            self._links.popitem()[1].close()
+
+
+class RedisCluster(Redis):
+    """Replication is asynchronous, so a failover can lose acknowledged writes.
+
+    Attributes:
+        node_timeout_ms: the setting `cluster-node-timeout`.
+    """
+
+    node_count = 2 * SHARDS
+    node_timeout_ms = 1000
+    refusals = (*Redis.refusals, redis.exceptions.ClusterDownError, redis.exceptions.MovedError)
+
+    def files(self, node: Node) -> dict[str, str]:
+        settings = (
+            f"bind {node.address}",
+            "protected-mode no",
+            "appendonly yes",
+            "repl-diskless-sync-delay 0",
+            "repl-ping-replica-period 1",
+            "cluster-enabled yes",
+            f"cluster-node-timeout {self.node_timeout_ms}",
+            "cluster-replica-validity-factor 0",  # a replica that has just restarted may take over too
+        )
+        return {"redis.conf": "\n".join(settings) + "\n"}
+
+    def start(self, _node: Node) -> list[list[str]]:
+        return [[self.server, "redis.conf"]]
+
+    def form(self, node: Node) -> None:
+        """Assign the slots and the replicas, and wait until a failover is possible."""
+        addresses = list(node.nodes.values())
+        for shard, primary in enumerate(addresses[:SHARDS]):
+            if b"cluster_slots_assigned:0" in self._cluster(primary, "INFO"):
+                self._cluster(primary, "SET-CONFIG-EPOCH", shard + 1)
+                self._cluster(
+                    primary, "ADDSLOTS", *range(shard * SLOTS // SHARDS, (shard + 1) * SLOTS // SHARDS)
+                )
+        for number, address in enumerate(addresses):
+            known = self._cluster(address, "NODES").decode()
+            for other in addresses[:number]:
+                if f" {other}:" not in known:
+                    self._cluster(address, "MEET", other, self.port)
+        for primary, replica in zip(addresses[:SHARDS], addresses[SHARDS:], strict=True):
+            if b"myself,master" in self._cluster(replica, "NODES"):
+                self._cluster(replica, "REPLICATE", self._cluster(primary, "MYID"))
+        for address in addresses:
+            knows_replicas = self._cluster(address, "NODES").count(b"slave") == SHARDS
+            if not knows_replicas or b"cluster_state:ok" not in self._cluster(address, "INFO"):
+                raise Refused(f"{address} has not discovered all nodes yet")
+
+    def _cluster(self, address: str, *arguments: Any) -> bytes:
+        db: Any
+        with connection_to(address, self.look_timeout_s) as db:
+            reply: bytes = db.execute_command("CLUSTER", *arguments)
+        return reply
+
+    def connect(self, node: Node, timeout_s: float) -> redis.Redis:
+        return _Router(node.address, timeout_s)
