@@ -137,3 +137,23 @@ class EventRecorder(Protocol):
 
     def node_events(self) -> list[NodeEvent]:
         """Return all events, on the clock of the run."""
+
+
+@runtime_checkable
+class Observable(Protocol):
+    """A cluster of real servers, whose logs and data help to locate a failure."""
+
+    async def poll_violation(self) -> str:
+        """Describe a panic, or replicas that differ; "" if there is none so far."""
+
+    def role_changes(self) -> Sequence[NodeEvent]:
+        """Return the latest events that begin, confirm or end a leadership."""
+
+    def log_times(self) -> dict[str, list[tuple[int, int]]]:
+        """Return when the lines of the nodes' logs appeared; see `harness.record.node_logs`."""
+
+    def keep_data(self, *, has_failed: bool) -> None:
+        """Leave the nodes' data in the run directory. Remote data is fetched only if the run `has_failed`."""
+
+    def discard_data(self) -> None:
+        """Remove that data, except for the files that the system names; call it after the run."""

@@ -15,6 +15,7 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 from rich.text import Text
 
+from splitbrain.checkers.text import one_line
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record.recorder import Recorder
@@ -23,7 +24,15 @@ PLAIN_INTERVAL_S = 5.0  # wall seconds between plain lines
 FAULTS_SHOWN = 4
 
 
-class PlainProgress:
+class _Announcements:
+    _console: Console
+
+    def announce(self, message: str) -> None:
+        """Print a line at once."""
+        self._console.print(one_line(message), highlight=False, markup=False, soft_wrap=True)
+
+
+class PlainProgress(_Announcements):
     """A line every few seconds of wall time."""
 
     def __init__(self, console: Console, plan: Plan) -> None:
@@ -49,11 +58,12 @@ class PlainProgress:
         )
 
 
-class LiveProgress:
+class LiveProgress(_Announcements):
     """A bar, counts and the active faults, redrawn in place; a context manager."""
 
     def __init__(self, console: Console, plan: Plan) -> None:
         self._plan = plan
+        self._console = console
         self._unit = " simulated" if plan.config.cluster_kind.has_virtual_time else ""
         self._live = Live(console=console, refresh_per_second=10, transient=True)
 
@@ -75,7 +85,7 @@ class LiveProgress:
             ProgressBar(total=limit_s, completed=min(now_s, limit_s), width=30),
             f"{min(now_s, limit_s):.1f} / {limit_s:g} s{self._unit}"
             if now_s <= limit_s
-            else "faults are healed; running the final reads",
+            else "faults are healed; checking the recovery",
             _counts(recorder),
         )
         faults: list[Text] = [

@@ -85,6 +85,7 @@ class Recovery:
         unready: a description of each node that runs but did not respond.
         damaged: the nodes whose synced data a fault has destroyed.
         write_error: the last error, if no write succeeded.
+        read_error: a description of the first final operation that never succeeded.
         is_healed: whether every injection and heal has worked.
     """
 
@@ -93,6 +94,14 @@ class Recovery:
     damaged: tuple[str, ...] = ()
     write_error: str | None = None
     is_healed: bool = True
+    read_error: str | None = None
+
+
+class EarlyStop(NamedTuple):
+    """The load ended at this time of the run, because a check found this violation."""
+
+    at_ms: int
+    violation: str
 
 
 @dataclass(slots=True)
@@ -119,6 +128,8 @@ class RunRecord:
         leader_changes: how often another node became the leader; None if no leader was ever seen.
         events: what the nodes did, from all sources.
         replicas: what the nodes told of their states, compared; None where the system does not tell.
+        early_stop: None if the load ran to its time limit.
+        positions: on real nodes, the position in `Plan.ops` of each invocation, by its index in the history.
         recovery: None in the simulator, and for a run that ended early.
         log_matches: panics in the nodes' output, or why it could not be searched; None if there are no patterns.
     """
@@ -144,6 +155,8 @@ class RunRecord:
     leader_changes: int | None = None
     log_matches: Sequence[LogMatch] | str | None = None
     recovery: Recovery | None = None
+    early_stop: EarlyStop | None = None
+    positions: dict[int, int] = field(default_factory=dict)
 
     @property
     def crashes(self) -> list[str]:

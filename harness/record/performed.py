@@ -2,18 +2,47 @@
 
 On real nodes faults come later than planned, some not at all, and whichever node leads at that moment is a matter of
 chance. So a replay takes the times at which faults were really injected, and the node that led then
-(`FaultEvent.leader`).
+(`FaultEvent.leader`). Of a run that stopped at a violation, it takes only the part before the stop.
 """
 
 from __future__ import annotations
 
+import contextlib
+import itertools
+from collections.abc import Iterable
 from pathlib import Path
 
+import msgspec
 from msgspec.structs import replace
 
+from splitbrain.checkers import Op
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
+from splitbrain.harness.plan.operations import PlannedOp, keys_of
+from splitbrain.harness.record import files
 from splitbrain.harness.record.results import StoredFault, read_results
+
+
+class Performance(msgspec.Struct):
+    """The content of performed.json.
+
+    Attributes:
+        positions: the position in `Plan.ops` of each invocation, by its index in the history.
+        stopped_ms: when the load was stopped at a violation; None if it ran to its time limit.
+    """
+
+    positions: dict[int, int] = {}
+    stopped_ms: int | None = None
+
+
+def read_performance(run_dir: Path) -> Performance:
+    """Read the file; the result is empty if the run was simulated or killed, or is from version 0.3.0 or older."""
+    with contextlib.suppress(OSError, ConfigError, msgspec.DecodeError):
+        return msgspec.json.decode(
+            read_json(run_dir / files.PERFORMED, "file", PLAN_BYTES_MAX), type=Performance
+        )
+    return Performance()
 
 
 def performed(plan: Plan, run_dir: Path) -> Plan:
@@ -21,16 +50,42 @@ def performed(plan: Plan, run_dir: Path) -> Plan:
     if plan.config.cluster_kind.is_simulated:
         return plan
     try:
-        records = {record.id: record for record in read_results(run_dir).fault_events}
+        results = read_results(run_dir)
     except ConfigError:  # the run was killed
         return replace(plan, is_replay=True)
+    records = {record.id: record for record in results.fault_events}
+    has_roles = not results.facts.get("is_leaderless")
+    stopped_ms = read_performance(run_dir).stopped_ms
+    if stopped_ms is not None:
+        plan = _prefix(plan, stopped_ms)
     faults = []
     for event in plan.faults:
         record = records.get(event.id, StoredFault(id=event.id, kind=""))
-        if record.is_late:
+        if record.is_late or (stopped_ms is not None and not record.requested_ms):
             continue
         start_ms, stop_ms = record.requested_ms or (event.start_ms, event.stop_ms)
+        stop_ms = min(stop_ms, stopped_ms or stop_ms)
         faults.append(
-            replace(event, start_ms=start_ms, stop_ms=max(stop_ms, start_ms + 1), leader=record.leader)
+            replace(
+                event,
+                start_ms=start_ms,
+                stop_ms=max(stop_ms, start_ms + 1),
+                leader=record.leader if has_roles else None,
+            )
         )
     return replace(plan, faults=tuple(sorted(faults, key=lambda event: event.start_ms)), is_replay=True)
+
+
+def _prefix(plan: Plan, end_ms: int) -> Plan:
+    """End the load at this time, and leave out the final operations on keys that only the rest of it used."""
+    ops = tuple(itertools.takewhile(lambda op: op.at_us < 1000 * end_ms, plan.ops))
+    config = replace(plan.config, time_limit_s=end_ms / 1000, liveness=False)
+    return replace(plan, config=config, ops=ops, final=final_of_used_keys(plan, ops), liveness=None)
+
+
+def final_of_used_keys(plan: Plan, invoked: Iterable[Op | PlannedOp]) -> tuple[PlannedOp, ...]:
+    """Leave out the final operations on keys that were planned, but that the load never reached."""
+    unused = {key for op in plan.ops for key in keys_of(op.f, op.key, op.value)}
+    for op in invoked:
+        unused -= keys_of(op.f, op.key, op.value)
+    return tuple(op for op in plan.final if not (keys := keys_of(op.f, op.key, op.value)) or keys - unused)

@@ -5,6 +5,8 @@ STORE/20260102T030405-raft-register-seed7/
     version.json    the version of splitbrain     (likewise)
     history.jsonl   what happened                 (written while it happens)
     log.jsonl       the system's committed log    (with --with-log, after the run)
+    performed.json  which planned operations ran  (on real nodes, after the run)
+    log-times.json  when the nodes logged each line (likewise)
     results.json    the verdict and all figures   (written after the check)
     report.txt      the same, for people
     plot.svg        latencies, rates and faults over time

@@ -1,7 +1,10 @@
 """Measures how long a system takes to fail over and to restart, on a cluster that is started for this alone.
 
-Both times are what clients see: they end when several operations of the workload in a row are answered. The leader is
-paused rather than killed, since a closed connection lets some systems react sooner than they do to a partition.
+Both times are what clients see: they end when every key is served, whichever shard has it, and several operations in
+a row are answered. The leader is paused rather than killed, since a closed connection lets some systems react sooner
+than they do to a partition.
+
+A cluster that does not serve again is stored as a run, with its history, its logs, and a plan of the same faults.
 """
 
 from __future__ import annotations
@@ -9,127 +12,230 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from splitbrain.harness import clusters
+from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.log_masking import masked_afterwards
 from splitbrain.harness.clusters.real.cluster import RealCluster
-from splitbrain.harness.errors import CutShort, Interrupted, SetupError
+from splitbrain.harness.errors import EXIT_UNKNOWN, CutShort, Interrupted, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import Components
+from splitbrain.harness.plan.operations import PlannedOp, keys_of
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import store
-from splitbrain.harness.systems.base import ClientOptions
+from splitbrain.harness.record.facts import FaultRecord, RunRecord
+from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.run.execute import Execution, save_observations, seal
+from splitbrain.harness.run.progress import waiting
+from splitbrain.harness.systems.base import Client, ClientOptions
 from splitbrain.harness.systems.contract import System
+from splitbrain.harness.verdict.checks import Check
+from splitbrain.nemesis.plan.faults import Fault, Kill, Pause
+from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.timing import Timing
 
 ANSWERS_IN_A_ROW = 3
+#: So many keys miss one of three shards in 1 of 200 cases.
+KEYS = 16
 POLL_S = 0.05
 #: How long a new cluster may take to answer the workload. If it does not, only the nodes' own status is measured.
 FIRST_ANSWER_S = 5.0
 
+Log = Callable[[str], object]
 
-def measure(plan: Plan, components: Components, adapter: System) -> Timing:
-    """Start the plan's cluster and measure the times that its configuration lacks.
 
-    A system without another leader after `System.ready_timeout_s` counts as one without failover.
+class NoFailoverError(SetupError):
+    """The system stopped serving when its leader was paused, and the user has not declared that it has no failover."""
+
+    exit_code = EXIT_UNKNOWN
+
+
+def measure(
+    plan: Plan,
+    components: Components,
+    adapter: System,
+    log: Log = lambda _line: None,
+    present: Callable[[Execution], None] = lambda _run: None,
+) -> Timing:
+    """Start the plan's cluster and measure the times that its configuration lacks; `present` gets each stored run.
 
     Raises:
+        NoFailoverError: see there. The message names the stored run.
         SetupError: the cluster does not start. Its logs are kept, and the message names them.
     """
-    failover_s, restart_s = _on_new_cluster(plan, components, adapter)
-    if failover_s is None:  # it did not survive the restart
-        config = replace(plan.config, restart_s=restart_s)
-        failover_s, _ = _on_new_cluster(replace(plan, config=config), components, adapter)
-    if failover_s is None:
-        raise SetupError(
-            f"the failover time of {adapter.name} cannot be measured: it stopped answering without a fault; give "
-            "--failover and --restart"
-        )
-    return Timing(1000 * failover_s, 1000 * restart_s)
-
-
-def _on_new_cluster(plan: Plan, components: Components, adapter: System) -> tuple[float | None, float]:
-    run_dir = store.create(Path(plan.config.store), plan)
-    cluster = clusters.make_cluster(plan, components.system, run_dir)
-    assert isinstance(cluster, RealCluster), "an adapter runs only on real nodes"
-    try:
-        with store.under_way(run_dir), masked_afterwards(run_dir), interruptible(cluster.interrupt):
-            times = cluster.run(_Calibration(plan, components, adapter, cluster).main)
-    except CutShort as error:
-        raise SetupError(f"{error}; see the logs in {run_dir / 'nodes'}") from None
-    except Interrupted:
-        store.discard(run_dir)
-        raise
-    store.discard(run_dir)
-    return times
+    for _ in range(2):  # a cluster that does not survive the restart is replaced
+        calibration = _Calibration(plan, components, adapter, log)
+        failover_s, restart_s = calibration.run()
+        if calibration.failure:
+            present(calibration.seal())
+            message = f"{calibration.failure}; the run is stored in {calibration.run_dir}"
+            if calibration.is_frozen:
+                raise NoFailoverError(
+                    f"{message}. If the system has no failover, give --failover 0; to test it as one that should "
+                    "fail over, give the expected time, such as --failover 5s"
+                )
+            log(f"warning: {message}")
+        else:
+            store.discard(calibration.run_dir)
+        if failover_s is not None:
+            return Timing(1000 * failover_s, 1000 * restart_s)
+        plan = replace(plan, config=replace(plan.config, restart_s=restart_s))
+    raise SetupError(
+        f"the failover time of {adapter.name} cannot be measured: it stopped answering without a fault; give "
+        "--failover and --restart"
+    )
 
 
 class _Calibration:
-    def __init__(self, plan: Plan, components: Components, adapter: System, cluster: RealCluster) -> None:
+    """The measurements on one cluster.
+
+    Attributes:
+        failure: what the cluster failed to do; empty if it did everything.
+        is_frozen: that was the failover.
+    """
+
+    def __init__(self, plan: Plan, components: Components, adapter: System, log: Log) -> None:
+        self.failure, self.is_frozen = "", False
+        self.run_dir = store.create(Path(plan.config.store), plan)
+        cluster = clusters.make_cluster(plan, components.system, self.run_dir)
+        assert isinstance(cluster, RealCluster), "an adapter runs only on real nodes"
         self._plan = plan
         self._components = components
         self._adapter = adapter
+        self._log = None if plan.config.cluster_kind.has_virtual_time else log
         self._cluster = cluster
+        self._recorder = Recorder(
+            self.run_dir / store.HISTORY, model=components.workload.model, now_ns=cluster.now_ns
+        )
+        self._faults: list[FaultRecord] = []
         self._ops = itertools.cycle(plan.ops)
+        self._key_probes = _key_probes(plan)
         self._clients = itertools.count()
         self._uses_clients = bool(plan.ops)
 
-    async def main(self) -> tuple[float | None, float]:
-        """Return the failover time, None if the system did not survive its restart, and the restart time."""
+    def run(self) -> tuple[float | None, float]:
+        """Return the failover time, None if it could not be measured, and the restart time."""
+        run_dir, cluster = self.run_dir, self._cluster
+        try:
+            with store.under_way(run_dir), masked_afterwards(run_dir), interruptible(cluster.interrupt):
+                return cluster.run(self._main)
+        except CutShort as error:
+            raise SetupError(f"{error}; see the logs in {run_dir / 'nodes'}") from None
+        except Interrupted:
+            store.discard(run_dir)
+            raise
+        finally:
+            self._recorder.close()
+
+    def seal(self) -> Execution:
+        """Complete the run directory of a cluster that failed. Its replay injects the same faults under load."""
+        cluster, end_s = self._cluster, self._cluster.now_ns() / 1e9
+        config = replace(self._plan.config, time_limit_s=round(end_s + 1))
+        plan = replace(plans.draw(config), faults=tuple(fault.event for fault in self._faults))
+        store.save(self.run_dir, store.PLAN, plans.encode_for(plan, self.run_dir))
+        record = RunRecord(
+            self._faults, end_ns=cluster.now_ns(), facts=cluster.facts(), events=cluster.node_events()
+        )
+        save_observations(self.run_dir, cluster, record)
+        check = Check("calibration", "unknown", (self.failure,))
+        return seal(plan, self.run_dir, self._recorder, record, [check], wall_s=end_s)
+
+    async def _main(self) -> tuple[float | None, float]:
         config, cluster = self._plan.config, self._cluster
         failover_s, restart_s = config.failover_s, config.restart_s
-        await cluster.open()
+        cluster.subscribe(lambda _event: None)  # leaders are recorded only if there is a listener
+        with waiting(self._log, "the nodes to start and to elect a leader"):
+            await cluster.open()
         try:
             self._uses_clients = await self._served_within(cluster.nodes, FIRST_ANSWER_S) is not None
-            if (
-                restart_s is None
-            ):  # first: a node that is still rejoining after a failover restarts more slowly
+            # The restart comes first: a node that is still rejoining after a failover restarts more slowly.
+            if restart_s is None:
                 restart_s = await self._restart_s()
-            if failover_s is None:
+            if failover_s is None and not self.failure:
                 failover_s = await self._failover_s()
         finally:
+            if self.failure:
+                cluster.keep_data(has_failed=True)
             await cluster.close()
         return failover_s, restart_s
 
     async def _failover_s(self) -> float | None:
-        """Return None if the cluster is not healthy to begin with."""
-        cluster = self._cluster
-        await cluster.recover()
+        """Return None if the cluster is not healthy to begin with, or does not fail over."""
+        cluster, limit_s = self._cluster, self._adapter.ready_timeout_s
+        with waiting(self._log, "every node to be ready", limit_s):
+            await cluster.recover()
         leader = await cluster.leader()
         if leader is None or await self._served_within(cluster.nodes, FIRST_ANSWER_S) is None:
             return None
+        paused_ns = cluster.now_ns()
         await cluster.pause(leader)
         try:
-            others = [node for node in cluster.nodes if node != leader]
-            return await self._served_within(others, self._adapter.ready_timeout_s) or 0.0
+            with waiting(
+                self._log, f"the other nodes to serve every key while the leader {leader} is paused", limit_s
+            ):
+                failover_s = await self._served_within(
+                    [node for node in cluster.nodes if node != leader], limit_s
+                )
         finally:
             await cluster.resume(leader)
+        self._note_fault(Pause(aim="named", nodes=(leader,)), f"pause {leader}", paused_ns, leader)
+        if failover_s is None:
+            is_back = await self._served_within(cluster.nodes, FIRST_ANSWER_S) is not None
+            self.is_frozen = True
+            self.failure = (
+                f"{self._adapter.name} did not fail over: while its leader {leader} was paused for {limit_s:g} s, "
+                f"the other nodes did not serve every key. The cluster {'served' if is_back else 'did not serve'} "
+                f"again within {FIRST_ANSWER_S:g} s after {leader} resumed"
+            )
+        return failover_s
 
     async def _restart_s(self) -> float:
-        """Return 0 for a system that does not come back: longer pauses would not help, and the run reports it."""
-        cluster = self._cluster
+        """Return 0 for a system that does not come back: longer pauses would not help."""
+        cluster, limit_s = self._cluster, self._adapter.ready_timeout_s
         if "kill" in self._adapter.unfelt:
             return 0.0
+        killed_ns = cluster.now_ns()
         await asyncio.gather(*map(cluster.kill, cluster.nodes))
         await asyncio.gather(*map(cluster.start, cluster.nodes))
-        return await self._served_within(cluster.nodes, self._adapter.ready_timeout_s) or 0.0
+        self._note_fault(Kill(aim="named", nodes=tuple(cluster.nodes)), "kill all nodes", killed_ns)
+        with waiting(self._log, "the restarted nodes to serve every key", limit_s):
+            restart_s = await self._served_within(cluster.nodes, limit_s)
+        if restart_s is None:
+            self.failure = (
+                f"{self._adapter.name} did not serve within {limit_s:g} s after a restart of all nodes"
+            )
+        return restart_s or 0.0
+
+    def _note_fault(self, fault: Fault, text: str, started_ns: int, leader: str | None = None) -> None:
+        """Record a fault that has just been healed."""
+        now_ns = self._cluster.now_ns()
+        event = FaultEvent(
+            id=f"f{len(self._faults) + 1}",
+            start_ms=started_ns // 1_000_000,
+            stop_ms=now_ns // 1_000_000 + 1,
+            fault=fault,
+        )
+        self._faults.append(FaultRecord(event, text, started_ns, now_ns, leader=leader, text=text))
 
     async def _served_within(self, nodes: Sequence[str], limit_s: float) -> float | None:
         """Return how long it takes until there is a leader and these nodes answer clients; None after the limit."""
-        started_s = asyncio.get_running_loop().time()
+        started_ns, unserved = self._cluster.now_ns(), list(self._key_probes)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(limit_s):
                 while True:
-                    if await self._cluster.leader() is not None and await self._is_serving(tuple(nodes)):
-                        return asyncio.get_running_loop().time() - started_s
+                    if await self._cluster.leader() is not None and await self._is_serving(
+                        tuple(nodes), unserved
+                    ):
+                        return (self._cluster.now_ns() - started_ns) / 1e9
                     await asyncio.sleep(POLL_S)
         return None
 
-    async def _is_serving(self, nodes: tuple[str, ...]) -> bool:
+    async def _is_serving(self, nodes: tuple[str, ...], unserved: list[PlannedOp]) -> bool:
+        """Try the probes of the `unserved` keys, and remove those that succeed; then try the workload."""
         if not self._uses_clients:
             return True
         components = self._components
@@ -138,13 +244,28 @@ class _Calibration:
             workload=components.contract,
             settings=components.settings,
         )
-        name = f"c{next(self._clients)}"
-        client = components.system.client(self._cluster.transport(), nodes, nodes[0], name, options)
+        process = next(self._clients)
+        client = components.system.client(self._cluster.transport(), nodes, nodes[0], f"c{process}", options)
         try:
-            for op in itertools.islice(self._ops, ANSWERS_IN_A_ROW):
-                outcome = await client.invoke(op.f, op.key, op.value)
-                if outcome.type != "ok" and outcome.error != "mismatch":
+            for op in itertools.chain(tuple(unserved), itertools.islice(self._ops, ANSWERS_IN_A_ROW)):
+                if not await self._is_answered(client, process, op):
                     return False
+                del unserved[:1]
             return True
         finally:
             await client.close()
+
+    async def _is_answered(self, client: Client, process: int, op: PlannedOp) -> bool:
+        self._recorder.record(process, "invoke", op.f, op.key, op.value)
+        outcome = await client.invoke(op.f, op.key, op.value)
+        value = op.value if outcome.value is None else outcome.value
+        self._recorder.record(process, outcome.type, op.f, op.key, value, outcome.error, outcome.node)
+        return outcome.type == "ok" or outcome.error == "mismatch"
+
+
+def _key_probes(plan: Plan) -> list[PlannedOp]:
+    """Return an operation for each key that can be repeated at will: a write if there is one, or else a read."""
+    reads = [op for op in (*plan.final, *plan.ops) if op.is_read]
+    writes = [op for op in plan.ops if op.f == "write" and plan.config.workload == "register"]
+    by_keys = {frozenset(keys_of(op.f, op.key, op.value)): op for op in (*reads, *writes)}
+    return [*by_keys.values()][:KEYS]

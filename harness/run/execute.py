@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +18,7 @@ from splitbrain.checkers.user_checker import is_own
 from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import make_cluster
+from splitbrain.harness.clusters.base import Cluster, Observable
 from splitbrain.harness.clusters.log_masking import masked_afterwards
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, DisagreementError, SetupError
@@ -26,16 +27,21 @@ from splitbrain.harness.plan.components import Components, resolve
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import files, node_events, store
 from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.record.performed import Performance
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.record.results import Results
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.by_test import Conductor
-from splitbrain.harness.run.progress import Progress
+from splitbrain.harness.run.progress import Announcer, Progress
 from splitbrain.harness.verdict import judge, report
-from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.nemesis.plan.composition import kinds_in, parse
 from splitbrain.nemesis.plan.faults import FaultError
 from splitbrain.nemesis.plan.kinds import kind
+
+#: A run with at most this much load is over before a check during it could save time.
+SHORT_RUN_S = 5.0
+LONG_HISTORY_EVENTS = 50_000  # its check is announced
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,8 +89,14 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execut
         online=online_check(plan),
     )
     try:
-        with masked_afterwards(run_dir), interruptible(cluster.interrupt):
-            record = runner.run(plan, cluster, components, recorder, progress, live=live)
+        with (
+            masked_afterwards(run_dir),
+            interruptible(cluster.interrupt),
+            _prefix_checks(plan, components, run_dir) as poll_history,
+        ):
+            record = runner.run(
+                plan, cluster, components, recorder, progress, live=live, poll_history=poll_history
+            )
     finally:
         recorder.close()
     if live is not None:
@@ -93,12 +105,43 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execut
     log = judge.log_of(record)
     if plan.config.with_log and not isinstance(log, str):
         store.save_log(run_dir, log)
-    with contextlib.suppress(SetupError):  # a full disk must not cost the verdict
-        store.save(run_dir, files.EVENTS, node_events.encode(record.events))
+    save_observations(run_dir, cluster, record)
+    if record.early_stop is not None:
+        config = msgspec.structs.replace(plan.config, time_limit_s=record.early_stop.at_ms / 1000)
+        components = replace(components, config=config)
+    if poll_history and isinstance(progress, Announcer) and len(recorder.ops) >= LONG_HISTORY_EVENTS:
+        progress.announce(f"waiting for the check of all {len(recorder.ops):,} history events")
     checks = judge.check_run(recorder.ops, components, recorder, record, confirm="all")
     if isinstance(live, Conductor):
         checks = (live.check(), *checks)
+    if isinstance(cluster, Observable) and merged(checks) != "invalid" and not record.crashes:
+        cluster.discard_data()
     return seal(plan, run_dir, recorder, record, checks, wall_s=time.monotonic() - started_s)
+
+
+@contextlib.contextmanager
+def _prefix_checks(plan: Plan, components: Components, run_dir: Path) -> Iterator[Callable[[], str] | None]:
+    """Check the history of a run on real time while it grows; yield the function that polls the result."""
+    if plan.config.cluster_kind.has_virtual_time or plan.config.time_limit_s <= SHORT_RUN_S:
+        yield None
+        return
+    from splitbrain.harness.run.prefix_checker import PrefixChecker  # noqa: PLC0415 - only for real nodes
+
+    checker = PrefixChecker(run_dir / store.HISTORY, components.workload.model, components.checkers)
+    with contextlib.closing(checker):
+        yield checker.poll
+
+
+def save_observations(run_dir: Path, cluster: Cluster, record: RunRecord) -> None:
+    """Store the events of the nodes, the times of their logs, and which planned operations ran."""
+    with contextlib.suppress(SetupError):  # a full disk must not cost the verdict
+        store.save(run_dir, files.EVENTS, node_events.encode(record.events))
+        if isinstance(cluster, Observable):
+            performance = Performance(
+                record.positions, record.early_stop.at_ms if record.early_stop else None
+            )
+            store.save(run_dir, files.PERFORMED, msgspec.json.encode(performance))
+            store.save(run_dir, files.LOG_TIMES, msgspec.json.encode(cluster.log_times()))
 
 
 def seal(

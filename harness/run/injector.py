@@ -84,6 +84,7 @@ class Injector:
         faults: one record for each planned fault, then one for each that was set off.
         problems: sentences.
         events: what the cluster did, the first `EVENTS_MAX`.
+        steps_in_flight: how many planned faults are being injected or healed right now.
         kills: an event for each node that a fault killed.
         leader_changes: how often another node became the leader; None while no leader was seen.
     """
@@ -101,6 +102,7 @@ class Injector:
         self._is_paced = is_paced
         self.kills: list[NodeEvent] = []
         self._timing = timing
+        self.steps_in_flight = 0
         self.nemesis = Nemesis(cluster)
         self.faults = [FaultRecord(event) for event in planned]
         self.problems: list[str] = []
@@ -175,7 +177,7 @@ class Injector:
             record.description = f"{record.kind} on {record.event.when.on}"
             await self._reactor.arm(record.event)
         else:
-            await self._inject(record, None)
+            await self._step(self._inject(record, None))
 
     async def stop(self, record: FaultRecord) -> None:
         """Heal a fault, or disarm it."""
@@ -184,7 +186,14 @@ class Injector:
         if record.event.when is not None:
             record.set_off = await self._reactor.disarm(record.event)
         else:
-            await self._heal(record)
+            await self._step(self._heal(record))
+
+    async def _step(self, step: Awaitable[None]) -> None:
+        self.steps_in_flight += 1
+        try:
+            await step
+        finally:
+            self.steps_in_flight -= 1
 
     async def heal_all(self) -> None:
         """Heal everything, whatever is in force."""

@@ -8,6 +8,10 @@ Theory of operation
     On real nodes the workers share one queue where the workload allows it (`Plan.shares_operations`), and the final
     reads are repeated on each node (`Plan.reads_every_node`).
 
+    On real time, violations are looked for during the load, which ends `AFTERMATH_S` after the first. The final reads
+    then get only `STOPPED_FINAL_S`, and the recovery is not judged. A replay is never stopped: the failure that it
+    looks for may follow another.
+
     The same coroutines run on the simulator's virtual time and on a real event loop.
 
 Rules of this module
@@ -22,7 +26,9 @@ Rules of this module
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
@@ -36,6 +42,7 @@ from splitbrain.harness.clusters.base import (
     Leaving,
     LogExporter,
     LogSearcher,
+    Observable,
     Recovering,
     Replicated,
 )
@@ -46,17 +53,19 @@ from splitbrain.harness.generators.simulate import GeneratorError
 from splitbrain.harness.plan import Plan, timing_of
 from splitbrain.harness.plan.components import Components, resolve
 from splitbrain.harness.plan.liveness import RETRY_PAUSE_S, LivenessRecord, among_members
-from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp, keys_of
+from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
 from splitbrain.harness.record import node_events
-from splitbrain.harness.record.facts import FaultRecord, Recovery, RunRecord
+from splitbrain.harness.record.facts import EarlyStop, FaultRecord, Recovery, RunRecord
 from splitbrain.harness.record.node_events import NodeEvent
+from splitbrain.harness.record.performed import final_of_used_keys
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.run import by_test, write_probe
 from splitbrain.harness.run.by_generator import drive
 from splitbrain.harness.run.injector import Injector
-from splitbrain.harness.run.progress import Progress
+from splitbrain.harness.run.progress import Announcer, Progress, waiting
 from splitbrain.harness.systems.base import Client, ClientOptions, Driver, LoggedClient
 from splitbrain.harness.verdict import election_safety
+from splitbrain.harness.verdict.findings import ReplicasDiffer
 from splitbrain.nemesis.node_exits import NodeExit, unexcused
 from splitbrain.nemesis.plan.schedule import quiet_at_end_ms
 
@@ -71,6 +80,8 @@ NODE_FAILURES_MAX = 3
 SILENT_MIN = 3
 NO_ANSWERS = ("refused", "timeout")  # of operations that failed: nobody took them
 PROGRESS_INTERVAL_S = 0.25
+AFTERMATH_S = 1.0
+STOPPED_FINAL_S = 10.0
 US_PER_S = 1_000_000
 
 
@@ -82,16 +93,18 @@ def run(
     progress: Progress,
     *,
     live: Any = None,
+    poll_history: Callable[[], str] | None = None,
 ) -> RunRecord:
     """Perform the plan; returns after everything was healed and the cluster closed, also when it was cut short.
 
     `system` is the system under test, alone or with the other components that the caller has already resolved.
     With a generator `live`, that decides what is done until the time limit instead of the plan's operations
     (`harness.run.by_generator`). So does a `harness.run.by_test.Conductor`, with which the faults end, too.
+    `poll_history` describes a violation in the history so far; without it, nothing is checked during the load.
     """
     components = system if isinstance(system, Components) else replace(resolve(plan.config), system=system)
     runner = _Runner(plan, cluster, components, recorder, progress)
-    runner.live = live
+    runner.live, runner.poll_history = live, poll_history
     runner.result.is_test_driven = isinstance(live, by_test.Conductor)
     if plan.config.stop_when_broken and isinstance(cluster, Insight):
         cluster.end_when_violated()
@@ -122,9 +135,24 @@ def run(
     service = components.system.service
     if runner.result.violations is None and service is not None and service.has_unique_terms:
         runner.result.violations = election_safety.violations(runner.result.events)
+    if isinstance(cluster, Observable):
+        runner.result.violated_ns = _first_node_failure_ns(runner.result)
     runner.result.nodes = plan.nodes
     runner.result.leader_changes = runner.injector.leader_changes
     return runner.result
+
+
+def _first_node_failure_ns(record: RunRecord) -> int | None:
+    """Return when a real node first crashed, panicked, led another node's term or was seen to hold other data."""
+    times_s = [one.at_ns / 1e9 for one in record.exits if one.excuse is None]
+    times_s += [
+        one.at_s for one in record.events if one.event == "panic" and not one.fields.get("is_excused")
+    ]
+    if record.violations:
+        times_s += election_safety.violation_times_s(record.events)
+    if record.replicas is not None and record.replicas.difference is not None:
+        times_s.append(ReplicasDiffer(*record.replicas.difference).detected_s)
+    return max(0, round(min(times_s) * 1e9)) if times_s else None
 
 
 def _exits_of(cluster: Cluster) -> list[NodeExit]:
@@ -167,26 +195,43 @@ class _Runner:
         self.limit_ns = int(plan.config.time_limit_s * 1e9)
         self.live: Any = None
         self.liveness = plan.liveness
+        self.poll_history: Callable[[], str] | None = None
+        self.violation = ""  # the first that was found during the load
+        self.ready_timeout_s: float = getattr(self.system.service, "ready_timeout_s", FINAL_TIMEOUT_S)
+        kind = plan.config.cluster_kind
+        self.announce = (
+            progress.announce if not kind.has_virtual_time and isinstance(progress, Announcer) else None
+        )
+        # By identity, since planned operations may be equal.
+        self.positions = (
+            {} if kind.is_simulated else {id(op): position for position, op in enumerate(plan.ops)}
+        )
 
     async def main(self) -> None:
         """Open, run, heal, read, close."""
         self.injector.listen()
-        await self.cluster.open()
+        with waiting(self.announce, "the nodes to start and to elect a leader"):
+            await self.cluster.open()
         watcher = asyncio.ensure_future(self._watch())
         workers = [_Worker(self, index) for index in range(self.plan.config.concurrency)]
         try:
             await self._disturbed_phase(workers)
             for worker in workers:
                 await worker.settle()
-            if self.liveness is not None and not self.recorder.is_violated:
-                await self._liveness_phase(self.liveness, workers)
-            await self.injector.heal_all()
-            if not self.recorder.is_violated:
+            if self.liveness is not None and not self.is_stopped:
+                with waiting(self.announce, "the healed majority to respond", self.liveness.bound_ms / 1000):
+                    await self._liveness_phase(self.liveness, workers)
+            with waiting(self.announce, "the faults to be healed"):
+                await self.injector.heal_all()
+            if self.result.early_stop is not None:
+                await self._brief_final_phase(workers)
+            elif not self.recorder.is_violated:
                 await self._final_phase(workers)
                 if self.result.recovery is not None:
                     await self._probe_writes(self.result.recovery)
                 if isinstance(self.cluster, Replicated):
-                    await self.cluster.compare_replicas()
+                    with waiting(self.announce, "the replicas to reach the same position"):
+                        await self.cluster.compare_replicas()
             if self.plan.config.with_log:
                 await self._export_log()
         finally:
@@ -194,25 +239,82 @@ class _Runner:
             try:
                 await self.injector.heal_all()
             finally:  # what could not be healed must not keep the nodes alive
-                await self.cluster.close()
+                if isinstance(self.cluster, Observable):
+                    self.cluster.keep_data(has_failed=self._has_failed())
+                with waiting(self.announce, "the nodes to stop"):
+                    await self.cluster.close()
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether a violation has ended the load."""
+        return self.recorder.is_violated or self.result.early_stop is not None
+
+    def _has_failed(self) -> bool:
+        """Return whether a failure is known before the whole history is checked."""
+        recovery = self.result.recovery
+        is_stuck = recovery is not None and (recovery.unready or recovery.read_error or recovery.write_error)
+        return bool(self.violation or self.is_stopped or is_stuck or unexcused(_exits_of(self.cluster)))
+
+    async def _poll_nodes(self) -> str:
+        cluster, service = self.cluster, self.system.service
+        if not isinstance(cluster, Observable):
+            return ""
+        if service is not None and service.has_unique_terms:
+            violations = election_safety.violations_so_far(cluster.role_changes(), cluster.now_ns() / 1e9)
+            if violations:
+                return violations[0].headline()
+        return await cluster.poll_violation()
+
+    async def _stop_at_violation(self, poll_history: Callable[[], str], faults: asyncio.Future[None]) -> None:
+        """Announce the first violation, and then end the load and the faults, unless the run must go on."""
+        while not self.violation:
+            await asyncio.sleep(PROGRESS_INTERVAL_S)
+            self.violation = poll_history() or await self._poll_nodes()
+        goes_on = self.plan.config.keep_going or self.plan.is_replay or self.live is not None
+        if self.announce is not None:
+            sequel = "the run continues" if goes_on else "stopping the run (--keep-going continues it)"
+            self.announce(
+                f"violation found at {self.cluster.now_ns() / 1e9:.1f} s: {self.violation}; {sequel}"
+            )
+        if goes_on:
+            return
+        await asyncio.sleep(AFTERMATH_S)
+        while self.injector.steps_in_flight:  # noqa: ASYNC110 - a kill that is cancelled would look like a crash
+            await asyncio.sleep(FINAL_PAUSE_S)
+        if not self.time_is_up():
+            self.result.early_stop = EarlyStop(self.cluster.now_ns() // 1_000_000, self.violation)
+            faults.cancel()
+
+    async def _load(self, workers: list[_Worker]) -> None:
+        if self.live is not None:
+            await self._drive(workers)
+        elif not self.plan.config.rate_hz:
+            await self.sleep_until(self.limit_ns // 1000)
+        elif self.plan.shares_operations:
+            await self._perform_shared(workers)
+        else:
+            ops: list[list[PlannedOp]] = [[] for _ in workers]
+            for op in self.plan.ops:
+                ops[op.worker].append(op)
+            await asyncio.gather(
+                *(worker.perform_all(mine) for worker, mine in zip(workers, ops, strict=True))
+            )
 
     async def _disturbed_phase(self, workers: list[_Worker]) -> None:
-        ops: list[list[PlannedOp]] = [[] for _ in workers]
-        for op in self.plan.ops:
-            ops[op.worker].append(op)
         faults = asyncio.ensure_future(self._inject_faults())
         try:
-            if self.live is not None:
-                await self._drive(workers)
-            elif not self.plan.config.rate_hz:
-                await self.sleep_until(self.limit_ns // 1000)
-            elif self.plan.shares_operations:
-                await self._perform_shared(workers)
-            else:
-                await asyncio.gather(
-                    *(worker.perform_all(mine) for worker, mine in zip(workers, ops, strict=True))
-                )
-            if self.recorder.is_violated or isinstance(self.live, by_test.Conductor):
+            with contextlib.ExitStack() as stack:
+                if self.poll_history is not None:
+                    stack.callback(
+                        asyncio.create_task(self._stop_at_violation(self.poll_history, faults)).cancel
+                    )
+                await self._load(workers)
+            if self.result.early_stop is not None:
+                await asyncio.wait([faults])
+                self.injector.faults[:] = [
+                    one for one in self.injector.faults if one.requested_ms or one.started_ns
+                ]
+            elif self.recorder.is_violated or isinstance(self.live, by_test.Conductor):
                 faults.cancel()
                 await asyncio.wait([faults])
                 if not self.recorder.is_violated:
@@ -274,13 +376,32 @@ class _Runner:
             self.result.problems.append(str(error))
 
     async def _final_phase(self, workers: list[_Worker]) -> None:
-        if self.plan.final:
-            await asyncio.sleep(self.plan.config.recovery_s)
+        await self._pause_for_recovery()
         if isinstance(self.cluster, Recovering):
-            self.result.recovery = await self.cluster.recover()
-        if not self.plan.final:
+            with waiting(
+                self.announce, "every node to be ready again, and for a leader", self.ready_timeout_s
+            ):
+                self.result.recovery = await self.cluster.recover()
+        with waiting(self.announce, "each final read to succeed", self.ready_timeout_s):
+            await self._final_reads(workers)
+
+    async def _brief_final_phase(self, workers: list[_Worker]) -> None:
+        """Make the final reads of a run that has failed already; they tell a lost write from a stale read."""
+        await self._pause_for_recovery()
+        with waiting(self.announce, "the final reads", STOPPED_FINAL_S), contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(STOPPED_FINAL_S):
+                await self._final_reads(workers)
+
+    async def _pause_for_recovery(self) -> None:
+        if self.plan.final:
+            with waiting(self.announce, "the end of the --recovery pause", self.plan.config.recovery_s):
+                await asyncio.sleep(self.plan.config.recovery_s)
+
+    async def _final_reads(self, workers: list[_Worker]) -> None:
+        if not (final := self.plan.final):
             return
-        final = self._final_of_used_keys() if self.plan.reads_every_node else self.plan.final
+        if self.plan.reads_every_node:
+            final = final_of_used_keys(self.plan, (op for op in self.recorder.ops if op.type == "invoke"))
         ops: list[list[PlannedOp]] = [[] for _ in workers]
         for op in final:
             ops[op.worker].append(op)
@@ -301,19 +422,22 @@ class _Runner:
 
         healed_ns = max((fault.stopped_ns or 0 for fault in self.result.faults), default=0)
         recovery.is_healed = not self.injector.problems
-        if recovery.is_healed and not recovery.damaged and not unexcused(self.cluster.exits()):
+        is_excused = not recovery.is_healed or recovery.damaged or unexcused(_exits_of(self.cluster))
+        if not is_excused and not recovery.unready and recovery.read_error is None:
             writes = write_probe.writes_to_repeat(self.recorder.ops, healed_ns)
-            recovery.write_error = await write_probe.probe(writes, connect, recovery.timeout_s)
+            with waiting(self.announce, "a write to succeed", recovery.timeout_s):
+                recovery.write_error = await write_probe.probe(writes, connect, recovery.timeout_s)
 
-    def _final_of_used_keys(self) -> list[PlannedOp]:
-        """Leave out the final operations on keys that were planned, but that the load never reached."""
-        unused = {key for op in self.plan.ops for key in keys_of(op.f, op.key, op.value)}
-        for op in self.recorder.ops:
-            if op.type == "invoke":
-                unused -= keys_of(op.f, op.key, op.value)
-        return [
-            op for op in self.plan.final if not (keys := keys_of(op.f, op.key, op.value)) or keys - unused
-        ]
+    def report_failed_final(self, op: PlannedOp, tried: str) -> None:
+        """Record a final operation that never succeeded: a finding, if it once worked and no data was destroyed."""
+        failure = f"final {op.f} of key {op.key} did not succeed in {tried}"
+        recovery = self.result.recovery
+        if recovery is not None and not recovery.damaged and self.recorder.outcomes[op.f, "ok"]:
+            recovery.read_error = recovery.read_error or failure
+        elif self.result.early_stop is None:
+            self.result.problems.append(
+                f"the faults were healed, but the system did not recover. The {failure}"
+            )
 
     async def _read_every_node(self, workers: list[_Worker], reads: list[PlannedOp]) -> None:
         """Repeat the final reads on each node: one that lost its data may not have been asked since."""
@@ -385,7 +509,7 @@ class _Runner:
 
     def time_is_up(self) -> bool:
         """Whether no further operation is to be started."""
-        return self.recorder.is_violated or self.cluster.now_ns() >= self.limit_ns
+        return self.is_stopped or self.cluster.now_ns() >= self.limit_ns
 
     async def _watch(self) -> None:
         while True:
@@ -450,10 +574,7 @@ class _Worker:
         """Perform each operation until it succeeds, or the system has had its time to recover."""
         for op in ops:
             if tried := await self._read_finally(op):
-                self._runner.result.problems.append(
-                    f"the faults were healed, but the system did not recover. The final {op.f} of key "
-                    f"{op.key} did not succeed in {tried}"
-                )
+                self._runner.report_failed_final(op, tried)
                 return  # the next ones would wait as long for the same reason
 
     async def read_at(self, node: str, ops: list[PlannedOp]) -> None:
@@ -474,7 +595,7 @@ class _Worker:
             for _ in range(FINAL_ATTEMPTS):
                 if await self._perform(op) == "ok":
                     return ""
-        timeout_s: float = getattr(self._runner.system.service, "ready_timeout_s", FINAL_TIMEOUT_S)
+        timeout_s = self._runner.ready_timeout_s
         if self._runner.never_worked(op.f):  # that is no matter of recovery
             timeout_s = min(timeout_s, FINAL_NEVER_S)
         deadline_ns, pause_s = now_ns() + timeout_s * 1e9, FINAL_PAUSE_S
@@ -528,6 +649,8 @@ class _Worker:
         """One operation, recorded; how it ended: ok, fail, info, or ``mismatch`` where a condition was not met."""
         record = self._runner.recorder.record
         invoked = record(self._process, "invoke", op.f, key=op.key, value=op.value)
+        if id(op) in self._runner.positions:
+            self._runner.result.positions[invoked.index] = self._runner.positions[id(op)]
         outcome = await self._client.invoke(op.f, op.key, op.value)
         if self._runner.plan.config.with_log and isinstance(self._client, LoggedClient):
             self._runner.result.requests += [(invoked.index, *request) for request in self._client.logged]

@@ -16,18 +16,20 @@ from splitbrain.harness.systems.base import Client
 #: Writes whose success does not depend on the state, unlike a cas or the acquisition of a lock.
 UNCONDITIONAL = ("write", "add", "append", "enqueue", "send", "txn")
 WRITES_MAX = 50
+FAILURES_AT_END = 10  # after so many in a row, an earlier success proves nothing
 PAUSE_S = 0.1
 
 
 def writes_to_repeat(ops: Sequence[Op], healed_ns: int) -> list[Op]:
-    """Return the last writes of a history; none if one succeeded after the last heal, or none ever did."""
+    """Return the last writes of a history; none if they kept succeeding after the last heal, or none ever did."""
     writes = [
         (ops[called], "info" if ended is None else ops[ended].type)
         for called, ended in paired_places(History(ops))
         if _is_write(ops[called])
     ]
     succeeded_ns = [op.time_ns for op, outcome in writes if outcome == "ok"]
-    if not succeeded_ns or max(succeeded_ns) >= healed_ns:
+    ends_well = any(outcome == "ok" for _, outcome in writes[-FAILURES_AT_END:])
+    if not succeeded_ns or (ends_well and max(succeeded_ns) >= healed_ns):
         return []
     # A store may reject an element that it has already.
     return [op for op, outcome in writes if outcome != "ok" or op.f == "write"][-WRITES_MAX:]

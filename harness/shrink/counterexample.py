@@ -5,34 +5,59 @@ The first candidate keeps only these and the first operation of each of their cl
 some node. Each cas becomes a write, because the value that it expects is no longer written. Later candidates keep more
 operations of the same keys.
 
-All steps keep their times. Final reads start when the load ends, so if one of them went wrong, the last operation of
-its key stays too.
+On real nodes, operations get the times and the clients that they had. The one that went wrong was often the first
+after a failover, which may take longer in the next run, so it is repeated a few times. Each candidate is first tried
+with only the faults around the counterexample, and without the time before them.
+
+Otherwise all steps keep their times. Final reads start when the load ends, so if one of them went wrong, the last
+operation of its key stays too.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from msgspec.structs import replace
 
-from splitbrain.checkers import Op
+from splitbrain.checkers import History, Op
+from splitbrain.checkers.history import paired_places
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.record.results import Results
 from splitbrain.harness.shrink import edits
+from splitbrain.harness.verdict.linearizable import check_model
 from splitbrain.harness.verdict.violations import Violation
 
 REACH_BACK_MS = 20_000  # how long a fault may be over before the first operation that matters
+NEAR_MS = 3_000  # the same, for the most aggressive candidates
+LEAD_IN_MS = 1_000
+REPEATS_MS = (500, 1_500, 3_000)
+RECENT_WRITES = 6
 
 
 def candidates(
-    plan: Plan, lines: Sequence[Op], result: Results | None, violation: Violation
+    plan: Plan,
+    lines: Sequence[Op],
+    result: Results | None,
+    violation: Violation,
+    positions: Mapping[int, int] | None = None,
 ) -> Iterator[tuple[str, Plan]]:
-    """Yield much smaller plans with their descriptions, the smallest first."""
-    done = planned_by_index(plan, lines)
-    named_at = (*contradicting(result), *_invocation_of(lines, violation), *_missing_add(lines, violation))
+    """Yield much smaller plans with their descriptions, the smallest first; see `planned_by_index`."""
+    done = planned_by_index(plan, lines, positions)
+    if positions:
+        plan = replace(plan, ops=tuple(done[index] for index in sorted(positions) if index in done))
+    if violation.inside:
+        yield from _for_node_failure(plan, violation)
+        return
+    failing = _invocation_of(lines, violation)
+    named_at = (
+        *_contradicting_on_key(plan, lines, result, violation),
+        *failing,
+        *_missing_add(lines, violation),
+    )
     shown = {at: done[at] for at in named_at if at in done}
     if not shown:
         return
@@ -51,6 +76,16 @@ def candidates(
             config=replace(of.config, liveness=False),
         )  # fmt: skip
 
+    if positions and failing and failing[0] in done:
+        wrong, of_keys = done[failing[0]], keeping(plan, lambda op: bool(keys & keys_of(op)))
+        writes = [at for at in _acknowledged(lines, failing[0]) if at in done and keys & keys_of(done[at])]
+        core = [done[at] for at in sorted({*shown, *writes[-RECENT_WRITES:]}) if at in positions]
+        if core:
+            small = _around(replace(of_keys, ops=tuple(core)), wrong, violation)
+            start_ms = core[0].at_us // 1000
+            yield "keep the counterexample and its faults", _from(small, start_ms)
+            yield "keep the counterexample, and all faults", small
+            yield "keep the counterexample's keys and faults", _from(of_keys, start_ms)
     chosen = set(map(id, named))
     yield (
         "keep only the counterexample",
@@ -68,11 +103,97 @@ def candidates(
         )
 
 
-def planned_by_index(plan: Plan, lines: Sequence[Op]) -> dict[int, PlannedOp]:
+def _for_node_failure(plan: Plan, violation: Violation) -> Iterator[tuple[str, Plan]]:
+    """Yield plans with one fault of each kind in turn, then with all. Such a failure rarely needs many operations."""
+    end_ms = violation.time_ns // 1_000_000
+    faults = tuple(event for event in plan.faults if event.start_ms <= end_ms)
+    latest = {event.kind: event for event in faults}
+    for event in sorted(latest.values(), key=lambda event: -event.start_ms):
+        alone = edits.clipped(
+            replace(plan, faults=(event,)), min(edits.limit_ms(plan), event.stop_ms + NEAR_MS)
+        )
+        yield "keep one fault", _thinned(_from(alone, event.start_ms))
+    yield "keep a few operations", _thinned(replace(plan, faults=faults))
+
+
+def _thinned(plan: Plan) -> Plan:
+    """Keep the first and the last operation of each kind, and one final operation."""
+    ops = [op for op in plan.ops if op.at_us < 1000 * edits.limit_ms(plan)]
+    ends = {id(op) for order in (ops, ops[::-1]) for op in {op.f: op for op in order}.values()}
+    return replace(plan, ops=tuple(op for op in ops if id(op) in ends), final=plan.final[:1])
+
+
+def _around(plan: Plan, wrong: PlannedOp, violation: Violation) -> Plan:
+    """Turn each cas but the wrong one into a write, repeat the wrong operation, and end the plan soon after."""
+    others = edits.writes_for_cas(edits.keep_ops(plan, lambda op: op is not wrong))
+    if len(others.ops) == len(
+        plan.ops
+    ):  # a final read went wrong, which starts when the last fault is healed
+        return edits.with_limit_ms(
+            others, max([op.at_us // 1000 + 1 for op in plan.ops] + [one.stop_ms for one in plan.faults])
+        )
+    delays_ms = (0, *REPEATS_MS) if wrong.is_read or wrong.f == "cas" else (0,)
+    repeats = [replace(wrong, at_us=wrong.at_us + 1000 * delay_ms) for delay_ms in delays_ms]
+    ops = tuple(sorted([*others.ops, *repeats], key=lambda op: op.at_us))
+    faults = tuple(event for event in plan.faults if event.start_ms <= violation.time_ns // 1_000_000)
+    return edits.clipped(
+        replace(plan, ops=ops, faults=faults, reads_every_node=False), ops[-1].at_us // 1000 + LEAD_IN_MS
+    )
+
+
+def _from(plan: Plan, start_ms: int) -> Plan:
+    """Remove the faults that were over well before this time, and the part of the run before the others."""
+    faults = tuple(event for event in plan.faults if event.stop_ms >= start_ms - NEAR_MS)
+    first_ms = min([start_ms, *(event.start_ms for event in faults)])
+    return edits.cut_off_start(replace(plan, faults=faults), max(0, first_ms - LEAD_IN_MS))
+
+
+def _acknowledged(lines: Sequence[Op], end: int) -> list[int]:
+    """Return the invocations of the operations other than reads that had succeeded before this index."""
+    pairs = paired_places(History(lines[:end]))
+    return [
+        at for at, ended in pairs if ended is not None and lines[ended].type == "ok" and lines[at].f != "read"
+    ]
+
+
+def _contradicting_on_key(
+    plan: Plan, lines: Sequence[Op], result: Results | None, violation: Violation
+) -> list[int]:
+    """Return the invocations of a counterexample for this violation; the stored one may be for another key."""
+    stored, model = contradicting(result), resolve(plan.config).model
+    if model is None or violation.key is None or all(lines[at].key == violation.key for at in stored):
+        return stored
+    own = [line for line in lines if line.key == violation.key]
+    check = check_model([replace(line, index=at) for at, line in enumerate(own)], model, confirm="none")
+    return [own[box["index"]].index for box in check.details.get("figure", {}).get("boxes", ())]
+
+
+def planned_by_index(
+    plan: Plan, lines: Sequence[Op], positions: Mapping[int, int] | None = None
+) -> dict[int, PlannedOp]:
     """Map the index of each invocation to its planned operation.
 
-    Each worker performs its operations in order; with `Plan.shares_operations`, all take them from one queue.
+    With the recorded `positions` (`harness.record.performed`), each has the time and the worker that it really had.
     """
+    if not positions:
+        return _inferred(plan, lines)
+    final = {repr((op.f, op.key, op.value)): op for op in plan.final}
+    found = {}
+    for line in lines:
+        if line.type != "invoke" or not isinstance(line.process, int):
+            continue
+        if 0 <= positions.get(line.index, -1) < len(plan.ops):
+            worker = line.process % plan.config.concurrency
+            found[line.index] = replace(
+                plan.ops[positions[line.index]], at_us=line.time_ns // 1000, worker=worker
+            )
+        elif (op := final.get(repr((line.f, line.key, line.value)))) is not None:
+            found[line.index] = op
+    return found
+
+
+def _inferred(plan: Plan, lines: Sequence[Op]) -> dict[int, PlannedOp]:
+    """Map invocations by their order: each worker has a queue, or with `Plan.shares_operations` all have one."""
     queues = 1 if plan.shares_operations else plan.config.concurrency
     left: dict[int, deque[PlannedOp]] = {}
     for op in plan.ops:

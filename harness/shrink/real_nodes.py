@@ -10,7 +10,7 @@ Operations and faults keep their distances in time, since the bug may depend on 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Self
@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from splitbrain.checkers import Op, read_history
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
+from splitbrain.harness.record.performed import read_performance
 from splitbrain.harness.record.results import Results
 from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.progress import QuietProgress
@@ -36,17 +37,23 @@ from splitbrain.harness.verdict.violations import (
 SLACK_FACTOR, SLACK_MS = 1.25, 1_000  # the next run may reach the violation later
 START_WINDOWS_MS = (4_000, 8_000, 16_000, 32_000)
 LENGTH_SHARE_MAX = 0.9  # a cut that keeps more of the run is not worth an attempt
+SIZE_SHARE_MAX = 0.75  # likewise for a new counterexample; delta debugging makes the small steps
 GAP_MS_MIN = 2_000  # closing a shorter gap saves too little
 
 
 @dataclass(frozen=True, slots=True)
 class FailingRun:
-    """A stored run with the violation to keep; `execution` is None for the original."""
+    """A stored run with the violation to keep; `execution` is None for the original.
+
+    Attributes:
+        positions: which planned operations ran; see `harness.record.performed`.
+    """
 
     ops: Sequence[Op] = field(repr=False)
     results: Results | None = field(repr=False)
     violation: Violation
     execution: Execution | None = None
+    positions: Mapping[int, int] = field(default_factory=dict, repr=False)
 
     @classmethod
     def find(
@@ -62,12 +69,23 @@ class FailingRun:
 
 
 def _of_nodes(ops: Sequence[Op], results: Results | None) -> list[Violation]:
-    """Return the failures that are not in the history; they count as happening at its end."""
+    """Return the failures that are not in the history. One of unknown time counts as happening at its end."""
+    if results is None or not ops:
+        return []
+    failed_ns = round(results.wrong_s * 1e9) + 1_000 if results.wrong_s else ops[-1].time_ns
     return [
-        Violation(None, ops[-1].index, ops[-1].time_ns, name, check.anomaly)
-        for name, check in (results.checks.items() if results else ())
-        if name in NODE_CHECKS and check.valid is False and ops
+        Violation(
+            None, ops[-1].index, ops[-1].time_ns if name == "recovery" else failed_ns, name, check.anomaly
+        )
+        for name, check in results.checks.items()
+        if name in NODE_CHECKS and check.valid is False
     ]
+
+
+def _is_large_gain(candidate: Plan, best: Plan) -> bool:
+    size, best_size = edits.size(candidate), edits.size(best)
+    is_shorter = edits.limit_ms(candidate) < LENGTH_SHARE_MAX * edits.limit_ms(best)
+    return size < SIZE_SHARE_MAX * best_size or (size <= best_size and is_shorter)
 
 
 class RealNodeShrinker(Shrinker[Plan, FailingRun]):
@@ -110,7 +128,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
             if run is None:
                 return None
             obsolete = self.best_run.execution.run_dir if self.best_run.execution else None
-            return FailingRun(ops, run.results, run.violation, execution)
+            return FailingRun(ops, run.results, run.violation, execution, read_performance(run_dir).positions)
         finally:
             if obsolete is not None:
                 store.discard(obsolete)
@@ -133,14 +151,18 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         if self.best_run.execution is None:
             self.stage = "original plan"
             return self.consider(self.best)
-        passes = (self._faults, self._operations, self._final_reads, self._start, self._gaps, self._simplify)
+        if self._start():  # it makes every later attempt cheaper
+            return True
+        passes = (self._faults, self._operations, self._final_reads, self._gaps, self._simplify)
         return sum(shrink_pass() for shrink_pass in passes) > 0
 
     def _counterexample(self) -> bool:
         run = self.best_run
-        for name, candidate in counterexample.candidates(self.best, run.ops, run.results, run.violation):
+        for name, candidate in counterexample.candidates(
+            self.best, run.ops, run.results, run.violation, run.positions
+        ):
             self.stage = name
-            if edits.size(candidate) < edits.size(self.best) and self.consider(candidate):
+            if _is_large_gain(candidate, self.best) and self.consider(candidate):
                 return True
         return False
 

@@ -134,24 +134,23 @@ def _with_times(config: Config, system: Driver, adapter: System, log: Log) -> Co
     if config.failover_s is not None and config.restart_s is not None:
         return config
     from splitbrain.harness.clusters.real import remembered  # noqa: PLC0415 - loaded only for real nodes
+    from splitbrain.harness.report.artifacts import present  # noqa: PLC0415
     from splitbrain.harness.run import calibration  # noqa: PLC0415
 
     # Faults that the user named are validated now, rather than after a minute of measuring.
     clusters.check(plans.draw(replace(config, rate_hz=CALIBRATION_OPS / config.time_limit_s), 0))
-    plan = plans.draw(replace(config, faults=(), liveness=False, time_limit_s=1, rate_hz=CALIBRATION_OPS), 0)
+    load = replace(config, time_limit_s=1, rate_hz=CALIBRATION_OPS, keys=calibration.KEYS, key_skew=1.0)
+    plan = plans.draw(replace(load, faults=(), liveness=False), 0)
 
     def measure() -> Timing:
         log(
             f"measuring how long {system.name} takes to fail over and to restart; --failover and --restart skip this"
         )
-        return Timing(*map(_rounded_up_ms, calibration.measure(plan, resolve(plan.config), adapter)))
+        return Timing(
+            *map(_rounded_up_ms, calibration.measure(plan, resolve(plan.config), adapter, log, present))
+        )
 
     timing = remembered.recall(_identity(plan, system), measure, Timing)
-    if config.failover_s is None and not timing.failover_ms:
-        log(
-            f"note: no node replaced the paused leader of {system.name} within {adapter.ready_timeout_s:g} s, so it "
-            "is tested as a system without failover"
-        )
     return replace(
         config,
         failover_s=_first_of(config.failover_s, timing.failover_ms / 1000),
@@ -190,5 +189,5 @@ def _identity(plan: plans.Plan, system: Driver) -> str:
         with contextlib.suppress(OSError):
             stamps.append((str(file), Path(file).stat().st_mtime_ns))
     names = ("system", "system_options", "cluster", "nodes", "hosts", "image", "binaries", "node_cpus", "failover_s",
-             "restart_s")  # fmt: skip
+             "restart_s", "keys")  # fmt: skip
     return repr(([getattr(config, name) for name in names], stamps))

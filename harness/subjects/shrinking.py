@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from splitbrain.checkers import Op, read_history
 from splitbrain.checkers.formats import unpack
@@ -12,9 +13,10 @@ from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.record import files, store
+from splitbrain.harness.record.performed import performed, read_performance
 from splitbrain.harness.record.results import find_results
 from splitbrain.harness.report.timeline.cluster import ClusterTimeline
-from splitbrain.harness.report.timeline.observer import ClusterObserver, recorded_events
+from splitbrain.harness.report.timeline.observer import ClusterObserver, logged_events, recorded_events
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.shrink import simulated
 from splitbrain.harness.shrink.attempt import attempt
@@ -49,8 +51,13 @@ def shrink(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduc
     )
     if plan.config.cluster_kind.is_simulated and not has_real_timers:
         return _in_simulator(plan, seconds, stored)
+    if not plan.config.cluster_kind.has_virtual_time:
+        plan = performed(plan, stored.run_dir)
     original = FailingRun.find(plan, read_history(stored.run_dir / files.HISTORY).lines, results)
-    return None if original is None else _on_real_nodes(plan, seconds, stored, original)
+    if original is None:
+        return None
+    original = replace(original, positions=read_performance(stored.run_dir).positions)
+    return _on_real_nodes(plan, seconds, stored, original)
 
 
 def timeline(plan: Plan, wanted: str = "") -> str:
@@ -106,7 +113,8 @@ def _on_real_nodes(plan: Plan, seconds: float | None, stored: StoredRun, origina
         check for check in run.execution.checks if check.valid == "invalid" or "anomaly" in check.details
     ]
     evidence = [line for check in failed for line in report.told(check)]
-    events = recorded_events(run.execution.run_dir)
+    run_dir = run.execution.run_dir
+    events = [*recorded_events(run_dir), *logged_events(run_dir, run.violation.time_ns)]
     story = ClusterTimeline(shrunk.case, run.ops, [run.violation], events, evidence).text()
     return Reduction(shrunk.case, story, shrunk, run.execution)
 

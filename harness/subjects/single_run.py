@@ -36,7 +36,7 @@ def draw(config: Config, stated: Collection[str] = (), fault_plan: Path | None =
             None,
         )
     config = for_single_run(config, stated)
-    config = fitted(config, stated) if fault_plan is None else adapted(config, (*stated, "faults"))
+    config = fitted(config, stated) if fault_plan is None else adapted(replace(config, faults=()), stated)
     config = with_failover_decided(config)
     plan = subject_of(config).draw(Task(config, config.seed if config.seed is not None else fresh_seed()))
     return plans.with_faults(plan, fault_plan) if fault_plan is not None else plan

@@ -5,6 +5,7 @@ Rules of this module
     2. An outage is a time in which operations were under way and none was answered. A pause of the clients is none.
     3. Only the time under load counts; what is read after everything was healed does not.
     4. One answer between two outages makes no test: outages count together as well, with a floor of their own.
+    5. On real nodes, reads and writes are also measured separately: one kind must not hide an outage of the other.
 
 >>> spans = [Span(0, 0, 10, "ok"), Span(1, 10, 500, "info"), Span(2, 400, 700, "ok"), Span(3, 800, 810, "ok")]
 >>> found = measure(spans, [], 1000)
@@ -20,6 +21,8 @@ from itertools import pairwise
 
 import msgspec
 
+from splitbrain.checkers import Op
+from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.verdict.effect import NEVER_NS, Span
 
@@ -29,6 +32,8 @@ SHARE_OUT_IN_ALL_MAX = 0.8  # for all that last `LONG_NS` or more
 LONG_NS = 2_000_000_000  # a shorter one may be an operation that takes its time
 OUTAGE_S_MIN = 5.0
 FAULTS_NAMED = 5
+OTHER_READS = ("look", "watch", "poll", "assign")
+KIND_OPERATIONS_MIN = 20  # the gaps between fewer would look like outages
 Outage = tuple[int, int]  # from when to when, in nanoseconds of the run
 
 
@@ -42,6 +47,7 @@ class Availability(msgspec.Struct, frozen=True):
         share_out: of the time under load, that in the longest outage.
         recovery_s: the longest that clients waited for an answer once no fault was in force any more.
         share_out_in_all: of the time under load, that in all outages of two seconds or more.
+        by_kind: on real nodes, the same figures for `read` and for `write`.
     """
 
     share_ok: float
@@ -50,6 +56,27 @@ class Availability(msgspec.Struct, frozen=True):
     share_out: float
     recovery_s: float | None
     share_out_in_all: float = 0.0
+    by_kind: dict[str, Availability] | msgspec.UnsetType = msgspec.UNSET
+
+
+def reads_and_writes(spans: Sequence[Span], ops: Sequence[Op], end_ns: int) -> dict[str, list[Span]]:
+    """Split the load into `read` and `write`. An operation whose condition was not met is neither."""
+    kinds: dict[str, list[Span]] = {"read": [], "write": []}
+    for span in spans:
+        if span.invoked_ns < end_ns and span.error != "mismatch":
+            op = ops[span.place]
+            is_read = op.f in OTHER_READS or PlannedOp(0, 0, op.f, op.key, op.value).is_read
+            kinds["read" if is_read else "write"].append(span)
+    return {kind: own for kind, own in kinds.items() if len(own) >= KIND_OPERATIONS_MIN}
+
+
+def unstarted_load(started: int, skipped: int) -> tuple[str, ...]:
+    """Return a note if most of the planned operations never started."""
+    note = (
+        f"only {started} of {started + skipped} planned operations started, because all clients were waiting for "
+        "responses; raise --concurrency or lower --rate"
+    )
+    return (note,) if skipped > started else ()
 
 
 def measure(spans: Sequence[Span], faults: Sequence[FaultRecord], end_ns: int) -> Availability:
@@ -69,13 +96,17 @@ def measure(spans: Sequence[Span], faults: Sequence[FaultRecord], end_ns: int) -
 
 
 def too_little(
-    found: Availability, outages: Sequence[Outage], faults: Sequence[FaultRecord], end_ns: int
+    found: Availability,
+    outages: Sequence[Outage],
+    faults: Sequence[FaultRecord],
+    end_ns: int,
+    kind: str = "operation",
 ) -> list[str]:
     """Why a run has tested too little to be called valid, with the faults that did it; nothing where it has not."""
     if found.share_out > SHARE_OUT_MAX and found.longest_outage_s > OUTAGE_S_MIN:
         those = [max(outages, key=_length)]
         what = (
-            f"no operation was answered for {found.longest_outage_s:.1f} s of {end_ns / 1e9:.1f} s, from "
+            f"no {kind} was answered for {found.longest_outage_s:.1f} s of {end_ns / 1e9:.1f} s, from "
             f"{found.outage_from_s:.1f} s on; the run tested too little, since that is more than {SHARE_OUT_MAX:.0%}"
         )
     elif (
@@ -84,7 +115,7 @@ def too_little(
     ):
         those = _long(outages)
         what = (
-            f"no operation was answered for {sum(map(_length, those)) / 1e9:.1f} s of {end_ns / 1e9:.1f} s, in "
+            f"no {kind} was answered for {sum(map(_length, those)) / 1e9:.1f} s of {end_ns / 1e9:.1f} s, in "
             f"{len(those)} outages; the run tested too little, since that is more than {SHARE_OUT_IN_ALL_MAX:.0%}"
         )
     else:

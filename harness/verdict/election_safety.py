@@ -14,12 +14,24 @@ from splitbrain.harness.systems.invariants import InvariantViolation
 TERM_LAG_S = 1.0
 
 
-def violations(events: Iterable[NodeEvent]) -> list[InvariantViolation] | None:
-    """Report the first term that had several leaders, if there is one; None if no leader reported a term."""
+def _leaders_by_term(events: Iterable[NodeEvent]) -> dict[int, dict[str, Leadership]]:
     leaders: dict[int, dict[str, Leadership]] = {}
     for period in filter(_is_reliable, leaderships(events)):
         if period.term is not None:
             leaders.setdefault(period.term, {}).setdefault(period.node, period)
+    return leaders
+
+
+def violation_times_s(events: Iterable[NodeEvent]) -> list[float]:
+    """Return when nodes began to lead a term that had a leader already."""
+    return [
+        period.start_s for by_node in _leaders_by_term(events).values() for period in [*by_node.values()][1:]
+    ]
+
+
+def violations(events: Iterable[NodeEvent]) -> list[InvariantViolation] | None:
+    """Report the first term that had several leaders, if there is one; None if no leader reported a term."""
+    leaders = _leaders_by_term(events)
     shared = sorted(term for term, by_node in leaders.items() if len(by_node) > 1)
     if not shared:
         return [] if leaders else None
@@ -31,6 +43,13 @@ def violations(events: Iterable[NodeEvent]) -> list[InvariantViolation] | None:
     if any(period.is_polled for period in periods):
         message += "; if the system allows that, set has_unique_terms = False in its adapter"
     return [InvariantViolation("Election Safety", message)]
+
+
+def violations_so_far(events: Iterable[NodeEvent], now_s: float) -> list[InvariantViolation] | None:
+    """Like `violations` during a run: a polled claim does not count while a higher term may still excuse it."""
+    return violations(
+        event for event in events if event.event != "still-leader" or event.at_s < now_s - TERM_LAG_S
+    )
 
 
 def _is_reliable(period: Leadership) -> bool:

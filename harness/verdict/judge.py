@@ -6,7 +6,8 @@
     invariants     no term had two leaders; in the simulator, all invariants of the protocol held after each event
     replicas       nodes at one position of the system's history held the same, where the system tells what they hold
     logs           no line of a node's output matches the system's patterns for panics and failed assertions
-    recovery       after the last heal, real nodes were ready again and a write succeeded
+    recovery       after the last heal, real nodes were ready again, and reads and a write succeeded
+    stopped        the violation at which the load was stopped is confirmed by another check
     stats          every kind of operation succeeded at least once (else nothing was tested)
     availability   the system answered for enough of the run (`verdict.availability`), else hardly anything was tested
     exercised      faults that hit the leader caused a failover; its details are the figures of `verdict.exercise`
@@ -42,7 +43,7 @@ from splitbrain.harness.errors import Valid
 from splitbrain.harness.plan import liveness
 from splitbrain.harness.plan.components import Components, resolve
 from splitbrain.harness.plan.liveness import LivenessRecord
-from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.record.facts import EarlyStop, RunRecord
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.verdict import availability, effect, exercise
 from splitbrain.harness.verdict.checks import Check, merged
@@ -86,14 +87,27 @@ def check_run(
         check_harness(record),
         *check_online(recorder, config),
         *check_log(ops, components, record, confirm=confirm),
-        available := check_availability(spans, config, record),
+        available := check_availability(spans, config, record, ops),
         check_exercise(ops, config, record, availability.Availability(**available.details)),
     ]
     if config.faults or record.faults:
         checks.append(check_effect(spans, config, record))
     if record.liveness is not None:
         checks.append(check_liveness(record.liveness))
-    return tuple(checks)
+    return tuple(checks) if record.early_stop is None else _of_stopped_run(checks, record.early_stop)
+
+
+def _of_stopped_run(checks: Sequence[Check], stop: EarlyStop) -> tuple[Check, ...]:
+    """Add the check `stopped`. A run that found a violation has tested enough, however little of its plan ran."""
+    stopped = f"the load was stopped after {stop.at_ms / 1000:.1f} s"
+    if merged(checks) != "invalid":
+        line = f"{stopped} ({stop.violation}), but the final checks did not confirm that; rerun with --keep-going"
+        return (Check("stopped", "unknown", (line,)), *checks)
+    coverage = ("availability", "faults", exercise.CHECK)
+    return (
+        *(Check(one.name, "valid", (), one.details) if one.name in coverage else one for one in checks),
+        Check("stopped", "valid", (f"{stopped} because of a violation; --keep-going runs the whole plan",)),
+    )
 
 
 def check_workload(
@@ -209,13 +223,28 @@ def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
     return (Check("logs", "invalid", lines, {"anomaly": normalize(first.message)}),)
 
 
-def check_availability(spans: Sequence[Span], config: Config, record: RunRecord) -> Check:
-    """Did the system answer for enough of the run to have been tested?"""
+def check_availability(
+    spans: Sequence[Span], config: Config, record: RunRecord, ops: Sequence[Op] = ()
+) -> Check:
+    """Did the system answer for enough of the run to have been tested? Real nodes must answer reads and writes."""
     load_ns = min(record.end_ns, int(config.time_limit_s * 1e9))
     found = availability.measure(spans, record.faults, load_ns)
     outages = availability.outages_of(spans, load_ns)
     lines = tuple(availability.too_little(found, outages, record.faults, load_ns))
-    return Check("availability", "unknown" if lines else "valid", lines, msgspec.to_builtins(found))
+    notes: tuple[str, ...] = ()
+    if ops and not config.cluster_kind.is_simulated:
+        by_kind = {}
+        for kind, own in availability.reads_and_writes(spans, ops, load_ns).items():
+            by_kind[kind] = availability.measure(own, record.faults, load_ns)
+            outages = availability.outages_of(own, load_ns)
+            lines = lines or tuple(
+                availability.too_little(by_kind[kind], outages, record.faults, load_ns, kind)
+            )
+        found = msgspec.structs.replace(found, by_kind=by_kind)
+        notes = availability.unstarted_load(sum(span.invoked_ns < load_ns for span in spans), record.skipped)
+    return Check(
+        "availability", "unknown" if lines else "valid", (*lines, *notes), msgspec.to_builtins(found)
+    )
 
 
 def check_exercise(

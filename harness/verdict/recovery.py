@@ -1,4 +1,4 @@
-"""Whether real nodes recovered after all faults were healed: every node is ready, and a write succeeds."""
+"""Whether real nodes recovered after all faults were healed: every node is ready, and reads and writes succeed."""
 
 from __future__ import annotations
 
@@ -22,6 +22,8 @@ def check_recovery(record: RunRecord) -> tuple[Check, ...]:
     late = f"{recovery.timeout_s:g} s after all faults were healed"
     if unready:
         anomaly, lines = "node not ready", [f"{late}: {why}" for why in unready.values()]
+    elif recovery.read_error is not None:
+        anomaly, lines = "reads fail", [f"after all faults were healed, the {recovery.read_error}"]
     elif recovery.write_error is not None:
         anomaly, lines = (
             "writes fail",

@@ -291,6 +291,10 @@ def _figures(result: Results) -> list[str]:
                 f"; the longest outage lasted {outage_s:.2f} s, starting at {shown['outage_from_s']:.2f} s"
             )
         lines.append(availability)
+        lines += [
+            f"  {kind}s: {own['share_ok']:.1%} succeeded; the longest outage lasted {own['longest_outage_s']:.2f} s"
+            for kind, own in shown.get("by_kind", {}).items()
+        ]
         if recovery_s is not None:
             lines.append(
                 f"recovery: whenever all faults were healed, a response came within {recovery_s:.2f} s"

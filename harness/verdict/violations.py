@@ -23,7 +23,7 @@ NODE_CHECKS = {
     "invariants": "A term must have at most one leader.",
     "logs": "A node must not panic, unless its disk fails.",
     "replicas": "Nodes at the same position of the system's history must hold the same data.",
-    "recovery": "After all faults are healed, every node must become ready, and a write must succeed.",
+    "recovery": "After all faults are healed, every node must become ready, and reads and writes must succeed.",
 }
 
 

@@ -10,6 +10,23 @@ import time
 from pathlib import Path
 
 PORT = 7000
+#: The check that must report each defect.
+DEFECTS = {
+    "hangs": "recovery",
+    "read-only": "recovery",
+    "unreadable": "recovery",
+    "exits": "harness",
+    "panics": "logs",
+    "second-leader": "invariants",
+    "diverges": "replicas",
+    "forgets": "linearizable",
+    "loses-tail": "linearizable",
+    "replays-backwards": "linearizable",
+    "corrupts": "linearizable",
+    "stale-cache": "linearizable",
+    "applies-rejected": "linearizable",
+    "drops-on-stall": "linearizable",
+}
 
 
 class Server(socketserver.ThreadingTCPServer):
@@ -17,9 +34,13 @@ class Server(socketserver.ThreadingTCPServer):
 
     def __init__(self, address, is_leader, defect):
         journal = Path("journal")
-        self.defect = defect if journal.exists() else ""  # each shows only after a restart
+        self.defect = (
+            defect if journal.exists() or defect == "drops-on-stall" else ""
+        )  # others need a restart
         self.journal = journal.open("a", buffering=1)
-        self.values = dict(map(json.loads, journal.read_text().splitlines()))
+        self.values = dict(self.recovered([*map(json.loads, journal.read_text().splitlines())]))
+        self.cache, self.awake_s = {}, time.monotonic()
+        print(f"recovered {len(self.values)} keys from <journal>", flush=True)
         self.is_leader, self.lock, self.started_s = is_leader, threading.Lock(), time.monotonic()
         if self.defect == "hangs":
             threading.Event().wait()
@@ -27,7 +48,18 @@ class Server(socketserver.ThreadingTCPServer):
             print("panic: the journal is out of order", flush=True)
         super().__init__((address, PORT), Handler)
 
+    def recovered(self, entries):
+        return {
+            "forgets": [],
+            "loses-tail": entries[:-10],
+            "replays-backwards": entries[::-1],
+            "corrupts": [(key, value + 1000) for key, value in entries],
+        }.get(self.defect, entries)
+
     def service_actions(self):
+        if self.defect == "drops-on-stall" and time.monotonic() > self.awake_s + 0.5:
+            self.values = {}
+        self.awake_s = time.monotonic()
         os.fsync(self.journal)
         if self.defect == "exits" and time.monotonic() > self.started_s + 0.1:
             os._exit(3)
@@ -37,11 +69,14 @@ class Server(socketserver.ThreadingTCPServer):
             return 7 if self.is_leader or self.defect == "second-leader" else False
         if command == "digest":
             return self.defect == "diverges"
+        if (command, self.defect) in (("write", "read-only"), ("read", "unreadable")):
+            return "rejected"
         if command == "write":
-            if self.defect == "read-only":
-                return "rejected"
             print(json.dumps([key, value]), file=self.journal)
             self.values[key] = value
+            return "rejected" if self.defect == "applies-rejected" and value % 3 == 0 else value
+        if self.defect == "stale-cache":
+            return self.cache.setdefault(key, self.values.get(key))
         return self.values.get(key)
 
 
@@ -90,3 +125,34 @@ class Store(splitbrain.System):
 
     def write(self, db, key, value):
         self.call(db, "write", key, value)
+
+
+class Undeclared(Store):
+    """Does not say that it has no failover."""
+
+    failover_s, ready_timeout_s = None, 3.0
+
+
+class Sharded(Undeclared):
+    """The first node has one key of the workload, and the second all others; neither takes over from the other."""
+
+    def leads(self, node):
+        return self.ask(node, "term") is not None
+
+    def connect(self, node, timeout_s):
+        return [*node.nodes.values()], timeout_s
+
+    def call(self, db, command, *arguments):
+        if not arguments:
+            return super().call(db, command)
+        addresses, timeout_s = db
+        with socket.create_connection((addresses[arguments[0] != "k3"], PORT), timeout_s) as connection:
+            return super().call(connection, command, *arguments)
+
+
+class RetriesAfterTimeout(Store):
+    def write(self, db, key, value):
+        try:
+            super().write(db, key, value)
+        except TimeoutError:
+            super().write(db, key, value)

@@ -160,9 +160,10 @@ class DockerMachines(Machines):
             with contextlib.suppress(Exception):  # a log that cannot be had must not keep anything alive
                 self.log_file(node).write_bytes(self._box.logs(node))
         keep = self.service.keep or ()
-        for node in self._names if keep else ():
+        for node in self._names if keep or self.fetches_data else ():
             with contextlib.suppress(Exception):  # likewise
-                self._box.run(node, f"{kept.packing(PurePosixPath(DATA), keep)} >{KEPT}")
+                script = kept.packing(PurePosixPath(DATA), keep, with_data=self.fetches_data)
+                self._box.run(node, f"{script} >{KEPT}")
                 kept.unpack(self._box.get(node, KEPT), self.directory / "nodes")
                 kept.unpack(
                     (self.directory / "nodes" / KEPT.name).read_bytes(), self.directory / "nodes" / node

@@ -122,7 +122,7 @@ class LocalMachines(Machines):
             shutil.rmtree(self._scratch, ignore_errors=True)
         if self.service.keep is not None:
             for node in self._names:
-                kept.tidy(self._data_of(node), self.service.keep)
+                kept.tidy(self._data_of(node), self.service.keep, with_data=self.keeps_data)
 
     async def dial(self, node: str) -> Connection:
         assert self._net is not None, "the cluster is open"

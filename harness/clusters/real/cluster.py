@@ -14,13 +14,16 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from splitbrain.harness.clusters.real import kept
 from splitbrain.harness.clusters.real.log_patterns import LogPatterns
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.run_loop import RunLoop, cancel
 from splitbrain.harness.clusters.real.target import RealTarget
+from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.record.facts import LogMatch, Recovery
 from splitbrain.harness.record.node_events import NodeEvent, merge
+from splitbrain.harness.record.node_logs import LogTimes
 from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.systems.base import (
     CommittedRequests,
@@ -42,6 +45,7 @@ class RealCluster(RealTarget):
         super().__init__(machines, self._loop)
         self._tasks: list[asyncio.Task[None]] = []
         self._server_version = ""
+        self._patterns = LogPatterns(machines.service.log_patterns, machines.nodes)
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
         try:
@@ -125,7 +129,30 @@ class RealCluster(RealTarget):
         await asyncio.sleep(0)  # lets dropped connections go
         await loop.close_step(machines.close())
 
+    async def poll_violation(self) -> str:
+        for match in self._patterns.search_new():
+            await self.supervisor.disks[match.node].note_exposure()
+            if not self._patterns.is_excused(match.node, match.offset):
+                return f"{match.node} logged a panic or a failed assertion: {match.message}"
+        replicas = self.replicas()
+        return "the replicas hold different data" if replicas and replicas.difference else ""
+
+    def role_changes(self) -> Sequence[NodeEvent]:
+        return self.events.role_changes
+
+    def keep_data(self, *, has_failed: bool) -> None:
+        if not masking.known():  # a secret cannot be masked in data that is compressed or encoded
+            self.machines.keeps_data, self.machines.fetches_data = True, has_failed
+
+    def discard_data(self) -> None:
+        if (patterns := self.machines.service.keep) is not None:
+            for node in self.nodes:
+                kept.tidy(self.machines.directory / "nodes" / node, patterns)
+
     # -- results
+
+    def log_times(self) -> LogTimes:
+        return self.events.log_times()
 
     def left(self) -> Sequence[str]:
         return self._loop.problems
@@ -141,7 +168,10 @@ class RealCluster(RealTarget):
         matches = self._log_matches
         panics = (
             NodeEvent(
-                self.events.time_of(match.node, match.offset), match.node, "panic", {"line": match.message}
+                self.events.time_of(match.node, match.offset),
+                match.node,
+                "panic",
+                {"line": match.message, "is_excused": match.is_excused},
             )
             for match in (matches if isinstance(matches, list) else ())
         )
@@ -153,7 +183,7 @@ class RealCluster(RealTarget):
     @functools.cached_property
     def _log_matches(self) -> list[LogMatch] | str | None:
         try:
-            return LogPatterns(self.machines.service.log_patterns, self.machines.nodes).search()
+            return self._patterns.search()
         except OSError as error:
             return f"{error.filename} cannot be searched: {error.strerror}"
 

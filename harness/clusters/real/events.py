@@ -11,6 +11,7 @@ import asyncio
 import bisect
 import contextlib
 import itertools
+from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -18,7 +19,8 @@ from typing import Any
 from splitbrain.harness.clusters.node_events import NodeEvents
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.real.run_loop import RunLoop
-from splitbrain.harness.record.node_events import EVENTS_MAX, NodeEvent, merge
+from splitbrain.harness.record.node_events import ENDS_LEADERSHIP, EVENTS_MAX, NodeEvent, merge
+from splitbrain.harness.record.node_logs import LogTimes
 from splitbrain.harness.systems.base import (
     Service,
 )
@@ -27,25 +29,35 @@ from splitbrain.nemesis.target import (
 )
 
 INTERVAL_S = 0.01
+ROLE_CHANGES_MAX = 1_000
 READ_BYTES_MAX = 1 << 20
 
 
 class EventStream:
-    """The events of one run."""
+    """The events of one run.
+
+    Attributes:
+        role_changes: the latest events that begin, confirm or end a leadership, with the time when they were seen.
+    """
 
     def __init__(self, service: Service, nodes: Mapping[str, RealNode], loop: RunLoop) -> None:
         self.listeners: list[Listener] = []
+        self.role_changes: deque[NodeEvent] = deque(maxlen=ROLE_CHANGES_MAX)
         self._service, self._nodes, self._loop = service, nodes, loop
         self._translators = {name: NodeEvents(name, loop.now_ns) for name in nodes}
         self._observed: list[NodeEvent] = []  # on our monotonic clock
-        self._growth: dict[str, list[tuple[int, int]]] = {
-            name: [] for name in nodes
-        }  # log size, time of the run
+        # For each log: its size in bytes, the time of the run, and its number of lines.
+        self._growth: dict[str, list[tuple[int, int, int]]] = {name: [(0, 0, 0)] for name in nodes}
 
     def record(self, node: str, event: str, **fields: Any) -> None:
         """Store an event that the harness has observed."""
+        self._note_role(node, event, fields)
         if len(self._observed) < EVENTS_MAX:
             self._observed.append(NodeEvent(self._loop.monotonic_ns() / 1e9, node, event, fields))
+
+    def _note_role(self, node: str, event: str, fields: Mapping[str, Any]) -> None:
+        if event in ENDS_LEADERSHIP or event == "still-leader":
+            self.role_changes.append(NodeEvent(self._loop.now_ns() / 1e9, node, event, fields))
 
     def publish(self, node: str, event: str, fields: Mapping[str, Any]) -> None:
         """Pass an event to the listeners."""
@@ -68,7 +80,8 @@ class EventStream:
                 data = _read_from(node.log, offsets[name])
                 offsets[name] += len(data)
                 if data and len(self._growth[name]) < EVENTS_MAX:
-                    self._growth[name].append((offsets[name], self._loop.now_ns()))
+                    line_count = self._growth[name][-1][2] + data.count(b"\n")
+                    self._growth[name].append((offsets[name], self._loop.now_ns(), line_count))
                 if not self._service.logs_events:
                     continue
                 *lines, unfinished[name] = (unfinished[name] + data).split(b"\n")
@@ -77,6 +90,7 @@ class EventStream:
                 ):
                     if event == "configured":
                         await on_configured(name)
+                    self._note_role(name, event, fields)
                     self.publish(name, event, fields)
             await asyncio.sleep(INTERVAL_S)
 
@@ -85,6 +99,14 @@ class EventStream:
         growth = self._growth[node]
         index = bisect.bisect_right(growth, offset, key=lambda step: step[0])
         return (growth[index][1] if index < len(growth) else self._loop.now_ns()) / 1e9
+
+    def log_times(self) -> LogTimes:
+        """Return when the lines of each log appeared; those that were not seen yet get the current time."""
+        now_ms = self._loop.now_ns() // 1_000_000
+        return {
+            name: [*((lines, at_ns // 1_000_000) for _, at_ns, lines in growth), (growth[-1][2] + 1, now_ms)]
+            for name, growth in self._growth.items()
+        }
 
     def recorded(self) -> list[NodeEvent]:
         """Return all events, once the logs are complete."""

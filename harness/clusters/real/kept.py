@@ -1,6 +1,7 @@
-"""What is kept of the directory of a node when a run is over: what its system names, and nothing else.
+"""What is kept of the directory of a node when a run is over: the files that its system names.
 
-A database leaves hundreds of megabytes a run. The reference system names nothing: its directories stay as they are.
+A failed run also keeps the other files, the smallest first, up to `DATA_BYTES_MAX` for each node: a database leaves
+hundreds of megabytes. The reference system names nothing: its directories stay as they are.
 
 >>> import tempfile
 >>> directory = Path(tempfile.mkdtemp())
@@ -16,14 +17,23 @@ from __future__ import annotations
 import contextlib
 import io
 import tarfile
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Any
 
+DATA_BYTES_MAX = 32 << 20
 
-def packing(directory: PurePosixPath, patterns: Sequence[str]) -> str:
-    """A script of the shell that writes an archive of what is to be kept, where the node is."""
-    return f"cd {directory} && tar -cf - $(ls -d {' '.join(patterns)} 2>/dev/null) 2>/dev/null"
+
+def packing(directory: PurePosixPath, patterns: Sequence[str], *, with_data: bool = False) -> str:
+    """Return a shell script for the node's machine, which writes an archive of the files to keep."""
+    listings = [f"ls -d {' '.join(patterns)}"] if patterns else []
+    if with_data:
+        listings.append(
+            "find . -type f -exec stat -c '%s %n' {} + | sort -n | "
+            f"awk '(total += $1) <= {DATA_BYTES_MAX}' | cut -d ' ' -f 2-"
+        )
+    # tar fails if the running node changes a file, but its archive is complete.
+    return f"cd {directory} && (({'; '.join(listings)}) | tar -cf - -T - || true) 2>/dev/null"
 
 
 def unpack(archive: bytes, directory: Path) -> None:
@@ -34,10 +44,25 @@ def unpack(archive: bytes, directory: Path) -> None:
         packed.extractall(directory, **safely)  # noqa: S202 - an archive of our own node
 
 
-def tidy(directory: Path, patterns: Sequence[str]) -> None:
+def _smallest_files(directory: Path) -> Iterator[Path]:
+    sizes = []
+    for path in directory.rglob("*"):
+        with contextlib.suppress(OSError):
+            if path.is_file() and not path.is_symlink():
+                sizes.append((path.stat().st_size, path))
+    total = 0
+    for size, path in sorted(sizes):
+        total += size
+        if total <= DATA_BYTES_MAX:
+            yield path
+
+
+def tidy(directory: Path, patterns: Sequence[str], *, with_data: bool = False) -> None:
     """Remove all files but those, and the directories that are empty then."""
     kept = {path for pattern in patterns for path in directory.glob(pattern)}
     kept |= {path for one in kept if one.is_dir() for path in one.rglob("*")}
+    if with_data:
+        kept.update(_smallest_files(directory))
     for path in sorted(directory.rglob("*"), reverse=True):
         with contextlib.suppress(OSError):  # what is not empty, or not ours, stays
             if path.is_dir() and not path.is_symlink():

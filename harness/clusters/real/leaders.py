@@ -19,7 +19,7 @@ class Claims:
     """The nodes that claim to be the leader.
 
     Attributes:
-        is_leaderless: several nodes made that claim in the healthy cluster, because all serve alike.
+        is_leaderless: all nodes made that claim in the healthy cluster, because they serve alike.
     """
 
     def __init__(self, term_of: Callable[[Any], int | None]) -> None:
@@ -29,6 +29,10 @@ class Claims:
 
     def __len__(self) -> int:
         return len(self._order)
+
+    def nodes(self) -> set[str]:
+        """Return the nodes whose last response made the claim."""
+        return set(self._order)
 
     def leader(self, statuses: Mapping[str, Any]) -> str | None:
         """Return the node with the highest term. Among equal terms the latest claim wins: the other node is deposed.

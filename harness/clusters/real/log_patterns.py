@@ -6,6 +6,8 @@ fault had reached the incarnation that wrote it (`nemesis.node_exits`).
 
 from __future__ import annotations
 
+import contextlib
+import io
 import itertools
 import os
 import re
@@ -18,6 +20,7 @@ from splitbrain.harness.record.facts import LogMatch
 from splitbrain.nemesis.node_exits import excuse_of
 
 LINE_BYTES_MAX = 64 << 10  # a longer line is searched in pieces
+POLL_BYTES_MAX = 128 << 10  # of each log, so that a poll does not hold up the load
 SHOWN_CHARS = 300
 LINES_AFTER = 8
 MATCHES_MAX = 10  # for each node; as many that are excused
@@ -29,6 +32,20 @@ class LogPatterns:
     def __init__(self, patterns: Sequence[str], nodes: Mapping[str, RealNode]) -> None:
         self._patterns = [re.compile(pattern) for pattern in patterns]
         self._nodes = nodes
+        self._searched = dict.fromkeys(nodes, 0)  # bytes
+
+    def search_new(self) -> list[LogMatch]:
+        """Return the matches in the lines that were completed since the last call, from which their numbers count."""
+        found: list[LogMatch] = []
+        for name, node in self._nodes.items() if self._patterns else ():
+            with contextlib.suppress(OSError), node.log.open("rb") as file:  # `search` reports the error
+                base = file.seek(self._searched[name])
+                data = file.read(POLL_BYTES_MAX)
+                if b"\n" in data or len(data) < POLL_BYTES_MAX:
+                    data = data[: data.rfind(b"\n") + 1]
+                self._searched[name] += len(data)
+                found += self._matches(name, io.BytesIO(data), base)
+        return found
 
     def search(self) -> list[LogMatch] | None:
         """Return the first matches of each node, or None without patterns; raise `OSError` if a log is unreadable."""
@@ -40,24 +57,24 @@ class LogPatterns:
                 found += self._matches(name, file)
         return found
 
-    def _matches(self, node: str, file: BinaryIO) -> Iterator[LogMatch]:
+    def _matches(self, node: str, file: BinaryIO, base: int = 0) -> Iterator[LogMatch]:
         counts = {True: 0, False: 0}
         number = 1
         while counts[False] < MATCHES_MAX and (raw := file.readline(LINE_BYTES_MAX)):
             line = raw.decode(errors="replace").rstrip("\r\n")
             match = next(filter(None, (pattern.search(line) for pattern in self._patterns)), None)
-            if match and counts[is_excused := self._is_excused(node, file.tell() - len(raw))] < MATCHES_MAX:
+            offset = base + file.tell() - len(raw)
+            if match and counts[is_excused := self.is_excused(node, offset)] < MATCHES_MAX:
                 counts[is_excused] += 1
                 masked = mask(line)
                 start = len(os.path.commonprefix([masked, mask(line[: match.start()])]))  # noqa: RUF071 - no paths
                 shown = masked[max(0, start - SHOWN_CHARS // 2) :][:SHOWN_CHARS]
                 message = masked[start:][:SHOWN_CHARS]
-                yield LogMatch(
-                    node, number, message, (shown, *_peek(file)), is_excused, file.tell() - len(raw)
-                )
+                yield LogMatch(node, number, message, (shown, *_peek(file)), is_excused, offset)
             number += raw.endswith(b"\n")
 
-    def _is_excused(self, node: str, offset: int) -> bool:
+    def is_excused(self, node: str, offset: int) -> bool:
+        """Return whether a fault excuses a panic at this offset of a node's log."""
         return excuse_of("panic", self._nodes[node].faults_at(offset)) is not None
 
 

@@ -72,12 +72,15 @@ class Machines(ABC):
         nodes: by name.
         network, shims: set by `open`.
         network_lock: allows one change of the network at a time.
+        keeps_data: the nodes' data that is in the run directory stays there, within `kept.DATA_BYTES_MAX`.
+        fetches_data: the nodes' data that is elsewhere is copied there, within the same limit.
         shim_kinds: the `LD_PRELOAD` libraries that the plan's faults need.
     """
 
     def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:
         self.plan, self.service, self.directory, self.backend = plan, service, directory, backend
         self.nodes = {name: RealNode(name, self.log_file(name)) for name in plan.nodes}
+        self.keeps_data = self.fetches_data = False
         self.limits = limits_of(plan)
         self.network: Network | None = None
         self.network_lock = asyncio.Lock()

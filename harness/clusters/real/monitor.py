@@ -59,6 +59,7 @@ class Monitor:
         self._polled: dict[str, Any] = {}  # the latest status from each node's own polls
         self._polled_claims = leaders.Claims(self._service.leader_term)
         self._leader: str | None = None  # as it was last published
+        self._is_sharded = False  # the healthy cluster had several leaders, and followers
         self._log: LogFollower | None = None
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._latest: tuple[float, dict[str, Any]] = -math.inf, {}  # the time and the result of the last poll
@@ -74,7 +75,8 @@ class Monitor:
             self.replicas = ReplicaWatch(names, self._digests, self._now_ns)
             jobs["replicas"] = self.replicas.watch()
         if not self._service.logs_events:
-            self.claims.is_leaderless = len(self.claims) > 1
+            self.claims.is_leaderless = 1 < len(self.claims) == len(names)
+            self._is_sharded = 1 < len(self.claims) < len(names)
             self._polled = dict(self._latest[1])
             if self._events.listeners:
                 jobs |= {f"leader {name}": self._poll_leadership(name) for name in names}
@@ -121,7 +123,10 @@ class Monitor:
             await asyncio.sleep(leaders.INTERVAL_S)
 
     def _publish_leader(self) -> None:
+        known = self._polled_claims.nodes()
         leader = self._polled_claims.leader(self._polled)
+        if self._is_sharded and self._leader is not None:  # the leader of another shard has not taken over
+            leader = min(self._polled_claims.nodes() - known, default=None)
         if leader is not None and leader != self._leader:
             if self._leader is not None:
                 self._events.publish(self._leader, "follower", {})
@@ -136,6 +141,8 @@ class Monitor:
                 at_s = round(self._now_ns() / 1e9, 3)
                 for name, status in (await self.statuses()).items():
                     samples.write(json.dumps({"at_s": at_s, "node": name, "status": status}) + "\n")
+                    if status is None and self._nodes[name].can_respond:
+                        await self._supervisor.is_up(name)  # gives a crash its time
                 samples.flush()
                 await asyncio.sleep(SAMPLE_INTERVAL_S)
 

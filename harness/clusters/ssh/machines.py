@@ -121,9 +121,9 @@ class SshMachines(Machines):
 
     async def _fetch_kept(self, node: str) -> None:
         keep = self.service.keep or ()
-        if keep:
+        if keep or self.fetches_data:
             with contextlib.suppress(SetupError, CommandError, OSError):  # as a log
-                script = kept.packing(self._site.directory / "data", keep)
+                script = kept.packing(self._site.directory / "data", keep, with_data=self.fetches_data)
                 archive = await self._site.pool.call(self._site.pool.run, node, script)
                 kept.unpack(archive, self.directory / "nodes" / node)
 

@@ -19,7 +19,7 @@ from splitbrain.checkers.text import printable, shell_command
 from splitbrain.checkers.words import counted
 from splitbrain.harness.record import files
 from splitbrain.harness.record.results import StoredCheck, StoredFault
-from splitbrain.harness.report.page import charts, lamport, words
+from splitbrain.harness.report.page import charts, lamport, logs, words
 from splitbrain.harness.report.page.source import EVENT_US, Source
 from splitbrain.harness.report.page.timeline import payload
 from splitbrain.nemesis.plan.descriptions import describe_proof, describe_trigger
@@ -63,6 +63,10 @@ CHECKS = {
     "property": "Properties",
     "invariants": "Protocol invariants",
     "replicas": "Replica consistency",
+    "logs": "Panics in the logs",
+    "recovery": "Recovery after healing",
+    "calibration": "Measurement of failover and restart",
+    "stopped": "Early stop",
     "stats": "Successful operations of each kind",
     "harness": "Run completion",
     "faults": "Effect of the faults",
@@ -99,6 +103,7 @@ def _parts(run: Source, known: Mapping[int, words.Known]) -> Iterator[str]:
         yield from _finding(name, check, run.figures.get(name), known, _leaders(run) * (name == "invariants"))
     yield from _active_faults(run)
     yield from _time(run)
+    yield from logs.section(run)
     yield from _messages(run)
     yield from _story(run)
     yield from _charts(run)

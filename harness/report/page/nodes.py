@@ -1,4 +1,4 @@
-"""Who led when, by what the nodes said: `nodes/events.jsonl` of a run directory."""
+"""When each node was leader or was down, from `nodes/events.jsonl` of a run directory."""
 
 from __future__ import annotations
 
@@ -30,3 +30,28 @@ def reigns_of(events: Path, end_us: int, deaths: Sequence[tuple[str, int]] = ())
         )
         for period in leaderships(merge(read(events), kills))
     ]
+
+
+class Downtime(NamedTuple):
+    """A period in which a node had no process."""
+
+    node: str
+    start_us: int
+    stop_us: int
+    cause: str
+
+
+def downtimes_of(events: Path, end_us: int) -> list[Downtime]:
+    """Return the periods from each kill or exit of a node to its next start."""
+    ended: list[Downtime] = []
+    down: dict[str, Downtime] = {}
+    for at_s, node, event, fields in read(events):
+        at_us = max(0, round(at_s * 1e6))
+        if event == "killed":
+            down.setdefault(node, Downtime(node, at_us, end_us, "killed"))
+        elif event == "exited":
+            cause = "stopped by a fault" if fields.get("excuse") else "crashed"
+            down.setdefault(node, Downtime(node, at_us, end_us, cause))
+        elif event in ("started", "follower", "candidate", "leader") and node in down:
+            ended.append(down.pop(node)._replace(stop_us=at_us))
+    return [*ended, *down.values()]

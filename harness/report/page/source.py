@@ -17,13 +17,13 @@ from splitbrain.harness.config.own_code import MAELSTROM, short
 from splitbrain.harness.config.paths import map_name
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
-from splitbrain.harness.record import files
+from splitbrain.harness.record import files, node_logs
 from splitbrain.harness.record.events import Message, Trace
 from splitbrain.harness.record.legacy import deaths_of, upgraded
 from splitbrain.harness.record.results import Results, StoredCheck, StoredFault, find_results
 from splitbrain.harness.report.axes import Band, bands_of
 from splitbrain.harness.report.page import judged, nodes, operations
-from splitbrain.harness.report.page.nodes import Reign
+from splitbrain.harness.report.page.nodes import Downtime, Reign
 from splitbrain.harness.report.page.operations import (
     ANSWER,
     ASKED,
@@ -41,6 +41,7 @@ from splitbrain.harness.report.page.words import CAUSE, Known, mentioned
 
 LINE_BYTES = 100  # of a history, about
 MESSAGES_LOOKED_AT = 100
+LOG_LINES_MAX = 5_000
 #: The time between two events of a history that has no times.
 EVENT_US = 1000
 
@@ -86,6 +87,8 @@ class Source:
         messages: the last ones before that: sent, arrived, from, to, kind, text, whether it was lost.
         is_changed: whether the history was modified after it was checked; the results say nothing about it.
         is_timed: whether times are real. If not, each event takes `EVENT_US`.
+        downtimes: when nodes had no process.
+        log_lines: the lines of real nodes that are nearest to the failure, or else to the end.
     """
 
     path: Path
@@ -104,6 +107,8 @@ class Source:
     messages: Sequence[Message] = ()
     is_changed: bool = False
     is_timed: bool = True
+    downtimes: Sequence[Downtime] = ()
+    log_lines: Sequence[node_logs.LogLine] = ()
 
     @cached_property
     def outcome(self) -> Results | None:
@@ -192,6 +197,8 @@ class Source:
             yield "duration", f"{found.sim_seconds:g} s"
         if there := found.availability:
             yield "availability", f"{there['share_ok']:.1%}"
+            for kind, own in there.get("by_kind", {}).items():
+                yield f"successful {kind}s", f"{own['share_ok']:.1%}"
             yield "longest outage", f"{there['longest_outage_s']:.2f} s"
         exercised = found.details.get("exercised", {})
         if "leader_changes" in exercised:
@@ -268,6 +275,10 @@ def read(run_dir: Path) -> Source:
         wrong_us=wrong_us,
         messages=trace.messages,
         is_changed=is_changed,
+        downtimes=nodes.downtimes_of(run_dir / files.EVENTS, end_us),
+        log_lines=node_logs.nearest(
+            node_logs.read(run_dir), end_us / 1e6 if wrong_s is None else wrong_s, LOG_LINES_MAX
+        ),
     )
 
 

@@ -50,6 +50,7 @@ def payload(run: Source) -> dict[str, Any]:
             for band in run.bands
         ],
         "reigns": run.reigns,
+        "downtimes": run.downtimes,
         "versions": [
             [change["node"], int(change["at_s"] * 1e6), change["version"]]
             for change in (run.outcome.facts if run.outcome else {}).get("node_versions", ())

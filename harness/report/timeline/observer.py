@@ -15,10 +15,12 @@ from splitbrain.checkers.words import counted
 from splitbrain.harness.clusters.base import Cluster, Overheard
 from splitbrain.harness.clusters.maelstrom.journal import between_nodes
 from splitbrain.harness.clusters.sim.messages import SimCluster
-from splitbrain.harness.record import files, node_events
+from splitbrain.harness.record import files, node_events, node_logs
 from splitbrain.harness.record.events import EVENTS_MAX, Event, Kind, Message
 
 MESSAGES_MAX = 2_000
+LOG_LINES, LOG_CHARS = 30, 160
+STARTUP_S = 0.05  # by then, the lines from before time 0 have been seen
 MESSAGE_CHARS, ROW_CHARS = 240, 80
 REDIRECT = (
     "NotLeader"  # a request with this response is omitted: clients try nodes until they find the leader
@@ -196,6 +198,16 @@ def recorded_events(run_dir: Path) -> list[Event]:
     for message in between_nodes(run_dir / files.MESSAGES):
         observer.on_message(*message)
     return [*sorted(_of_nodes(run_dir / files.EVENTS), key=lambda event: event[0]), *observer.events()]
+
+
+def logged_events(run_dir: Path, failure_ns: int) -> list[Event]:
+    """Return the last lines that real nodes logged between their startup and a failure."""
+    failure_s = failure_ns / 1e9
+    before = (line for line in node_logs.read(run_dir) if STARTUP_S < line.at_s < failure_s)
+    return [
+        Event(int(line.at_s * 1e9), line.node, f"logs: {truncate(line.text, LOG_CHARS)}", Kind.MESSAGE)
+        for line in node_logs.nearest(before, failure_s, LOG_LINES)
+    ]
 
 
 def _of_nodes(events_file: Path) -> Iterator[Event]:

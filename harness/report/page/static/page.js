@@ -147,6 +147,7 @@
     axis();
     faults();
     leaders();
+    downtimes();
     wires();
     reigns();
     versions();
@@ -212,6 +213,15 @@
       const a = Math.max(left, x(start)), wide = Math.max(1.5, Math.min(width, x(stop)) - a);
       pen.fillStyle = colours.lead;
       pen.fillRect(a, nodeY(node) - 6, wide, 12);
+    }
+  }
+  function downtimes() {
+    for (const [node, start, stop, cause] of run.downtimes) {
+      if (stop < from || start > to) continue;
+      const a = Math.max(left, x(start)), wide = Math.max(1.5, Math.min(width, x(stop)) - a);
+      pen.fillStyle = cause === "crashed" ? colours.mark : colours.soft;
+      pen.fillRect(a, nodeY(node) - 6, wide, 12);
+      if (wide > 40) label(cause, a + 4, nodeY(node), wide - 6, colours.paper);
     }
   }
   /** What the bars say, on top of the messages. */
@@ -370,6 +380,8 @@
         return `${src} to ${dst}: ${kind}\n${what}\nsent ${seconds(sent, 6)}, ${lost ? "lost" : `arrived ${seconds(arrived, 6)}`}`;
       }
       const node = nodes[Math.floor((py - nodesTop) / NODE)];
+      const down = run.downtimes.find((d) => d[0] === node && d[1] - near <= t && t <= d[2] + near);
+      if (down) return `${node} is down (${down[3]})\n${seconds(down[1], 3)} to ${seconds(down[2], 3)}`;
       const reign = run.reigns.find((r) => r[0] === node && r[1] - near <= t && t <= r[2] + near);
       return reign ? `${node} is leader${reign[3] === null ? "" : ` in term ${reign[3]}`}\n${seconds(reign[1], 3)} to ${seconds(reign[2], 3)}` : "";
     }
@@ -491,4 +503,21 @@
   filter();
   if (special.length || run.wrong) showWrong();
   document.documentElement.dataset.ready = "yes";
+})();
+
+/* The search of the server logs shows the lines that contain every word. */
+(() => {
+  const search = document.querySelector("#logs input");
+  if (!search) return;
+  const all = document.querySelector("#logs details"), near = document.getElementById("near");
+  search.hidden = false;
+  search.addEventListener("input", () => {
+    const words = search.value.toLowerCase().split(/\s+/).filter(Boolean);
+    for (const row of all.querySelectorAll("tr")) {
+      const text = row.textContent.toLowerCase();
+      row.hidden = !words.every((word) => text.includes(word));
+    }
+    all.open = true;
+    if (near) near.hidden = words.length > 0;
+  });
 })();

@@ -202,3 +202,14 @@ def test_a_leased_key_stays_in_use_for_longer_than_any_fault_in_every_load_profi
     config = profiled(fitted(config, ()), seed, ())
     longest_s = max(event.stop_ms - event.start_ms for event in plans.draw(config, seed).faults) / 1000
     assert config.keys * config.ops_per_key / config.rate_hz > 2 * longest_s
+
+
+def test_a_fault_plan_is_not_rejected_for_default_faults_that_it_does_not_use(of, tmp_path):
+    file = tmp_path / "faults.json"
+    file.write_text(
+        '[{"id": "a", "start_ms": 1, "stop_ms": 2, "fault": {"fault": "pause", "aim": "named", "nodes": ["n1"]}}]'
+    )
+    for config in (of("InMemory", rate_hz=1.0), of("Slow", rate_hz=1.0, nodes=1)):
+        plan = single_run.draw(config, (), file)
+        suitable.check(plan, system_of(plan.config))
+        assert [event.id for event in plan.faults] == ["a"]

@@ -147,3 +147,10 @@ def test_shared_operations_are_mapped_whichever_worker_took_them():
     for op in plan.ops:
         recorder.record(0, "invoke", op.f, key=op.key, value=op.value)
     assert tuple(counterexample.planned_by_index(plan, recorder.ops).values()) == plan.ops
+
+
+def test_recorded_positions_decide_and_give_the_real_worker():
+    plan = splitbrain.draw_plan(splitbrain.Config(cluster="local", time_limit_s=1, faults=()), 1)
+    op = plan.ops[7]
+    done = counterexample.planned_by_index(plan, [Op(0, 5_000, 13, "invoke", op.f, op.key, op.value)], {0: 7})
+    assert done == {0: msgspec.structs.replace(op, at_us=5, worker=3)}

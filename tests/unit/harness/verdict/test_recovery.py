@@ -2,10 +2,13 @@
 
 import pytest
 
+from splitbrain.harness.config import Config
 from splitbrain.harness.record.facts import Recovery, RunRecord
 from splitbrain.harness.record.recorder import MemoryRecorder
 from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.run.write_probe import writes_to_repeat
+from splitbrain.harness.verdict.effect import spans_of
+from splitbrain.harness.verdict.judge import check_availability
 from splitbrain.harness.verdict.recovery import check_recovery
 
 
@@ -17,6 +20,7 @@ from splitbrain.harness.verdict.recovery import check_recovery
         (Recovery(1, {"n2": "no answer"}, damaged=("n1",)), "invalid"),
         (Recovery(1, {"n2": "no answer"}, damaged=("n2",)), "valid"),
         (Recovery(1, {"n2": "no answer"}, damaged=("n1", "n3")), "valid"),
+        (Recovery(1, {}, read_error="final read failed"), "invalid"),
         (Recovery(1, {}, write_error="read-only"), "invalid"),
     ],
 )
@@ -41,3 +45,31 @@ def test_a_replica_must_agree_with_its_earlier_report():
     assert not replicas.is_broken
     replicas.take("n2", {"entry 7": "b"}, 0)
     assert replicas.is_broken
+
+
+def history_without(broken):
+    """Return 30 s of reads and writes, of which one kind fails after the first second."""
+    recorder = MemoryRecorder(lambda: len(recorder.ops) * 250_000_000)
+    for second in range(30):
+        for f in ("read", "write"):
+            recorder.record(0, "invoke", f)
+            recorder.record(0, "fail" if second and f == broken else "ok", f)
+    return recorder.ops
+
+
+def test_writes_that_stop_succeeding_after_the_heal_are_repeated():
+    assert writes_to_repeat(history_without("write"), 0)
+
+
+@pytest.mark.parametrize(
+    ("broken", "skipped", "valid", "line"),
+    [
+        ("write", 0, "unknown", "no write was answered"),
+        ("read", 0, "unknown", "no read was answered"),
+        (None, 61, "valid", "only 60 of 121 planned operations started"),
+    ],
+)
+def test_availability_reports_each_kind_and_the_load_that_never_started(broken, skipped, valid, line):
+    ops, record = history_without(broken), RunRecord(end_ns=30 * 10**9, skipped=skipped)
+    check = check_availability(spans_of(ops), Config(cluster="local"), record, ops)
+    assert (check.valid, check.lines[0][: len(line)]) == (valid, line)

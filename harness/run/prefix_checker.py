@@ -1,0 +1,113 @@
+"""Checks a history file while it grows, in a process of low priority, so that the load is not slowed down.
+
+The process exits at the first violation, which it prints as one line. Operations in flight count as indeterminate.
+Its result only ends a run early; the verdict always comes from the check of the whole history.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+
+from splitbrain.checkers import Budget, History, Model, Op, Verdict, check_linearizable
+from splitbrain.checkers.catalogue import CheckerCall, run_checker
+from splitbrain.checkers.models import Register, model_by_name
+
+#: No later operation can undo a violation of these. The others need final reads, or are user-defined.
+PREFIX_CHECKERS = frozenset(
+    {
+        "bank", "causal", "causal-reverse", "counter", "g2", "lease", "list-append", "log", "long-fork", "monotonic",
+        "multi-register", "queue", "revisions", "rw-register", "session", "set-full", "unique-ids", "watch",
+    }
+)  # fmt: skip
+INTERVAL_S = 0.5
+PAUSE_FACTOR = 2  # a pause is at least this many times the CPU time of the check before it
+CHECK_S_MAX = 10.0
+NICENESS = 10
+MESSAGE_CHARS = 500  # fits into a pipe, so the process can exit before it is read
+
+
+def judges_prefixes(call: CheckerCall) -> bool:
+    """Return whether a violation that this checker finds in a prefix is one of the whole history."""
+    return call.name in PREFIX_CHECKERS and call.options.get("linearizable") is not False
+
+
+def check_prefix(
+    ops: Sequence[Op], model: Model | None, checkers: Sequence[CheckerCall], checked: int = 0
+) -> Verdict | None:
+    """Return an invalid verdict on the start of a history, or None. Its first `checked` events had no violation."""
+    if model is not None:
+        changed = ops
+        if isinstance(model, Register):
+            keys = {str(op.key) for op in ops[checked:]}
+            changed = [op for op in ops if str(op.key) in keys]
+        verdict = check_linearizable(changed, model, budget=Budget(seconds=CHECK_S_MAX), explain=False)
+        if verdict.valid == "invalid":
+            return verdict
+    verdicts = (run_checker(call, History.of(ops), budget=Budget(seconds=CHECK_S_MAX)) for call in checkers)
+    return next((verdict for verdict in verdicts if verdict.valid == "invalid"), None)
+
+
+class PrefixChecker:
+    """The process for one history file. It also exits when its parent does."""
+
+    def __init__(self, history: Path, model: str, checkers: Sequence[CheckerCall]) -> None:
+        self._process: subprocess.Popen[bytes] | None = None
+        calls = [*filter(judges_prefixes, checkers)]
+        if model or calls:
+            with contextlib.suppress(OSError):  # the history is still checked after the run
+                self._process = subprocess.Popen(  # noqa: S603 - this module
+                    [sys.executable, "-m", __name__, history, model, msgspec.json.encode(calls)],
+                    stdin=subprocess.PIPE,
+                    stdout=subprocess.PIPE,
+                    stderr=subprocess.DEVNULL,
+                    start_new_session=True,
+                )
+
+    def poll(self) -> str:
+        """Return the violation once, as soon as there is one, and otherwise ""; this never blocks."""
+        if self._process is None or self._process.poll() != 0:
+            return ""
+        process, self._process = self._process, None
+        return process.communicate()[0].decode(errors="replace")
+
+    def close(self) -> None:
+        """End the process."""
+        if self._process is not None:
+            self._process.kill()
+            self._process.communicate()
+            self._process = None
+
+
+def _follow(history: str, model_name: str, calls: str) -> str:
+    """Return the first violation in the file, or "" when standard input is closed."""
+    model = model_by_name(model_name) if model_name else None
+    checkers = msgspec.json.decode(calls, type=list[CheckerCall])
+    decoder = msgspec.json.Decoder(Op)
+    ops: list[Op] = []
+    unfinished, pause_s = b"", INTERVAL_S
+    with Path(history).open("rb") as file:
+        file.readline()  # the header
+        while not select.select([sys.stdin], [], [], pause_s)[0]:
+            started_s, checked = time.process_time(), len(ops)
+            *lines, unfinished = (unfinished + file.read()).split(b"\n")
+            ops += map(decoder.decode, lines)
+            if lines and (verdict := check_prefix(ops, model, checkers, checked)) is not None:
+                return verdict.lines()[0].removeprefix("invalid: ")[:MESSAGE_CHARS]
+            pause_s = max(INTERVAL_S, PAUSE_FACTOR * (time.process_time() - started_s))
+    return ""
+
+
+if __name__ == "__main__":
+    os.nice(NICENESS)
+    with contextlib.redirect_stdout(sys.stderr):  # a user-defined model may print
+        violation = _follow(*sys.argv[1:])
+    sys.stdout.buffer.write(violation.encode(errors="replace"))
