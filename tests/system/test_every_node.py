@@ -49,7 +49,14 @@ def test_the_final_reads_find_a_node_that_no_client_asked_after_its_restart(tmp_
 def test_default_faults_tell_the_two_apart(tmp_path, monkeypatch, forgets, code):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     found, _, said, _ = run(
-        tmp_path, "--cluster", "local", "--system-option", f"forgets={forgets}", system=STORE
+        tmp_path,
+        "--cluster",
+        "local",
+        "--failover",
+        "0",
+        "--system-option",
+        f"forgets={forgets}",
+        system=STORE,
     )
     assert found == code, said
-    assert "so it is tested as a system without failover" in said
+    assert "faults are timed for no failover" in said

@@ -58,6 +58,8 @@ class Files(splitbrain.System):
 class Kept(Files):
     """Three nodes, of which clients ask the first."""
 
+    failover_s = 0.0
+
     def leads(self, node):
         return super().leads(node) and node.address == node.first
 

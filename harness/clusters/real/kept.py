@@ -1,4 +1,4 @@
-"""What is kept of the directory of a node when a run is over: the files that its system names.
+"""The files of a node that are kept after a run: those that its system names.
 
 A failed run also keeps the other files, the smallest first, up to `DATA_BYTES_MAX` for each node: a database leaves
 hundreds of megabytes. The reference system names nothing: its directories stay as they are.
