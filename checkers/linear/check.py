@@ -513,9 +513,12 @@ class Check:
 
     def _wrong_values(self, key: Hashable) -> Explanation:
         from splitbrain.checkers.linear import containers  # noqa: PLC0415  (rule 2)
-        from splitbrain.checkers.linear.explain import explain_part, failed_search  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear.explain import explain_part, explain_told, failed_search  # noqa: PLC0415  (rule 2)
 
         operations = self.operations(key)
+        if self.found[key].lacks_takes:
+            part, summary = containers.shortage(operations, self.model, self.found[key])
+            return explain_told(part, self.model, key, len(operations), [summary], summary=summary)
         part, values = containers.smallest(operations, self.model, self.found[key])
         # What an open take may have got is part of the proof; of very many of them a search may not get through.
         wider = containers.with_open_takes(operations, part)

@@ -47,7 +47,12 @@ Theory of operation
     *Info operations.* A put whose value nobody took is dropped (leave the value out, with the info take that got
     it, if one did). A put whose value was taken happened; it returns at infinity. Takes whose answer is unknown: if
     the history is right without them it is right. If it is wrong even without all values that nobody is known to
-    have taken, it is wrong (projection). In between the search decides.
+    have taken, it is wrong (projection). In between, the *untaken* values get the indeterminate takes: the value whose
+    put returned first gets the take that was called first, and so on. If that history is right, so is the original.
+    For fifo and unordered queues no other assignment is better: this one minimizes the union of the gaps, and a value
+    whose put returned earlier must leave before at least the same values. For the others the search decides.
+
+    Sets with other operations go to `checkers.linear.sets`.
 """
 
 from __future__ import annotations
@@ -60,9 +65,11 @@ from typing import cast
 import msgspec
 
 from splitbrain.checkers.history import Operation
+from splitbrain.checkers.linear import sets
 from splitbrain.checkers.linear.problem import NEVER
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.objects import Machine
+from splitbrain.checkers.words import counted
 
 _PUTS, _TAKES = frozenset({"enqueue", "push"}), frozenset({"dequeue", "pop"})
 #: The states in which a container, a set and an unordered queue are empty.
@@ -77,10 +84,12 @@ class Found:
     Attributes:
         valid: whether it is linearizable.
         values: for a no, values whose operations alone are impossible; those that found nothing belong to all.
+        lacks_takes: whether the cause is that more values vanished than indeterminate takes can have removed.
     """
 
     valid: bool
     values: frozenset[Hashable] = frozenset()
+    lacks_takes: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +107,7 @@ class _Value:
 class _Object:
     values: dict[Hashable, _Value]
     empties: list[_Interval]
-    open_takes: int
+    open_takes: list[int]  # the calls of the indeterminate takes
 
 
 _Rule = Callable[[Sequence[_Value]], set[Hashable]]
@@ -109,7 +118,7 @@ def decide(operations: Sequence[Operation], model: Model) -> Found | None:
     if not isinstance(model, Machine) or model.start not in _EMPTY:
         return None
     if model.name == "set":
-        return _decide_set(operations)
+        return _decide_set(operations) or _search_set(operations)
     rule = _RULES.get(model.name)
     read = None if rule is None else _read(operations)
     return (
@@ -123,8 +132,45 @@ def _by_rule(read: _Object, rule: _Rule) -> Found | None:
         taken = [value for value in read.values.values() if value.take[0] < NEVER]
         wrong = _violation(read, taken, rule)
         if not wrong:
-            return None
+            return _assign_open_takes(read, taken, rule)
     return Found(valid=not wrong, values=frozenset(wrong))
+
+
+def _assign_open_takes(read: _Object, taken: Sequence[_Value], rule: _Rule) -> Found | None:
+    """Decide the history in which the earliest indeterminate takes removed the earliest untaken values."""
+    untaken = sorted((one for one in read.values.values() if one.take[0] == NEVER), key=lambda one: one.gap)
+    pairs = zip(untaken, sorted(read.open_takes), strict=False)
+    assigned = [_Value(one.value, one.put, (call, NEVER)) for one, call in pairs]
+    wrong = _violation(read, [*taken, *assigned, *untaken[len(assigned) :]], rule)
+    if not wrong:
+        return Found(valid=True)
+    if rule not in (_fifo, _unordered):
+        return None
+    return Found(valid=False, values=frozenset(wrong).union(one.value for one in untaken), lacks_takes=True)
+
+
+def _search_set(operations: Sequence[Operation]) -> Found | None:
+    wrong = sets.violation(operations)
+    return None if wrong is None else Found(valid=not wrong, values=wrong)
+
+
+def shortage(operations: Sequence[Operation], model: Model, found: Found) -> tuple[list[Operation], str]:
+    """Return a counterexample and its summary, for a violation with `Found.lacks_takes`."""
+    part, values = smallest(with_open_takes(operations, _of(operations, found.values)), model, found)
+    # Of the takes that found nothing, the first impossible one is enough.
+    empties = [one for one in part if one.f in _TAKES and one.result is None]
+    others = with_open_takes(operations, [one for one in part if one.f in _PUTS or one.result is not None])
+    count = bisect_left(
+        range(len(empties)), 1, key=lambda n: decide(others + empties[:n], model) != Found(valid=True)
+    )
+    part = sorted(others + empties[:count][-1:], key=lambda one: one.call)
+    end = max(one.ret for one in part if one.ret is not None)
+    missing = len(set(values) - {one.result for one in part if one.f in _TAKES})
+    summary = (
+        f"{counted(missing, 'value')} vanished from the queue, and too few dequeues with an unknown outcome "
+        "began in time to explain that"
+    )
+    return [one for one in part if one.call < end], summary
 
 
 def smallest(
@@ -140,7 +186,8 @@ def smallest(
         at = 0
         while at < len(kept):
             rest = kept[:at] + kept[at + size :]
-            part = decide(_of(operations, rest), model)
+            candidate = _of(operations, rest)
+            part = decide(with_open_takes(operations, candidate) if found.lacks_takes else candidate, model)
             if part is not None and not part.valid:
                 kept = rest
             else:
@@ -161,7 +208,7 @@ def _of(operations: Sequence[Operation], values: Iterable[Hashable]) -> list[Ope
                 seen = tuple(value for value in seen if value in chosen)
             kept.append(msgspec.structs.replace(operation, result=seen))
             continue
-        if operation.f in _PUTS or operation.f == "add":
+        if operation.f in _PUTS or operation.f in {"add", "remove", "contains"}:
             there = operation.argument in chosen
         else:
             found_nothing = operation.f in _TAKES and operation.result is None
@@ -184,7 +231,7 @@ def _read(operations: Sequence[Operation]) -> _Object | Found | None:
     takes: dict[Hashable, Operation] = {}
     twice: set[Hashable] = set()
     empties: list[_Interval] = []
-    open_takes = 0
+    open_takes: list[int] = []
     for operation in operations:
         if operation.f in _PUTS:
             if operation.argument in puts or operation.argument is None:
@@ -193,7 +240,7 @@ def _read(operations: Sequence[Operation]) -> _Object | Found | None:
         elif operation.f not in _TAKES:
             return None
         elif operation.ret is None:
-            open_takes += 1
+            open_takes.append(operation.call)
         elif operation.result is None:
             empties.append((operation.call, operation.ret))
         else:

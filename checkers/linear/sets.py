@@ -1,0 +1,167 @@
+"""Linearizability of a set with removes: a depth-first search that delays every update.
+
+Theory of operation
+    An *update* (add, remove) writes one bit, and an *observer* (read, contains) reads all bits or one. Updates of
+    different elements commute. So an update that changes its bit can be delayed until an observer needs the change,
+    or until an update of that element returns. The search therefore never orders unrelated updates, and ignores an
+    indeterminate one until it is needed.
+
+    - An observer that matches the state is linearized at once.
+    - An update is *optional* once its bit has had the value that it writes: it can stand there without an effect.
+    - Of several pending updates that make the same change, the one that returns first is used. The others become
+      optional, and remain available for longer.
+
+    Without reads the elements are independent, and each is searched alone. The search is exponential in the worst
+    case, so it has a step limit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterator, Sequence
+from typing import NamedTuple
+
+from splitbrain.checkers.history import Operation
+from splitbrain.checkers.linear.problem import NEVER
+
+_UPDATES = frozenset({"add", "remove"})
+_STEPS_PER_OPERATION = 30
+_SPARE_STEPS = 2_000
+
+
+class _Configuration(NamedTuple):
+    """A node of the search. Operations are named by their positions in the input."""
+
+    level: int  # the number of returns that were passed
+    state: int  # a bit for each element
+    done: frozenset[int]  # pending operations that are linearized
+    optional: frozenset[int]  # pending updates that need not be applied
+    spent: int  # a bit for each indeterminate update that was applied
+
+
+def violation(operations: Sequence[Operation]) -> frozenset[Hashable] | None:
+    """Return elements whose operations are not linearizable: none for a valid history, None if undecided.
+
+    The set starts empty.
+    """
+    relevant = [one for one in operations if one.f in _UPDATES or one.ret is not None]
+    reads = [one.result or () for one in relevant if one.f == "read"]
+    if any(not isinstance(read, tuple) or len(set(read)) < len(read) for read in reads):
+        return None
+    parts: dict[Hashable, list[Operation]] = {}
+    for operation in relevant:
+        parts.setdefault(None if reads else operation.argument, []).append(operation)
+    is_decided = True
+    for part in parts.values():
+        search = _Search(part)
+        is_valid = search.run()
+        if is_valid is False:
+            return frozenset(search.bits)
+        is_decided &= is_valid is True
+    return frozenset() if is_decided else None
+
+
+class _Search:
+    def __init__(self, operations: Sequence[Operation]) -> None:
+        self.operations = operations
+        self.bits: dict[Hashable, int] = {}
+        #: For each operation, the bits that it reads or writes, and their values.
+        self.masks = [-1 if one.f == "read" else self._bit(one.argument) for one in operations]
+        self.values = list(map(self._value, operations))
+        self.is_update = [one.f in _UPDATES for one in operations]
+        self.returns = [NEVER if one.ret is None else one.ret for one in operations]
+        #: By mask and value, the call of each indeterminate update and its bit in `spent`, earliest first.
+        self.indeterminate: dict[tuple[int, int], list[tuple[int, int]]] = {}
+        calls = sorted((one.call, n) for n, one in enumerate(operations) if one.ret is None)
+        for number, (call, n) in enumerate(calls):
+            self.indeterminate.setdefault((self.masks[n], self.values[n]), []).append((call, 1 << number))
+        self.pending = list(self._levels())
+
+    def _bit(self, element: Hashable) -> int:
+        return self.bits.get(element) or self.bits.setdefault(element, 1 << len(self.bits))
+
+    def _value(self, operation: Operation) -> int:
+        if operation.f == "read":
+            return sum(map(self._bit, operation.result)) if isinstance(operation.result, tuple) else 0
+        is_present = operation.result if operation.f == "contains" else operation.f == "add"
+        return self._bit(operation.argument) if is_present else 0
+
+    def _levels(self) -> Iterator[list[int]]:
+        """Yield the pending operations at each return, in the order in which they return."""
+        events: list[tuple[int, bool, int]] = []
+        for n, operation in enumerate(self.operations):
+            if operation.ret is not None:
+                events += [(operation.call, False, n), (operation.ret, True, n)]
+        pending: list[int] = []
+        for _, is_return, n in sorted(events):
+            if is_return:
+                pending.sort(key=self.returns.__getitem__)
+                yield pending
+                pending = pending[1:]
+            else:
+                pending.append(n)
+
+    def run(self) -> bool | None:
+        """Return whether the operations are linearizable, or None at the step limit."""
+        stack: list[Iterator[_Configuration | None]] = [
+            iter([_Configuration(0, 0, frozenset(), frozenset(), 0)])
+        ]
+        visited: set[_Configuration] = set()
+        while stack:
+            if len(visited) > _SPARE_STEPS + _STEPS_PER_OPERATION * len(self.operations):
+                return None
+            node = next(filter(None, stack[-1]), None)
+            if node is None:
+                stack.pop()
+            elif node.level == len(self.pending):
+                return True
+            elif (node := self._settle(node)) not in visited:
+                visited.add(node)
+                stack.append(self._successors(node))
+        return False
+
+    def _settle(self, node: _Configuration) -> _Configuration:
+        """Linearize the observers that match the state, and make the updates that match it optional."""
+        level, state, done, optional, spent = node
+        for n in self.pending[level]:
+            if n not in done and n not in optional and state & self.masks[n] == self.values[n]:
+                if self.is_update[n]:
+                    optional |= {n}
+                else:
+                    done |= {n}
+        return _Configuration(level, state, done, optional, spent)
+
+    def _successors(self, node: _Configuration) -> Iterator[_Configuration | None]:
+        level, state, done, optional, spent = node
+        pending = self.pending[level]
+        returning = pending[0]
+        if returning in done or returning in optional:
+            yield _Configuration(level + 1, state, done - {returning}, optional - {returning}, spent)
+        if returning in done:
+            return
+        if self.is_update[returning]:
+            yield self._flip(node, self.masks[returning])
+        for n in pending:
+            if not self.is_update[n] and n not in done:
+                yield self._flip(node, (state & self.masks[n]) ^ self.values[n])
+
+    def _flip(self, node: _Configuration, bits: int) -> _Configuration | None:
+        """Apply an update for each of the bits; None if one has no update available."""
+        level, state, done, optional, spent = node
+        pending = self.pending[level]
+        now = self.returns[pending[0]]
+        state ^= bits
+        while bits:
+            bit = bits & -bits
+            bits ^= bit
+            change = (bit, state & bit)
+            for n in pending:
+                if self.is_update[n] and n not in done and (self.masks[n], self.values[n]) == change:
+                    done, optional = done | {n}, optional - {n}
+                    break
+            else:
+                candidates = self.indeterminate.get(change, ())
+                chosen = next((flag for call, flag in candidates if call < now and not spent & flag), 0)
+                if not chosen:
+                    return None
+                spent |= chosen
+        return _Configuration(level, state, done, optional, spent)
