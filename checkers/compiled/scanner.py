@@ -39,6 +39,7 @@ from splitbrain.checkers.compiled.events import (
 _TAB, _NEWLINE, _RETURN, _SPACE, _QUOTE, _HASH, _COMMA, _MINUS = b'\t\n\r "#,-'
 _ZERO, _NINE, _COLON, _SEMICOLON, _BACKSLASH, _LETTER_A, _LETTER_Z = b"09:;\\az"
 _OPEN_LIST, _CLOSE_LIST, _OPEN_VECTOR, _CLOSE_VECTOR, _OPEN_MAP, _CLOSE_MAP = b"()[]{}"
+_POINT = ord(".")
 
 #: Names of at most eight ASCII characters, as integers.
 _INDEX, _TIME, _TIME_NS, _PROCESS, _TYPE, _F = map(
@@ -56,6 +57,8 @@ _REQUIRED = _HAS_PROCESS | _HAS_TYPE | _HAS_F
 _IN_STRING, _IN_KEYWORD, _ENDS_ATOM, _BLANK = 1, 2, 4, 8
 _NO_INTEGER = -((1 << 63) - 1)
 _LAST_BEFORE_OVERFLOW = 9 * 10**17
+#: Limits of skimming: the distinct fields of a file, the fields of a nested map, and consecutive digits.
+_PATHS_MAX, _NESTED_MAX, _DIGITS_MAX = 60, 8, 30
 
 
 def _byte_classes(is_edn: bool) -> Any:
@@ -79,11 +82,19 @@ class Scanner:
         indexed: the number of events with an index. One without gets its place.
         timed: the number of events with a time.
         extras: for each other field of an EDN map, the event's place and the codes of the name and the value.
+        skims: whether the values of other fields are only validated. They may then be decimals and flat maps too.
+        paths: for each distinct skimmed field, the number of the field around it or -1, and the code of its name.
+        filled: a bit for each of `paths` that had a value other than null or a map.
     """
 
     indexed: int
     timed: int
     extras: Vector
+    skims: bool
+    paths: Vector
+    filled: int
+    _seen_paths: int  # of the current record, as bits
+    _filled_paths: int
     _table: EventTable
     _is_edn: bool
     _classes: Bytes
@@ -99,8 +110,10 @@ class Scanner:
     _value: int
     _revision: int
 
-    def __init__(self, table: EventTable, is_edn: bool) -> None:
-        self.indexed = self.timed = 0
+    def __init__(self, table: EventTable, is_edn: bool, skims: bool) -> None:
+        self.indexed = self.timed = self.filled = 0
+        self.skims = skims
+        self.paths = Vector()
         self.extras = Vector()
         self._table = table
         self._is_edn = is_edn
@@ -161,6 +174,7 @@ class Scanner:
         table: EventTable = self._table
         self._index = table.label.size
         self._time = self._label = self._key = self._value = seen = 0
+        self._seen_paths = self._filled_paths = 0
         while True:
             field = self._field()
             if field == 0 or field & seen != 0:
@@ -176,6 +190,7 @@ class Scanner:
         self._at += 1
         if seen & _REQUIRED != _REQUIRED or (not self._is_edn and self._next_byte() != _NEWLINE):
             return False
+        self.filled |= self._filled_paths
         self.indexed += seen & _HAS_INDEX
         self.timed += 1 if seen & _HAS_TIME != 0 else 0
         if self._label & HAS_REVISION != 0:
@@ -190,13 +205,8 @@ class Scanner:
         start = self._at
         name = self._name()
         end = self._at
-        if name < 0:
+        if name < 0 or not self._to_value():
             return 0
-        if not self._is_edn:
-            if self._next_byte() != _COLON:
-                return 0
-            self._at += 1
-        self._next_byte()
         if name == _INDEX:
             self._index = self._integer()
             return 0 if self._index == _NO_INTEGER else _HAS_INDEX
@@ -214,6 +224,8 @@ class Scanner:
             return 0 if self._key == OPAQUE else _HAS_KEY
         if name in (_TYPE, _F, _ERROR, _NODE, _REVISION, _FINAL):
             return self._label_field(name)
+        if self.skims:
+            return _HAS_EXTRA if self._skim(-1, start, end) else 0
         value = self._code(0) if self._is_edn else OPAQUE
         if value == OPAQUE:
             return 0
@@ -221,6 +233,82 @@ class Scanner:
         self.extras.append(4 * self._table.texts.number(self._data, start, end) + TEXT)
         self.extras.append(value)
         return _HAS_EXTRA
+
+    def _to_value(self) -> bool:
+        """Move from the end of a name to its value."""
+        if not self._is_edn:
+            if self._next_byte() != _COLON:
+                return False
+            self._at += 1
+        self._next_byte()
+        return True
+
+    def _skim(self, parent: int, start: int, end: int) -> bool:
+        """Pass the value of the field whose name lies between two offsets, and note its path."""
+        quote = 0 if self._is_edn else 1
+        name = 4 * self._table.texts.number(self._data, start + quote, end - quote) + TEXT
+        path, bit = 0, 1
+        while 2 * path < self.paths.size:
+            if self.paths.items[2 * path] == parent and self.paths.items[2 * path + 1] == name:
+                break
+            path += 1
+            bit *= 2
+        if path == _PATHS_MAX or self._seen_paths & bit != 0:
+            return False
+        if 2 * path == self.paths.size:
+            self.paths.append(parent)
+            self.paths.append(name)
+        self._seen_paths |= bit
+        byte = self._data[self._at]
+        if byte == _OPEN_MAP:
+            return parent < 0 and self._skim_map(path)
+        self._filled_paths |= bit
+        if byte == _QUOTE:
+            return self._text_end() >= 0
+        if _ZERO <= byte <= _NINE or byte == _MINUS:
+            return self._skim_number()
+        value = self._code(0)
+        if value == NIL:
+            self._filled_paths ^= bit
+        return value != OPAQUE
+
+    def _skim_map(self, path: int) -> bool:
+        self._at += 1
+        count = 0
+        while self._next_byte() != _CLOSE_MAP:
+            if count > 0 and not self._is_edn:
+                if self._data[self._at] != _COMMA:
+                    return False
+                self._at += 1
+                self._next_byte()
+            count += 1
+            start = self._at
+            if count > _NESTED_MAX or self._name() < 0:
+                return False
+            end = self._at
+            if not self._to_value() or not self._skim(path, start, end):
+                return False
+        self._at += 1
+        return True
+
+    def _skim_number(self) -> bool:
+        if self._data[self._at] == _MINUS:
+            self._at += 1
+        if self._data[self._at] == _ZERO:
+            self._at += 1
+        elif not self._skim_digits():
+            return False
+        if self._data[self._at] == _POINT:
+            self._at += 1
+            if not self._skim_digits():
+                return False
+        return self._classes[self._data[self._at]] & _ENDS_ATOM != 0
+
+    def _skim_digits(self) -> bool:
+        start = self._at
+        while _ZERO <= self._data[self._at] <= _NINE:
+            self._at += 1
+        return start < self._at <= start + _DIGITS_MAX
 
     def _label_field(self, name: int) -> int:
         """Read the value of a field that belongs to the label; return the field's bit, or 0."""

@@ -194,12 +194,12 @@ def _scan(
 
     with collector_paused():
         is_usual = order in {"auto", "lines"} and not mapping.needs_records
-        reading = scanning.scan(file, form, where) if is_usual else None
+        reading = scanning.scan(file, form, where, mapping) if is_usual else None
         is_as_recorded = reading is not None and reading.regular and KEYED not in reading.notes
         if reading is None or (mapping.terms is not None and not is_as_recorded):
             return None
         history = _history_of(reading, source, order, mapping)
-    if not is_as_recorded:
+    if not is_as_recorded or reading.is_skimmed:
         history.reread = partial(_reread, lambda: unpack.Text(text(), False), form, source, order, mapping)
     return history
 

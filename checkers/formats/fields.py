@@ -9,7 +9,7 @@ Rules of this module
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -185,6 +185,12 @@ def _pop(record: dict[Any, Any], path: str, seen: set[str], prefix: str = "") ->
             record[name] = dict(record[name])
             return _pop(record[name], path, seen, here + ".")
     return None
+
+
+def has_only(record: Record, names: Collection[str], paths: Collection[str]) -> bool:
+    """Whether each field has one of the `names`, or else has leaves, all of which are among the `paths`."""
+    others = (dict(leaves({name: value})) for name, value in record.items() if name not in names)
+    return all(found and all(path in paths for path in found) for found in others)
 
 
 def leaves(record: Record, prefix: str = "", depth: int = _DEPTH) -> Iterator[tuple[str, Any]]:

@@ -15,7 +15,7 @@ import io
 import itertools
 import json
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -24,7 +24,7 @@ import msgspec
 
 from splitbrain.checkers.formats import nesting
 from splitbrain.checkers.formats.extras import column_for
-from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
+from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping, has_only
 from splitbrain.checkers.formats.maps import add_extras, read_maps, told_times
 from splitbrain.checkers.formats.positions import Where, json_offsets, line_of_record
 from splitbrain.checkers.formats.reading import Metadata, Reading
@@ -485,16 +485,21 @@ def decode_line(
     return operation(fields | {"time": None}, place, f"{source}: line {number}"), has_time
 
 
-def decode_usual_line(raw: bytes, place: int) -> tuple[Op, bool, bool] | None:
-    """Return the event on a line and whether it has an index and a time; None unless every reader agrees on it."""
+def decode_usual_line(
+    raw: bytes, place: int, annotations: Collection[str] = ()
+) -> tuple[Op, bool, bool] | None:
+    """Return the event on a line and whether it has an index and a time; None unless every reader agrees on it.
+
+    The line may have extra fields whose paths are among the `annotations`.
+    """
     nesting.check_json_lines(raw, "")
     try:
-        line, names = _line_decoder.decode(raw), _any_decoder.decode(raw).keys()
+        line, record = _line_decoder.decode(raw), _any_decoder.decode(raw)
     except _UNREADABLE:
         return None
     words = (word for word in (line.process, line.f, line.error, line.node) if isinstance(word, str))
     if (
-        not names <= FIELDS - {"time"}
+        not has_only(record, FIELDS - {"time"}, annotations)
         or _as_elsewhere([line])
         or any(word != word_of(word) for word in words)
     ):

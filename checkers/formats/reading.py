@@ -57,6 +57,7 @@ class Reading:
         is_whole: whether an invocation and its completion come from one record.
         names_processes: see `History`.
         unused: other input that the reader did not use; see `checkers.usage`.
+        is_skimmed: whether the file has extra fields whose values were not kept.
     """
 
     lines: Sequence[Op]
@@ -75,6 +76,7 @@ class Reading:
     is_whole: bool = False
     names_processes: bool = True
     unused: tuple[Unused, ...] = ()
+    is_skimmed: bool = False
 
     def history(self, source: str, order: str, mapping: FieldMapping = NO_MAPPING) -> History:
         """The history: with its extra fields applied, in the order of events, complete, with keys and values apart."""

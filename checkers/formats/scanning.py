@@ -3,6 +3,9 @@
 The result is the one that the general reader of the format would give. Where that is not certain, there is none: the
 general reader then takes the whole file, and handles it or says what is wrong. A single record that the scanner does
 not read, such as an event of the nemesis, goes through the general reader and joins the columns.
+
+Extra fields are first *skimmed*: only their names are kept. That is enough for annotations, such as a server or a
+latency, which cannot change a verdict. EDN with other fields is scanned again, with their values.
 """
 
 from __future__ import annotations
@@ -22,14 +25,16 @@ from splitbrain.checkers.formats import jsonl, keyed_values, plume
 from splitbrain.checkers.formats.clients import may_be_client
 from splitbrain.checkers.formats.edn import read_forms
 from splitbrain.checkers.formats.extras import needs_interpretation
+from splitbrain.checkers.formats.fields import FieldMapping, has_only
 from splitbrain.checkers.formats.maps import add_extras
 from splitbrain.checkers.formats.positions import Where
 from splitbrain.checkers.formats.reading import Metadata, Reading
 from splitbrain.checkers.formats.records import FIELDS, field_of, is_client, named_txn, operation, plain
-from splitbrain.checkers.formats.spans import is_span
+from splitbrain.checkers.formats.spans import is_known, is_span
 from splitbrain.checkers.formats.times import column_of
 from splitbrain.checkers.formats.unpack import LINE_BYTES_MAX
-from splitbrain.checkers.history import Op
+from splitbrain.checkers.formats.vocabulary import is_annotation
+from splitbrain.checkers.history import Op, Unused
 
 #: Larger blocks cause page faults on every read: 256 KiB caused half as many again on a million operations.
 BUFFER_BYTES = 1 << 16
@@ -43,16 +48,24 @@ class _UnusualError(Exception):
     """The text is for the general reader."""
 
 
-def scan(file: IO[bytes], form: str, where: Where) -> Reading | None:
+class _ValuesNeededError(_UnusualError):
+    """The values of fields that were skimmed may matter."""
+
+
+def scan(file: IO[bytes], form: str, where: Where, mapping: FieldMapping) -> Reading | None:
     """Read a UTF-8 stream without a byte-order mark; None if it needs the general reader."""
-    # msgspec reads JSON faster than the scanner does when that is interpreted.
-    readers = {"edn": _EdnReader, plume.FORMAT: _PlumeReader} | (
-        {"jsonl": _JsonReader} if IS_COMPILED else {}
-    )
-    if form not in readers:
-        return None
+    start, skims = file.tell(), mapping.terms is None and not mapping.ignored
     try:
-        return readers[form](where).read(file)
+        if form == "edn":
+            try:
+                return _EdnReader(where, skims=skims).read(file)
+            except _ValuesNeededError:
+                file.seek(start)
+                return _EdnReader(where, skims=False).read(file)
+        # msgspec reads JSON faster than the scanner does when that is interpreted.
+        if form == "jsonl" and IS_COMPILED:
+            return _JsonReader(where, skims=skims).read(file)
+        return _PlumeReader(where).read(file) if form == plume.FORMAT else None
     except (_UnusualError, ValueError, RecursionError):  # the general reader has the message
         return None
 
@@ -114,10 +127,34 @@ class _PlumeReader(_Reader):
 class _MapReader(_Reader):
     """The part that JSON lines and EDN share."""
 
-    def __init__(self, where: Where, *, is_edn: bool) -> None:
+    def __init__(self, where: Where, *, is_edn: bool, skims: bool) -> None:
         super().__init__(where)
-        self.scanner = Scanner(self.table, is_edn)
-        self.scan = self.scanner.scan
+        self.scanner = Scanner(self.table, is_edn, skims)
+        self.scan = self._scan
+        self._filled = 0
+        #: The paths of the annotations on the events of clients.
+        self.annotations: dict[str, None] = {}
+
+    def _scan(self, data: bytes, start: int) -> int:
+        end = self.scanner.scan(data, start)
+        if self.scanner.filled != self._filled:  # give up early
+            self._filled = self.scanner.filled
+            self.note_skimmed()
+        return end
+
+    def note_skimmed(self) -> None:
+        """Add the skimmed fields to `annotations`, or raise `_ValuesNeededError`."""
+        pairs = iter(self.scanner.paths.column().tolist())
+        paths: list[str] = []
+        for number, (parent, code) in enumerate(zip(pairs, pairs, strict=True)):
+            name = field_of(self.table.decode_value(code))
+            path = name if parent < 0 else f"{paths[parent]}.{name}"
+            is_filled = self.scanner.filled >> number & 1
+            if path in paths or is_known(path) or (is_filled and not is_annotation(path)):
+                raise _ValuesNeededError
+            paths.append(path)
+            if is_filled:
+                self.annotations.setdefault(path)
 
     def add(self, op: Op, *, has_index: bool, has_time: bool) -> None:
         """Add an event that the general reader has read."""
@@ -150,6 +187,10 @@ class _MapReader(_Reader):
         split = keyed_values.by_key(samples)
         if list(named_txn(split or samples)) != (split or samples):
             return None
+        if self.scanner.paths.size:
+            self.note_skimmed()
+            unused = tuple(Unused(f'the field "{path}"') for path in self.annotations)
+            reading = replace(reading, unused=unused, is_skimmed=True)
         if split is None:
             return replace(reading, regular=True)
         table.split_keys()
@@ -160,8 +201,8 @@ class _MapReader(_Reader):
 
 
 class _JsonReader(_MapReader):
-    def __init__(self, where: Where) -> None:
-        super().__init__(where, is_edn=False)
+    def __init__(self, where: Where, *, skims: bool) -> None:
+        super().__init__(where, is_edn=False, skims=skims)
         self.header = jsonl.Header("history")
 
     def read(self, file: IO[bytes]) -> Reading:
@@ -178,7 +219,7 @@ class _JsonReader(_MapReader):
         end = data.find(b"\n", at)
         if end < 0:
             return -1
-        found = jsonl.decode_usual_line(data[at:end], self.table.label.size)
+        found = jsonl.decode_usual_line(data[at:end], self.table.label.size, self.annotations.keys())
         if found is None or len(self.encoded) > max(_UNSCANNED_MAX, self.table.label.size // 4):
             raise _UnusualError
         op, has_index, has_time = found
@@ -187,6 +228,7 @@ class _JsonReader(_MapReader):
 
     def reading(self) -> Reading:
         events = self.events()
+        self.annotations = dict.fromkeys(sorted(self.annotations))
         is_timed = count_of(self.table.time.column(), 0) < len(events)
         reading = self.regular(Reading(events, "jsonl", where=self.where, timed=is_timed), events)
         if reading is None or self.scanner.timed not in {0, len(events)}:
@@ -195,8 +237,8 @@ class _JsonReader(_MapReader):
 
 
 class _EdnReader(_MapReader):
-    def __init__(self, where: Where) -> None:
-        super().__init__(where, is_edn=True)
+    def __init__(self, where: Where, *, skims: bool) -> None:
+        super().__init__(where, is_edn=True, skims=skims)
         self.closer = b""  # of the list or vector around the maps
         self.extras: dict[int, dict[str, Any]] = {}
 
@@ -224,7 +266,7 @@ class _EdnReader(_MapReader):
         if "time_ns" in fields or any(type(fields.get(name, 0)) is not int for name in ("index", "time")):
             raise _UnusualError
         self.add(operation(fields, place, ""), has_index="index" in fields, has_time="time" in fields)
-        if not fields.keys() <= FIELDS:
+        if not has_only(fields, FIELDS, self.annotations.keys()):
             self.extras[place] = fields
 
     def _collect_extras(self) -> None:
@@ -249,6 +291,8 @@ class _EdnReader(_MapReader):
         regular = self.regular(reading, events) if is_of_notes else None
         if regular is not None:
             return regular
+        if self.scanner.paths.size:
+            raise _ValuesNeededError
         if self.scanner.timed not in {0, len(events)}:
             raise _UnusualError
         extras: dict[str, list[Any]] = {}

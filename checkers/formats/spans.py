@@ -100,7 +100,10 @@ def is_known(name: str) -> bool:
 
 
 def _first(fields: Mapping[str, Any], names: Sequence[str]) -> Any:
-    return next((fields[name] for name in names if fields.get(name) is not None), None)
+    for name in names:
+        if (value := fields.get(name)) is not None:
+            return value
+    return None
 
 
 def read_spans(
@@ -124,7 +127,7 @@ def read_spans(
         value
         for rest in rests
         for name in _WRITTEN_PATHS
-        if isinstance(value := rest.get(name), str) and not _is_read(rest)
+        if name in rest and isinstance(value := rest[name], str) and not _is_read(rest)
     }
     spans = [
         _recorded_span(values[place], rest, Position(source, where, place))
@@ -186,7 +189,10 @@ def _extras(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Columns:
 
 def _take(fields: dict[str, Any], paths: Sequence[str]) -> Any:
     """Remove the first of these fields that is there, and return its value."""
-    return next((fields.pop(path) for path in paths if path in fields), None)
+    for path in paths:
+        if path in fields:
+            return fields.pop(path)
+    return None
 
 
 def _is_read(fields: Mapping[str, Any]) -> bool:
@@ -252,7 +258,9 @@ def _span(fields: dict[str, Any], written: set[str], where: Position, notes: dic
     is_refused = fields.get("success") is False
     kind, error = _ending(fields, where)
     if f in READS:
-        answers = [path for path in _ANSWER_PATHS if not _is_outcome(path, fields.get(path), written)]
+        answers = [
+            path for path in _ANSWER_PATHS if path in fields and not _is_outcome(path, fields[path], written)
+        ]
         result = _take(fields, answers)
         if outcome_of(error) == "absent":
             return Span(f, key, revision=revision)
@@ -336,7 +344,9 @@ def _state(fields: dict[str, Any], where: Position) -> str:
     """
     for name in _STATES:
         told = fields.get(name)
-        word = "" if told is None else field_of(str(told))
+        if told is None:
+            continue
+        word = field_of(str(told))
         if name == "success":
             word = {"1": "true", "0": "false"}.get(word, word)
         if word.isdecimal() and word[:1] == "2" and len(word) == 3:  # of HTTP

@@ -44,7 +44,7 @@ def violation(operations: Sequence[Operation]) -> frozenset[Hashable] | None:
     The set starts empty.
     """
     relevant = [one for one in operations if one.f in _UPDATES or one.ret is not None]
-    reads = [one.result or () for one in relevant if one.f == "read"]
+    reads = [() if one.result is None else one.result for one in relevant if one.f == "read"]
     if any(not isinstance(read, tuple) or len(set(read)) < len(read) for read in reads):
         return None
     parts: dict[Hashable, list[Operation]] = {}
@@ -82,7 +82,7 @@ class _Search:
     def _value(self, operation: Operation) -> int:
         if operation.f == "read":
             return sum(map(self._bit, operation.result)) if isinstance(operation.result, tuple) else 0
-        is_present = operation.result if operation.f == "contains" else operation.f == "add"
+        is_present = bool(operation.result) if operation.f == "contains" else operation.f == "add"
         return self._bit(operation.argument) if is_present else 0
 
     def _levels(self) -> Iterator[list[int]]:
