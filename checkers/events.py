@@ -9,6 +9,7 @@ from functools import cached_property
 from typing import Any, overload
 
 from splitbrain.checkers.compiled import IS_COMPILED
+from splitbrain.checkers.compiled.arrays import is_rising
 from splitbrain.checkers.compiled.events import EventTable
 from splitbrain.checkers.compiled.pairing import Pairs
 from splitbrain.checkers.history import History, Op, collector_paused
@@ -86,17 +87,32 @@ def prefers_columns(history: History) -> bool:
     return IS_COMPILED or isinstance(history.lines, Events)
 
 
-def pairs_of(history: History) -> Pairs | None:
-    """Pair a history on columns; None if it is unusual in any way, so that it must be paired as objects."""
+def pairs_of(history: History, *, needs_indexes: bool = True) -> Pairs | None:
+    """Pair a history on columns; None if it is unusual in any way, so that it must be paired as objects.
+
+    A caller that names events only by their places can unset `needs_indexes`. That admits records of whole operations,
+    whose two events share an index.
+    """
     if history.ordered_clients:
         return None
     kept = history.lines.pairs if isinstance(history.lines, Events) else {}
     by_time = history.timed and not history.is_line_order
     if by_time not in kept:
         table = table_of(history)
+        if table is not None and not needs_indexes and not isinstance(history.lines, Events):
+            _index_by_place(table, history.lines)
         pairs = None if table is None else Pairs(table)
         kept[by_time] = pairs if pairs is not None and pairs.pair(by_time) else None
     return kept[by_time]
+
+
+def _index_by_place(table: EventTable, lines: Sequence[Op]) -> None:
+    """Make the table's indexes rise, unless two invocations share one, which pairing on objects reports."""
+    indexes = table.index.column()
+    if not is_rising(indexes, 1):
+        invoked = [op.index for op in lines if op.type == "invoke"]
+        if len(set(invoked)) == len(invoked):
+            memoryview(indexes)[:] = array("q", range(len(lines)))
 
 
 def decode_scalar(table: EventTable, code: int) -> Hashable:
@@ -122,7 +138,7 @@ def part_with_keys(history: History, names: Collection[str]) -> History:
 
 def places_with_keys(history: History, names: Collection[str]) -> Sequence[int] | None:
     """Return the places of the events in `part_with_keys`, unsorted; None if that is the whole history."""
-    pairs = pairs_of(history) if names and len(history) >= PART_FROM else None
+    pairs = pairs_of(history, needs_indexes=False) if names and len(history) >= PART_FROM else None
     if pairs is None:
         return None
     every, wanted = pairs.key_codes(), set(names)

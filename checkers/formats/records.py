@@ -12,6 +12,7 @@ Rules of this module
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import lru_cache
 from typing import Any
 
 import msgspec
@@ -99,8 +100,11 @@ Record = Mapping[Any, Any]
 
 def field_of(name: Any) -> str:
     """The name by rule 1."""
-    if not isinstance(name, str):
-        return ""
+    return _normalize_name(name) if isinstance(name, str) else ""
+
+
+@lru_cache(1 << 10)
+def _normalize_name(name: str) -> str:
     plainly = name.strip().removeprefix(":").lower()
     return plainly if plainly.isalpha() else plainly.replace(" ", "_").replace("-", "_")
 

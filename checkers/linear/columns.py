@@ -111,7 +111,7 @@ def from_events(history: History, model: Model) -> ObjectColumns | None:
         kind, names = pairing.COUNTERS, _COUNTER_FORMS
     else:
         return None
-    pairs = pairs_of(history)
+    pairs = pairs_of(history, needs_indexes=False)
     if pairs is None:
         return None
     table = pairs.table
