@@ -7,8 +7,9 @@
 Peers are ready binaries: AWDIT's own, and for Porcupine, which is a library, `porcupine.go` compiled against it. The
 files are made from a seed, each valid and with one violation; `--folder` keeps them. The programs take turns, and each
 figure is the median of its rounds. A peer that crashes, or does not decide within `--seconds` or 10 GiB is run
-once, and its ratio is a lower bound. Ratios leave out the graph checker's confirmation of a counterexample, which has
-its own column. The exit code is 1 if any program gives a wrong verdict.
+once, and its ratio is a lower bound. splitbrain's time includes the explanation and confirmation of a violation.
+For a file in EDN, Porcupine reads the same history as JSON lines. `--test-data` adds the key-value histories in the
+folder `test_data` of a Porcupine checkout. The exit code is 1 if any program gives a wrong verdict.
 """
 
 from __future__ import annotations
@@ -18,29 +19,27 @@ import hashlib
 import json
 import os
 import resource
+import shutil
 import statistics
 import subprocess
 import sys
 import tempfile
 from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.checkers import Op, encode_op, fast
+from splitbrain.checkers import Op, encode_op, fast, read_history
 from splitbrain.checkers.own_code import module_from_file
 
 PEER_BYTES_MAX = 10 << 30
 SPLITBRAIN = [sys.executable, "-P", "-m", "splitbrain"]
-_WITHOUT_CONFIRMATION = """
-import sys, types
-stub = sys.modules["splitbrain.checkers.linear.confirmation"] = types.ModuleType("stub")
-stub.confirmed = lambda verdict, *_: verdict
-from splitbrain.harness.cli import main
-sys.exit(main())
-"""
-WITHOUT_CONFIRMATION = [sys.executable, "-P", "-c", _WITHOUT_CONFIRMATION]
+#: For each model of `user_models.py`: its operations as a share of the size, its clients and its keys.
+USER_MODELS = {"ConditionalPuts": (0.3, 10, 100), "Semaphore": (0.02, 5, 1)}
+#: Events in each tick of the coarse clock.
+TICK = 3
 #: Each shape with its model and the formats of its files.
 SHAPES = {
     "unique": ("etcd-register", ("jsonl", "edn")),  # one register, each value written once
@@ -51,7 +50,10 @@ SHAPES = {
     "cas-one-key": ("cas-register", ("jsonl",)),
     "cas-spread": ("cas-register", ("jsonl",)),  # all keys in use throughout, 20 operations each
     "strings": ("string-kv", ("jsonl",)),  # a new key every 200 operations
-    "counters": ("counter", ("jsonl",)),  # the same
+    "short-strings": ("string-kv", ("jsonl", "coarse.jsonl", "records.jsonl")),  # 20 operations a key
+    "conditional-puts": ("ConditionalPuts", ("jsonl",)),
+    "semaphore": ("Semaphore", ("jsonl",)),
+    "counters": ("counter", ("jsonl",)),  # a new key every 200 operations
     "transactions": ("strong-session-read-atomic", ("plume", "jsonl", "edn")),  # AWDIT's "read-atomic"
 }
 
@@ -66,9 +68,9 @@ def generators(name):
     return module_from_file(Path(__file__).with_name(f"{name}.py"))
 
 
-def key_after_key(make, size):
+def key_after_key(make, size, per_key=200):
     lines = []
-    for key in range(size // 200):
+    for key in range(size // per_key):
         for op in make(key):
             lines.append(
                 replace(op, index=len(lines), time_ns=len(lines) + 1, process=100 * key + op.process, key=key)
@@ -91,6 +93,18 @@ def histories(shape, size):
             for n, (process, kind, value) in enumerate(rows)
         ]
         return lines, lines + tail
+    if (model := SHAPES[shape][0]) in USER_MODELS:
+        module, (share, clients, keys) = generators("user_models"), USER_MODELS[model]
+        return [
+            module.lines(
+                getattr(module, model)(), int(share * size), clients=clients, keys=keys, is_valid=valid
+            )
+            for valid in (True, False)
+        ]
+    if shape == "short-strings":
+        lines = key_after_key(lambda key: made.string_lines(20, 4, seed=key), size, 20)
+        read = next(op for op in lines[len(lines) * 4 // 5 :] if (op.type, op.f) == ("ok", "get"))
+        return lines, [replace(op, value="never written") if op is read else op for op in lines]
     if shape == "unique":
         lines = made.register_lines(size, 10)
         return lines, made.with_stale_read(lines)
@@ -117,6 +131,28 @@ def edn_line(op):
     return f"{{{fields}, :value {value}}}\n".encode()
 
 
+def coarse_line(op):
+    """An event with a coarse clock and an extra field."""
+    line = encode_op(replace(op, time_ns=1 + op.time_ns // TICK))
+    return line.removesuffix(b"}\n") + b',"server":"n%d"}\n' % (op.process % 3)
+
+
+def record_line(invocations, op):
+    """Porcupine's record of the operation that an event completes; an invocation is kept in `invocations`."""
+    if op.type == "invoke":
+        invocations[op.process] = op
+        return b""
+    call = invocations.pop(op.process)
+    record = {
+        "ClientId": op.process,
+        "Input": {"Op": op.f, "Key": str(op.key), "Value": call.value},
+        "Call": call.time_ns,
+        "Output": {"Value": op.value if op.f == "get" else None},
+        "Return": op.time_ns,
+    }
+    return json.dumps(record).encode() + b"\n"
+
+
 def plume_lines(op):
     steps = op.value if op.type == "ok" else ()
     return "".join(f"{f}({key},{value or 0},{op.process},{op.index})\n" for f, key, value in steps).encode()
@@ -127,7 +163,13 @@ def path_of(folder, shape, size, verdict, form):
 
 
 def write_files(folder, shape, size):
-    writers = {"jsonl": encode_op, "edn": edn_line, "plume": plume_lines}
+    writers = {
+        "jsonl": encode_op,
+        "edn": edn_line,
+        "plume": plume_lines,
+        "coarse.jsonl": coarse_line,
+        "records.jsonl": partial(record_line, {}),
+    }
     if path_of(folder, shape, size, "invalid", SHAPES[shape][1][-1]).exists():
         return
     for verdict, lines in zip(("valid", "invalid"), histories(shape, size), strict=True):
@@ -162,23 +204,20 @@ def by_exit_code(code, _output):
     return {0: "valid", 1: "invalid"}.get(code, "unknown")
 
 
-def programs(options, shape, path, expected):
+def programs(options, shape, path):
     """By name, a function that runs each program on the file."""
     model, seconds = SHAPES[shape][0], options.seconds
     initial = "0" if model.endswith("register") else "null"
     named = ["--checker", f"rw-register:model={model}"] if shape == "transactions" else ["--model", model]
+    if model in USER_MODELS:
+        named = ["--model", f"{Path(__file__).with_name('user_models.py')}:{model}"]
     arguments = ["check", str(path), *named, *(["--initial", initial] if initial == "0" else [])]
     found = {"ours": lambda: run([*SPLITBRAIN, *arguments], by_exit_code)}
-    if expected == "invalid" and shape != "transactions":
-        found = {
-            "ours": lambda: run([*WITHOUT_CONFIRMATION, *arguments], by_exit_code),
-            "confirmed": found["ours"],
-        }
-    if options.porcupine and path.suffix == ".jsonl" and shape != "transactions":
+    if options.porcupine and shape != "transactions":
         found["Porcupine"] = lambda: run(
-            [options.porcupine, model, initial],
+            [options.porcupine, model, initial, *(["records"] if ".records" in path.suffixes else [])],
             lambda code, output: "unknown" if code else output.strip(),
-            stdin=path,
+            stdin=path.with_suffix(".jsonl"),
             seconds=seconds,
         )
     if options.awdit and path.suffix == ".plume":
@@ -203,15 +242,14 @@ def medians(runners, rounds):
 
 def row_of(path, found):
     ours = found["ours"]
-    confirmation = f"{found['confirmed'].cpu_s - ours.cpu_s:.2f}" if "confirmed" in found else ""
     others = [
         f"{name} {'over ' * (one.verdict == 'unknown')}{one.cpu_s:.2f} s, {one.megabytes:.0f} MB, "
         f"ratio {one.cpu_s / ours.cpu_s:.1f}"
         for name, one in found.items()
-        if name not in {"ours", "confirmed"}
+        if name != "ours"
     ]
-    figures = f"{ours.cpu_s:6.2f} {ours.megabytes:6.0f} {confirmation:>12}"
-    return f"{path.name:36} {ours.verdict:8} {figures}  {'; '.join(others)}"
+    figures = f"{ours.cpu_s:6.2f} {ours.megabytes:6.0f}"
+    return f"{path.name:44} {ours.verdict:8} {figures}  {'; '.join(others)}"
 
 
 def version_of(binary):
@@ -236,6 +274,14 @@ def start_up(folder):
     print(f"200 operations, {pairs[0][0].verdict}: {above_s:.3f} s above `python -c pass`")
 
 
+def porcupine_files(test_data, folder):
+    """Yield the shape, a copy and the verdict of each key-value history, and write it as JSON lines too."""
+    for source in sorted(test_data.glob("kv/*.txt")):
+        path = shutil.copyfile(source, folder / f"{source.stem}.edn")
+        path.with_suffix(".jsonl").write_bytes(b"".join(map(encode_op, read_history(source).lines)))
+        yield "strings", path, "valid" if source.stem.endswith("ok") else "invalid"
+
+
 def measure(options, folder):
     cases = [(shape, size) for size in options.sizes for shape in options.shapes]
     for case in cases:
@@ -248,22 +294,29 @@ def measure(options, folder):
         if getattr(options, name):
             print(f"{name}: {version_of(getattr(options, name))}")
     start_up(folder)
-    print(f"{'file':36} {'verdict':8} {'CPU s':>6} {'MB':>6} {'confirmation':>12}")
+    print(f"{'file':44} {'verdict':8} {'CPU s':>6} {'MB':>6}")
     is_wrong = False
-    for shape, size in cases:
-        for form in (form for form in SHAPES[shape][1] if form in options.formats):
-            for expected in ("valid", "invalid"):
-                path = path_of(folder, shape, size, expected, form)
-                found = medians(programs(options, shape, path, expected), options.rounds)
-                wrong = [name for name, one in found.items() if one.verdict not in {expected, "unknown"}]
-                is_wrong |= bool(wrong)
-                print(row_of(path, found) + "".join(f"  WRONG: {name}" for name in wrong), flush=True)
+    files = [
+        (shape, path_of(folder, shape, size, expected, form), expected)
+        for shape, size in cases
+        for form in SHAPES[shape][1]
+        if form.rpartition(".")[2] in options.formats
+        for expected in ("valid", "invalid")
+    ]
+    if options.test_data:
+        files += porcupine_files(options.test_data, folder)
+    for shape, path, expected in files:
+        found = medians(programs(options, shape, path), options.rounds)
+        wrong = [name for name, one in found.items() if one.verdict not in {expected, "unknown"}]
+        is_wrong |= bool(wrong)
+        print(row_of(path, found) + "".join(f"  WRONG: {name}" for name in wrong), flush=True)
     return int(is_wrong)
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--porcupine", metavar="BINARY")
+    parser.add_argument("--test-data", type=Path, metavar="FOLDER")
     parser.add_argument("--awdit", metavar="BINARY")
     parser.add_argument("--earlier", metavar="COMMAND", help="the command splitbrain of another installation")
     parser.add_argument("--sizes", type=int, nargs="+", default=[100_000], help="in operations")

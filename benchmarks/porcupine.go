@@ -1,17 +1,21 @@
 // Porcupine's check of one history, as a program for file_to_verdict.py.
 //
-// Usage: porcupine MODEL INITIAL < history.jsonl, which prints valid or invalid; or porcupine --version.
+// Usage: porcupine MODEL INITIAL [records] < history.jsonl, which prints valid or invalid; or porcupine --version.
 //
 // The models are written as Porcupine's own examples are: a struct for what was asked, one for the answer.
+// Each has a partition and a hash function. Events are taken in the order of their lines, whatever their times.
 package main
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/json"
 	"fmt"
+	"hash/maphash"
 	"math"
 	"os"
 	"runtime/debug"
+	"slices"
 	"sort"
 	"strconv"
 
@@ -84,6 +88,83 @@ func stepCounter(state, in, out interface{}) (bool, interface{}) {
 	return true, st + inp.a
 }
 
+func stepConditionalPuts(state, in, out interface{}) (bool, interface{}) {
+	st, inp, o := state.(int), in.(input), out.(output)
+	after, result := st, st
+	switch {
+	case inp.f == "store":
+		after, result = inp.a, inp.a
+	case inp.f == "bump":
+		after, result = st+inp.a, st+inp.a
+	case inp.f == "put-if" && st == inp.a:
+		after = inp.b
+	}
+	return o.unknown || o.value == result, after
+}
+
+type holders [3]int // sorted; 0 is a free permit
+
+func stepSemaphore(state, in, out interface{}) (bool, interface{}) {
+	st, inp, o := state.(holders), in.(input), out.(output)
+	place := slices.Index(st[:], inp.a)
+	switch {
+	case inp.f == "take" && place < 0 && st[0] == 0:
+		st[0] = inp.a
+	case inp.f == "give" && place >= 0:
+		st[place] = 0
+	default:
+		return o.unknown || o.value == 0, state
+	}
+	slices.Sort(st[:])
+	return o.unknown || o.value == 1, st
+}
+
+var seed = maphash.MakeSeed()
+
+func hash(state interface{}) uint64 {
+	const odd = 0x9e3779b97f4a7c15
+	switch st := state.(type) {
+	case string:
+		return maphash.String(seed, st)
+	case holders:
+		return ((uint64(st[0])*odd+uint64(st[1]))*odd + uint64(st[2])) * odd
+	}
+	return uint64(state.(int)) * odd
+}
+
+// records reads completed string operations, one on each line.
+func records() []porcupine.Operation {
+	var found []porcupine.Operation
+	for decoder := json.NewDecoder(bufio.NewReaderSize(os.Stdin, 1<<20)); decoder.More(); {
+		var r struct {
+			ClientId      int
+			Call, Return  int64
+			Input, Output struct{ Op, Key, Value string }
+		}
+		if err := decoder.Decode(&r); err != nil {
+			panic(err)
+		}
+		found = append(found, porcupine.Operation{
+			ClientId: r.ClientId, Call: r.Call, Return: r.Return,
+			Input:  input{f: r.Input.Op, key: r.Input.Key, text: r.Input.Value},
+			Output: output{text: r.Output.Value},
+		})
+	}
+	return found
+}
+
+func recordsByKey(history []porcupine.Operation) (found [][]porcupine.Operation) {
+	parts := make(map[string][]porcupine.Operation)
+	for _, operation := range history {
+		key := operation.Input.(input).key
+		parts[key] = append(parts[key], operation)
+	}
+	for _, part := range parts {
+		found = append(found, part)
+	}
+	return found
+}
+
 func byKey(history []porcupine.Event) [][]porcupine.Event {
 	parts := make(map[string][]porcupine.Event)
 	match := make(map[int]string)
@@ -106,8 +187,9 @@ func byKey(history []porcupine.Event) [][]porcupine.Event {
 	return found
 }
 
+// number reads an integer, alone or as the only element of a list.
 func number(raw json.RawMessage) int {
-	value, err := strconv.Atoi(string(raw))
+	value, err := strconv.Atoi(string(bytes.Trim(raw, "[]")))
 	if err != nil {
 		return nothing
 	}
@@ -123,7 +205,7 @@ func text(raw json.RawMessage) string {
 func asked(l line) input {
 	in := input{f: l.F, key: string(l.Key)}
 	switch l.F {
-	case "cas":
+	case "cas", "put-if":
 		var pair []json.RawMessage
 		_ = json.Unmarshal(l.Value, &pair)
 		in.a, in.b = number(pair[0]), number(pair[1])
@@ -172,7 +254,7 @@ func events() []porcupine.Event {
 		}
 		if l.F == "get" {
 			out.text = text(l.Value)
-		} else if read {
+		} else if read || bytes.HasPrefix(l.Value, []byte("[")) && l.F != "cas" {
 			out.value = number(l.Value)
 		}
 		found = append(found, porcupine.Event{Kind: porcupine.ReturnEvent, Value: out, Id: id})
@@ -203,19 +285,30 @@ func main() {
 	}
 	name, initial := os.Args[1], os.Args[2]
 	silent = name == "register" || name == "cas-register"
-	history := events()
 	start := number(json.RawMessage(initial))
 	model := porcupine.Model{
 		PartitionEvent: byKey,
 		Init:           func() interface{} { return start },
 		Step:           stepRegister,
+		Partition:      recordsByKey,
+		Hash:           hash,
 	}
 	if name == "string-kv" {
 		model.Init, model.Step = func() interface{} { return text(json.RawMessage(initial)) }, stepString
 	} else if name == "counter" {
 		model.Init, model.Step = func() interface{} { return 0 }, stepCounter
+	} else if name == "ConditionalPuts" {
+		model.Init, model.Step = func() interface{} { return 0 }, stepConditionalPuts
+	} else if name == "Semaphore" {
+		model.Init, model.Step = func() interface{} { return holders{} }, stepSemaphore
 	}
-	if porcupine.CheckEvents(model, history) {
+	var valid bool
+	if slices.Contains(os.Args[3:], "records") {
+		valid = porcupine.CheckOperations(model, records())
+	} else {
+		valid = porcupine.CheckEvents(model, events())
+	}
+	if valid {
 		fmt.Println("valid")
 	} else {
 		fmt.Println("invalid")

@@ -1,0 +1,83 @@
+"""Two user-defined models without hints, and their histories, for `file_to_verdict.py`.
+
+Arguments and results are lists of integers. `porcupine.go` has the same models.
+"""
+
+from __future__ import annotations
+
+import heapq
+import random
+
+from splitbrain import Inconsistent
+from splitbrain.checkers import Op
+
+PERMITS = 3
+TIMEOUT_SHARE = 0.005
+WRONG = Inconsistent("returned a wrong result")
+
+
+class ConditionalPuts:
+    """Numbers by key. `read` and `put-if` return the old number, and `store` and `bump` the new one."""
+
+    name = "conditional-puts"
+    by_key = True
+
+    def initial(self):
+        return 0
+
+    def step(self, state, op):
+        after, result = self.apply(state, op.f, op.argument)
+        return after if op.result is None or op.result[0] == result else WRONG
+
+    def apply(self, state, f, argument):
+        if f == "read":
+            return state, state
+        if f == "put-if":
+            return (argument[1] if state == argument[0] else state), state
+        after = argument[0] + (state if f == "bump" else 0)
+        return after, after
+
+    def request(self, rng, state, number):
+        put_if = ("put-if", [state + rng.randrange(2), 100 * number])
+        return rng.choice([("read", None), ("read", None), ("store", [100 * number]), ("bump", [3]), put_if])
+
+
+class Semaphore:
+    """The holders of permits. `take` and `give` name a holder, and return 1 if they changed the set, else 0."""
+
+    name = "holders"
+
+    def initial(self):
+        return frozenset()
+
+    step = ConditionalPuts.step
+
+    def apply(self, state, f, argument):
+        after = state | {argument[0]} if f == "take" else state - {argument[0]}
+        return (state, 0) if len(after) > PERMITS or after == state else (after, 1)
+
+    def request(self, rng, state, number):
+        return ("give", [rng.choice(sorted(state))]) if state and rng.random() < 0.5 else ("take", [number])
+
+
+def lines(model, size, *, clients, keys, is_valid):
+    """Simulate a system. In an invalid history, one operation after 80 % of them has an impossible result."""
+    rng = random.Random(1)
+    idle, slots = [(0.0, process) for process in range(clients)], []
+    for _ in range(size):
+        free, process = heapq.heappop(idle)
+        call = free + rng.expovariate(5)
+        effect = call + rng.expovariate(1)
+        ret, times_out = effect + rng.expovariate(1), rng.random() < TIMEOUT_SHARE
+        slots.append((effect, call, ret, process, times_out))
+        heapq.heappush(idle, (ret, process + clients * times_out))
+    states, events, needs_violation = [model.initial()] * keys, [], not is_valid
+    for number, (_, call, ret, process, times_out) in enumerate(sorted(slots), 1):
+        key = rng.randrange(keys)
+        f, argument = model.request(rng, states[key], number)
+        states[key], result = model.apply(states[key], f, argument)
+        if needs_violation and number > 0.8 * size and not times_out:
+            result, needs_violation = -1, False
+        kind, value = ("info", None) if times_out else ("ok", [result])
+        events += [(call, process, "invoke", f, key, argument), (ret, process, kind, f, key, value)]
+    return [Op(n, n + 1, *event[1:]) for n, event in enumerate(sorted(events))]
