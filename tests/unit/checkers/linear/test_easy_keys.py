@@ -145,7 +145,7 @@ WRITE = ((0, "invoke", "write", None, 1), (0, "ok", "write", None, 1))
         lines_of((0, "invoke", "cas", None, [1, 2]), (0, "ok", "cas", None, [1, 2])),
         lines_of((0, "invoke", "write", None, 1 << 70), (0, "ok", "write", None, 1 << 70)),
         History([Op(0, 5, *WRITE[0]), Op(1, 4, *WRITE[1])], timed=True),
-        History([Op(0, 5, *WRITE[0]), Op(0, 6, *WRITE[1])], timed=True),
+        History([Op(0, 5 + n, *row) for n, row in enumerate(WRITE * 2)], timed=True),
     ],
 )
 def test_what_is_unusual_is_left_to_the_general_way(history):
