@@ -13,6 +13,8 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from splitbrain.harness.campaign import pool
+from splitbrain.harness.clusters.virtual.provider import require_tracer
+from splitbrain.harness.errors import SetupError
 from splitbrain.harness.sim.isolation import global_state
 from splitbrain.harness.sim.kernel import gc_control
 from tests.support.command import InlineExecutor, run_command, user_code_unloaded
@@ -61,6 +63,15 @@ def pytest_collection_modifyitems(config, items):
     if config.getoption("--corpus", None) is None:
         config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("corpus")])
         items[:] = [item for item in items if not item.get_closest_marker("corpus")]
+
+
+@pytest.fixture
+def host_tracer():
+    """Return the tracer of `--cluster virtual`, or skip the test where it cannot run."""
+    try:
+        return require_tracer()
+    except SetupError as error:
+        pytest.skip(str(error))
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -25,13 +25,13 @@ def check(plan: Plan) -> None:
     """Raise `ConfigError` or `SetupError` if this machine cannot perform the plan."""
     if plan.config.via == "lb":
         raise ConfigError("cluster 'virtual' has no load balancer; give --via nodes or --via leader")
-    _tracer()
+    require_tracer()
 
 
 def examine(config: Config) -> Examination:
     """Return the faults of this kind of cluster, or raise `SetupError` if it cannot run here."""
     del config
-    _tracer()
+    require_tracer()
     return Examination(None, abilities.VIRTUAL, {})
 
 
@@ -42,10 +42,11 @@ def create(plan: Plan, system: Driver, run_dir: Path | None) -> Cluster:
 
     assert system.service is not None, "the registry has checked the driver"
     assert run_dir is not None, "real nodes need a directory"
-    return VirtualCluster(VirtualMachines(plan, system.service, run_dir, _tracer()))
+    return VirtualCluster(VirtualMachines(plan, system.service, run_dir, require_tracer()))
 
 
-def _tracer() -> Path:
+def require_tracer() -> Path:
+    """Return the tracer, or raise `SetupError` if it cannot run a host on this machine."""
     tracer = find_tracer("--host", "probe", "10.0.0.1", "0")
     if isinstance(tracer, str):
         raise SetupError(

@@ -165,6 +165,8 @@ def field(answer: Body, name: str, kind: type | tuple[type, ...] = object) -> An
             f'answered {told(answer)}; the protocol requires "{name}" in "{answer.get("type")}"'
         )
     found = answer[name]
+    if found is None and kind in (list, dict):  # Go encodes an empty slice or map as null
+        return [] if kind is list else {}
     if not isinstance(found, kind) or (isinstance(found, bool) and kind is int):
         wanted = " or ".join(
             _NAMES.get(one, one.__name__) for one in (kind if isinstance(kind, tuple) else (kind,))

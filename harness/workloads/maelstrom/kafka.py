@@ -26,6 +26,7 @@ from splitbrain.harness.workloads.maelstrom.messages import Body, MistakeError, 
 from splitbrain.harness.workloads.planning import Keys, finals
 
 POLLS_MAX = 1000  # at the end, of one log
+KEY_DOES_NOT_EXIST = 20
 
 Messages = dict[str, list[list[Any]]]
 
@@ -96,7 +97,12 @@ async def _poll(client: Client, wanted: dict[str, int]) -> Messages:
     """What comes from these offsets on; all that there is, if the logs were assigned from their beginnings."""
     polled: Messages = {}
     for _ in range(POLLS_MAX if client.memory.get("whole") else 1):
-        answer = await client.rpc({"type": "poll", "offsets": wanted})
+        try:
+            answer = await client.rpc({"type": "poll", "offsets": wanted})
+        except RpcError as error:
+            if error.code == KEY_DOES_NOT_EXIST and client.memory.get("whole"):
+                break  # no send may have reached this log; if one did, the checker reports it as lost
+            raise
         found = {key: _pairs(answer, pairs) for key, pairs in field(answer, "msgs", dict).items() if pairs}
         if not found:
             break

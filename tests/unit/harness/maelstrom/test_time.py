@@ -125,6 +125,32 @@ def test_clocks_random_numbers_and_threads_replay_under_faults(node, tmp_path, m
 
 
 @pytest.mark.usefixtures("virtual_time")
+def test_the_time_stamp_counter_replays(node, tmp_path):
+    by_counter = """
+    elif t == "generate":
+        import ctypes, mmap
+        code = mmap.mmap(-1, 4096, prot=7); code.write(bytes.fromhex("0f31c3 0f01f9c3"))  # rdtsc, rdtscp
+        start = ctypes.addressof(ctypes.c_char.from_buffer(code))
+        reply(type="generate_ok", id=[ctypes.CFUNCTYPE(ctypes.c_uint32)(start + at)() for at in (0, 3)])
+"""
+    first, second = (run(node(HEAD, READY, by_counter), tmp_path, workload="unique-ids") for _ in range(2))
+    assert (first.valid, first.history_sha256) == ("valid", second.history_sha256)
+
+
+@pytest.mark.usefixtures("virtual_time")
+def test_a_spinning_thread_does_not_freeze_time(node, tmp_path):
+    spinning = """
+        import threading
+        def spin():
+            while t != "echo": pass
+        threading.Timer(0.001, spin).start()
+"""
+    found = run(node(HEAD, READY, spinning, ECHO), tmp_path, "--availability", "total", nodes=1, rate=5)
+    assert found.valid == "valid"
+    assert "busy threads were preempted" in node_time(results(found)["facts"])[-1]
+
+
+@pytest.mark.usefixtures("virtual_time")
 def test_identifiers_from_the_wall_clock_collide_only_under_clock_faults(node, tmp_path):
     by_clock = """
     elif t == "generate":

@@ -1,0 +1,212 @@
+"""Programs on the hosts of a virtual cluster see sockets, signals and files behave as on Linux."""
+
+import asyncio
+import select
+import socket
+import sys
+import textwrap
+
+import pytest
+
+from splitbrain.harness.config import Config
+from splitbrain.harness.errors import CutShort
+from splitbrain.harness.plan import draw
+from splitbrain.harness.sim.kernel import loop as sim_loop
+from splitbrain.harness.systems.raft.service import RaftService
+
+HEAD = """
+import errno, os, select, signal, struct, threading, time
+from socket import *
+began = time.monotonic()
+def now(): return round(time.monotonic() - began)
+def outcome(call, *args):
+    try: return call(*args)
+    except OSError as error: return errno.errorcode.get(error.errno, type(error).__name__)
+def dial(host="n1"): time.sleep(0.1); return create_connection((host.encode(), 80))
+def accept(): return create_server(("", 80)).accept()[0]
+"""
+BOTH_WAYS = {("n1", "n2"), ("n2", "n1")}
+
+
+@pytest.fixture
+def run(host_tracer, tmp_path_factory):
+    """Run a script on n1 and on n2, with a partition between two times; return their output."""
+    from splitbrain.harness.clusters.virtual.machines import VirtualMachines  # noqa: PLC0415 - only on Linux
+
+    def run_scripts(*scripts, partition=(), seed=1):
+        directory = tmp_path_factory.mktemp("run")
+        (directory / "nodes").mkdir()
+        plan = draw(Config(cluster="virtual", nodes=len(scripts), faults=(), time_limit_s=1), seed)
+        by_node, service = dict(zip(plan.nodes, scripts, strict=True)), RaftService()
+        service.argv = lambda _python, node, *_, **__: [
+            sys.executable,
+            "-uSc",
+            HEAD + textwrap.dedent(by_node[node]),
+        ]
+        machines = VirtualMachines(plan, service, directory, host_tracer)
+
+        async def main():
+            await machines.open(machines.start)
+            for at_s in partition:
+                machines.loop.call_at(at_s, machines.links.control.cut.symmetric_difference_update, BOTH_WAYS)
+            await asyncio.sleep(200)
+
+        try:
+            sim_loop.run(main(), machines.loop)
+        finally:
+            machines.remove()
+        return [machines.log_file(node).read_text().strip() for node in plan.nodes]
+
+    return run_scripts
+
+
+#: The server, the client, the times at which a partition starts and ends, and what they print.
+CASES = {
+    "addresses": (
+        "s = accept(); print(s.getsockname(), s.getpeername(), s.recvfrom(9), gethostname())",
+        "s = dial(); s.send(b'a'); print(s.getsockname(), socket(fileno=os.dup(s.fileno())).family.name)",
+        (),
+        "('10.0.0.1', 80) ('10.0.0.2', 32768) (b'a', None) n1|('10.0.0.2', 32768) AF_INET",
+    ),
+    "IPv6 listeners": (
+        """
+        s = create_server(("::", 80), family=AF_INET6, dualstack_ipv6=True); print(s.accept()[1][0], end=" "); s.close()
+        s = create_server(("::", 80), family=AF_INET6); c = dial("::1"); print(s.accept()[1][0]); time.sleep(1)
+        """,
+        "dial(); print(outcome(dial))",
+        (),
+        "::ffff:10.0.0.2 ::1|ECONNREFUSED",
+    ),
+    "a loopback listener is private": (
+        """
+        s = create_server(("127.0.0.1", 80)); dial("localhost"); time.sleep(1)
+        print(outcome(create_server, ("", 80)), outcome(create_server, ("10.0.0.2", 81)))
+        """,
+        "setdefaulttimeout(5); print(outcome(dial), outcome(dial, 'n9'), outcome(dial, '10.0.0.9'), now())",
+        (),
+        "EADDRINUSE EADDRNOTAVAIL|ECONNREFUSED gaierror ENETUNREACH 0",
+    ),
+    "a connect waits in a partition": (
+        "accept(); print(now())",
+        "setdefaulttimeout(1); print(outcome(dial), end=' '); setdefaulttimeout(None); dial(); print(now())",
+        (0, 5),
+        "8|TimeoutError 8",
+    ),
+    "a connect times out": ("accept()", "print(outcome(dial), now())", (0,), "|ETIMEDOUT 127"),
+    "data waits in a partition": (
+        "print(accept().recv(9), now())", "s = dial(); time.sleep(2); s.send(b'a')", (1, 5), "b'a' 5|",
+    ),
+    "a user timeout": (
+        "accept().recv(9)",
+        """
+        s = dial(); s.setsockopt(IPPROTO_TCP, TCP_USER_TIMEOUT, 3000); time.sleep(2); s.send(b"a")
+        print(outcome(s.recv, 9), now())
+        """,
+        (1,),
+        "|ETIMEDOUT 5",
+    ),
+    "a receive timeout": (
+        "accept().recv(9)",
+        "s = dial(); s.setsockopt(SOL_SOCKET, SO_RCVTIMEO, struct.pack('ll', 4, 0)); print(outcome(s.recv, 9), now())",
+        (),
+        "|EAGAIN 4",
+    ),
+    "a close with unread data resets": (
+        "s = accept(); time.sleep(1); s.send(b'bye'); s.close()",
+        "s = dial(); s.send(b'a'); print(s.recv(9), outcome(s.recv, 9))",
+        (),
+        "|b'bye' ECONNRESET",
+    ),
+    "a write after the peer's close": (
+        "accept()", "s = dial(); print(s.recv(9), s.send(b'a'), time.sleep(1), outcome(s.send, b'a'))", (),
+        "|b'' 1 None EPIPE",
+    ),
+    "a half-close": (
+        "s = accept(); s.send(s.makefile('rb').read())",
+        "s = dial(); s.send(b'a'); s.shutdown(SHUT_WR); print(s.recv(9), s.recv(9))",
+        (),
+        "|b'a' b''",
+    ),
+    "back-pressure": (
+        "s = accept(); time.sleep(3); print(s.makefile('rb').read() == bytes(range(251)) * 20_000)",
+        "data = bytes(range(251)) * 10_000; print(dial().sendmsg([data, data]), now())",
+        (),
+        "True|5020000 3",
+    ),
+    "many tiny writes": (
+        "print(len(accept().makefile('rb').read()))",
+        "s = dial(); print(sum(os.write(s.fileno(), b'a') for _ in range(1000)))",
+        (),
+        "1000|1000",
+    ),
+    "UDP": (
+        """
+        s = socket(AF_INET, SOCK_DGRAM); s.bind(("", 53))
+        while s.recv(9, MSG_PEEK): data, sender = s.recvfrom(9); s.sendto(data.upper(), sender)
+        """,
+        """
+        s = socket(AF_INET, SOCK_DGRAM); s.sendto(b"lost", ("n1", 53)); time.sleep(2)
+        s.sendto(b"a", ("n1", 53)); print(s.recvmsg(9)[::3], end=" ")
+        s.connect(("n1", 53)); os.write(s.fileno(), b"b"); print(s.recv(9), s.getsockname()[0])
+        """,
+        (0, 1),
+        "|(b'A', ('10.0.0.1', 53)) b'B' 10.0.0.2",
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_sockets(run, case):
+    server, client, partition, expected = CASES[case]
+    assert "|".join(run(server, client, partition=partition)) == expected
+
+
+def test_only_a_signal_with_a_handler_interrupts_a_wait(run):
+    script = """
+    lock = threading.Lock(); lock.acquire(); idle = os.pipe()[0]
+    signal.signal(signal.SIGALRM, lambda *_: os.close(-1))
+    for wait in (lambda: time.sleep(3), lambda: select.poll().poll(3000), lambda: select.epoll().poll(3),
+                 lambda: select.select([idle], [], [], 3), lambda: lock.acquire(timeout=3)):
+        began = time.monotonic(); os.posix_spawnp("sleep", ["sleep", "1"], {}); wait(); print(now(), end="")
+        signal.alarm(1); outcome(wait); print(now(), end=" ")
+    signal.alarm(1); outcome(os.read, idle, 1); signal.alarm(1); outcome(dial, "n2"); print(now())
+    """
+    assert run(script, "", partition=(0,))[0] == "34 34 34 34 34 6"
+
+
+def test_the_seed_determines_threads_syncs_and_randomness(run):
+    script = """
+    order = []
+    def work(name):
+        for _ in range(30): os.urandom(1); order.append(name)
+    threads = [threading.Thread(target=work, args=name) for name in "abc"]
+    for thread in threads: thread.start()
+    for thread in threads: thread.join()
+    file = open("log", "w"); before = time.monotonic_ns(); os.fsync(file)
+    print("".join(order), time.monotonic_ns() - before, hash("a"), open("/dev/urandom", "rb").read(8).hex())
+    """
+    first, again, other = (run(script, seed=seed)[0].split() for seed in (1, 1, 2))
+    assert first == again
+    assert [a != b for a, b in zip(first, other, strict=True)] == [True] * 4
+
+
+def test_a_host_cannot_reach_a_server_of_this_machine(run):
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        assert run(f"print(outcome(create_connection, {server.getsockname()}))") == ["ECONNREFUSED"]
+        assert select.select([server], [], [], 0)[0] == []
+
+
+@pytest.mark.parametrize(
+    ("script", "name"),
+    [
+        ("socket(AF_INET, SOCK_STREAM, IPPROTO_SCTP)", "socket other than TCP and UDP"),
+        (
+            "socket(AF_INET, SOCK_DGRAM).setsockopt(IPPROTO_IP, IP_ADD_MEMBERSHIP, bytes(8))",
+            "setsockopt to join",
+        ),
+        ("import ctypes; assert ctypes.CDLL(None).syscall(425, 1, bytes(120)) >= 0", "io_uring_setup"),
+    ],
+)
+def test_a_call_that_cannot_be_simulated_is_named(run, script, name):
+    with pytest.raises(CutShort, match=f"n1 .*called {name}.*use --cluster local"):
+        run(script)
