@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import argparse
 import json
+import math
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 from rich.markup import escape
@@ -17,15 +19,19 @@ from splitbrain.checkers.text import one_line
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress
+from splitbrain.harness.config import durations
+from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.config.validation import mistakes
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, JSON_VALID, ConfigError
 from splitbrain.harness.nightly.replay import Replay
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import store, version
+from splitbrain.harness.record import divergence, version
 from splitbrain.harness.record.legacy import same_values
+from splitbrain.harness.record.results import Results, find_results
 from splitbrain.harness.run.execute import Execution
-from splitbrain.harness.subjects.cluster import summarize
+from splitbrain.harness.subjects.base import Subject
+from splitbrain.harness.subjects.cluster import ClusterSubject, summarize
 from splitbrain.harness.verdict.signature import describe
 
 TRIES_MAX = 100_000
@@ -46,6 +52,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "limit; see docs/shrinking.md)",
     )  # fmt: skip
     add(
+        "--cluster", metavar="KIND",
+        help="look for the same failure on another kind of cluster: virtual, to make it exact; local or docker, to "
+        "confirm it on real time",
+    )  # fmt: skip
+    add(
+        "--until", type=durations.in_seconds, metavar="TIME",
+        help="on a virtual cluster, stop at this time of the run, and keep each node's data and logs",
+    )  # fmt: skip
+    add(
         "--store", metavar="DIR",
         help="where the new run is stored (default: next to the original run; if FOLDER is not a run, the "
         "directory given in its plan.json)",
@@ -62,10 +77,13 @@ def main(args: argparse.Namespace) -> int:
         )
     if args.tries is not None and not 1 <= args.tries <= TRIES_MAX:
         raise ConfigError(f"tries is {args.tries}; give a number from 1 to {TRIES_MAX}")
-    replay = Replay(source, args.tries)
+    if args.until is not None and not 0 <= args.until < math.inf:
+        raise ConfigError(f"until is {args.until:g}; give a time of the run, such as 4.5s")
+    replay = Replay(source, args.tries, args.cluster, args.until)
     plan, saved, is_run = replay.plan, replay.saved, replay.is_run
-    recorded = _read(source / store.HISTORY) if is_run else None
-    recorded_by = version.of_run(source) if is_run else None  # now: the new run moves the link `latest`
+    original = source.resolve()  # the new run moves the link `latest`
+    recorded = divergence.history_bytes(source) if is_run else None
+    recorded_by = version.of_run(source) if is_run else None
     beside = from_here(source.resolve().parent) if is_run else Path(plan.config.store)
     console = Console(stderr=args.json)
     console.print(
@@ -75,19 +93,22 @@ def main(args: argparse.Namespace) -> int:
     )
     for mistake in mistakes(plan.config):
         _print(console, one_line(f"warning: {mistake}"))
-    execution = _run(replay, Path(args.store) if args.store else beside, console)
+    results = find_results(original) if is_run and plan.config.cluster_kind.is_traced else None
+    subject = ClusterSubject(None, results.history_sha256) if results and not plan.config.scenario else None
+    execution = _run(replay, Path(args.store) if args.store else beside, console, subject)
     print_summary(execution, console)
-    identical = (
-        None
-        if recorded is None
-        else _compare(plan, recorded, _read(execution.run_dir / store.HISTORY), console)
+    is_comparable = not replay.is_moved and (
+        execution.plan.seed == plan.seed or not plan.config.cluster_kind.is_traced
     )
+    identical = _compare(execution, recorded, console) if recorded is not None and is_comparable else None
+    for line in _virtual_notes(execution, original, results, has_diverged=identical is False):
+        _print(console, one_line(f"replay: {line}"))
     is_same_version = recorded_by == version.current()
     if is_run and not is_same_version:
         _print(console, _other_version(recorded_by))
     if saved is not None and (versions := saved.failure.versions(summarize(execution).server_version)):
         _print(console, one_line(f"replay: {versions}"))
-    if saved is not None or args.tries is not None:
+    if (saved is not None or args.tries is not None) and args.until is None:
         _print(console, f"replay: {replay.conclusion}")
     if args.json:
         summary = execution.results.summary()
@@ -100,12 +121,12 @@ def main(args: argparse.Namespace) -> int:
     return EXIT_CODES[replay.valid]
 
 
-def _run(replay: Replay, directory: Path, console: Console) -> Execution:
+def _run(replay: Replay, directory: Path, console: Console, subject: Subject | None) -> Execution:
     """Make the tries, with a line for each on real nodes; return the run to show."""
 
     def execute(plan: Plan) -> Execution:
         with new_run(directory, plan) as run_dir:
-            return run_with_progress(plan, run_dir, console)
+            return run_with_progress(plan, run_dir, console, subject)
 
     for result in replay.run(execute):
         if replay.tries_max > 1 and not replay.plan.config.repeats_itself:
@@ -127,14 +148,34 @@ def _other_version(recorded_by: version.Version | None) -> str:
     )
 
 
-def _compare(plan: Plan, recorded: bytes, replayed: bytes, console: Console) -> bool:
-    """Say whether the history came out the same; a real cluster repeats the plan, not the history."""
+def _virtual_notes(
+    execution: Execution, original: Path, results: Results | None, *, has_diverged: bool
+) -> Iterator[str]:
+    """Yield what has changed since the original run of a virtual cluster, and where `--until` has left the data."""
+    if results is not None:
+        yield from divergence.changed_programs(results, execution.results)
+        if has_diverged:
+            yield from divergence.explain(original, execution.run_dir)
+    if execution.plan.until_s is not None:
+        kept = "logs, but not their data, which may hold secrets," if masking.known() else "data and logs"
+        yield f"stopped at {execution.results.sim_seconds:g} s; the nodes' {kept} are in {execution.run_dir / 'nodes'}"
+
+
+def _compare(execution: Execution, recorded: bytes, console: Console) -> bool:
+    """Report whether the history is the same; a real cluster repeats the plan, not the history."""
+    plan, replayed = execution.plan, divergence.history_bytes(execution.run_dir)
+    extent = ""
+    if plan.until_s is not None:
+        recorded, replayed = (divergence.before(history, plan.until_s) for history in (recorded, replayed))
+        extent = f"up to {plan.until_s:g} s, "
     is_same = recorded == replayed
     identical = is_same or same_values(recorded, replayed)
     if identical:
-        sentence = f"the history is {'byte for byte ' if is_same else ''}the same as in the original run"
-    elif plan.config.repeats_itself:
-        sentence = difference(recorded, replayed)
+        sentence = (
+            f"{extent}the history is {'byte for byte ' if is_same else ''}the same as in the original run"
+        )
+    elif plan.config.repeats_itself or plan.config.cluster_kind.is_traced:
+        sentence = divergence.difference(recorded, replayed)
     else:
         sentence = (
             "the same operations and faults were repeated, but the history differs because timing varies "
@@ -142,34 +183,3 @@ def _compare(plan: Plan, recorded: bytes, replayed: bytes, console: Console) -> 
         )
     _print(console, f"replay: {sentence}")
     return identical
-
-
-def _read(path: Path) -> bytes:
-    try:
-        return unpack.read_text(path, f"history {path}").data
-    except OSError as error:
-        raise ConfigError(f"history {path}: {error.strerror}; give the directory of a stored run") from None
-
-
-def difference(recorded: bytes, replayed: bytes) -> str:
-    r"""Where two histories part, in a sentence that quotes both lines; an older way to write a line is no difference.
-
-    >>> difference(b'{"delay_ms":5}\n{"value":1}', b'{"delay_ms":5.0}\n{"value":2}')
-    'the histories differ from line 2: recorded {"value":1}, now {"value":2}'
-    """
-    old, new = recorded.splitlines(), replayed.splitlines()
-    for number, (a, b) in enumerate(zip(old, new, strict=False), start=1):
-        if a != b and not same_values(a, b):
-            return f"the histories differ from line {number}: recorded {_quote(a)}, now {_quote(b)}"
-    if len(old) > len(new):
-        return f"the replay has only the first {len(new)} of {len(old)} lines"
-    if len(old) < len(new):
-        return (
-            f"the recorded history has only the first {len(old)} of {len(new)} lines: that run ended early, and "
-            "those lines are identical"
-        )
-    return "the histories differ in their last bytes"
-
-
-def _quote(line: bytes) -> str:
-    return line[:200].decode(errors="replace")

@@ -21,6 +21,7 @@ from splitbrain.harness.errors import EXIT_CODES
 from splitbrain.harness.plan import Plan, timing_of
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import settings, single_run, subject_of
+from splitbrain.harness.subjects.base import Subject
 from splitbrain.harness.verdict import report
 from splitbrain.harness.verdict.signature import describe_and_quote
 
@@ -83,7 +84,9 @@ def _headline(plan: Plan) -> str:
     )
 
 
-def run_with_progress(plan: Plan, run_dir: Path, console: Console) -> Execution:
+def run_with_progress(
+    plan: Plan, run_dir: Path, console: Console, subject: Subject | None = None
+) -> Execution:
     """Execute with a live display on a terminal, with plain lines elsewhere, and draw what came of it."""
     with contextlib.ExitStack() as stack:
         progress = (
@@ -91,7 +94,7 @@ def run_with_progress(plan: Plan, run_dir: Path, console: Console) -> Execution:
             if console.is_terminal
             else PlainProgress(console, plan)
         )
-        return subject_of(plan.config).execute(plan, run_dir, progress)
+        return (subject or subject_of(plan.config)).execute(plan, run_dir, progress)
 
 
 def print_summary(execution: Execution, console: Console, again: str = "") -> None:

@@ -22,6 +22,7 @@ import splitbrain
 from splitbrain.checkers.words import counted
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.loop import run_tasks
+from splitbrain.harness.config import Config
 from splitbrain.harness.errors import SetupError, SplitbrainError
 from splitbrain.harness.nightly import corpus, schedule, trials
 from splitbrain.harness.nightly.corpus import Failure
@@ -30,7 +31,6 @@ from splitbrain.harness.nightly.recheck import Recheck
 from splitbrain.harness.nightly.settings import Settings, Suite
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
-from splitbrain.harness.record.performed import performed
 from splitbrain.harness.record.version import checkout_commit
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task
@@ -198,7 +198,7 @@ class _NightRunner:
     def _recheck(
         self, jobs: Iterable[tuple[Recheck, Task]], group: Sequence[Recheck], *, is_trial: bool
     ) -> None:
-        for recheck, task, result in self._run(jobs, is_simulated=group[0].saved.plan.config.repeats_itself):
+        for recheck, task, result in self._run(jobs, is_parallel=_is_parallel(group[0].saved.plan.config)):
             was_failing = recheck.finding.state in FAILING
             if not recheck.add(task, result, is_trial=is_trial):
                 if result.run_dir is not None and (recheck.other is None or recheck.other[1] is not result):
@@ -220,7 +220,7 @@ class _NightRunner:
         if is_new_plan or not (recheck.saved.story or task.config.repeats_itself):
             with self._writing():
                 finding.saved = corpus.update(recheck.saved, *_reproduction(task, result))
-        if task.config.cluster_kind.is_simulated and (is_new_plan or not recheck.saved.story):
+        if task.config.cluster_kind.has_virtual_time and (is_new_plan or not recheck.saved.story):
             self._unshrunk.append(recheck)
         self._keep_run(finding, result)
         self._checkpoint(at_once=True)
@@ -238,8 +238,10 @@ class _NightRunner:
     def _run_fresh_seeds(self, until_s: float) -> None:
         campaigns = self._night.campaigns
         shares_left = sum(campaign.suite.share for campaign in campaigns)
-        for is_simulated in (True, False):
-            group = {one.suite.name: one for one in campaigns if one.suite.is_simulated is is_simulated}
+        for is_parallel in (True, False):
+            group = {
+                one.suite.name: one for one in campaigns if _is_parallel(one.suite.config) is is_parallel
+            }
             if not group:
                 continue
             shares, now_s = sum(one.suite.share for one in group.values()), time.monotonic()
@@ -249,7 +251,7 @@ class _NightRunner:
                 list(group.values()), self._night.seed, ends_s, self._settings.runs_max
             )
             jobs = ((group[task.suite], task) for task in tasks)
-            for campaign, task, result in self._run(jobs, is_simulated=is_simulated):
+            for campaign, task, result in self._run(jobs, is_parallel=is_parallel):
                 finding = self._add_failure(campaign.suite.name, task, result) if result.is_failure else None
                 if finding is not None and campaign.first_failure_s is None:
                     campaign.first_failure_s = time.monotonic() - self._started_s
@@ -293,7 +295,7 @@ class _NightRunner:
             finding.saved = corpus.save(self._settings.failures, failure, *_reproduction(task, result))
             finding.name = finding.saved.name
             recheck = self._track(finding)
-            self._unshrunk += [recheck] * (task.config.cluster_kind.is_simulated)
+            self._unshrunk += [recheck] * (task.config.cluster_kind.has_virtual_time)
         night.findings.append(finding)
         self._log(f"new failure: {describe(finding.signature)}; saved as {finding.name}")
         self._checkpoint(at_once=True)
@@ -339,7 +341,7 @@ class _NightRunner:
             if one.finding.state in FAILING and one.saved.plan.config.repeats_itself
         ]
         jobs = ((recheck, trials.task_of(recheck.saved.plan)) for recheck in failing)
-        for recheck, task, result in self._run(jobs, is_simulated=True, keep=True) if failing else ():
+        for recheck, task, result in self._run(jobs, is_parallel=True, keep=True) if failing else ():
             finding = recheck.finding
             finding.run_dir = result.run_dir or finding.run_dir
             if not result.is_failure:
@@ -355,7 +357,7 @@ class _NightRunner:
     # -- running and saving ---------------------------------------------------------------------------------------
 
     def _run(
-        self, jobs: Iterable[tuple[Owner, Task]], *, is_simulated: bool, keep: bool = False
+        self, jobs: Iterable[tuple[Owner, Task]], *, is_parallel: bool, keep: bool = False
     ) -> Iterator[tuple[Owner, Task, Result]]:
         """Run tasks on workers; yield each result with its owner and task.
 
@@ -366,11 +368,11 @@ class _NightRunner:
         def tasks() -> Iterator[Task]:
             for label, (owner, task) in zip(map(str, itertools.count()), jobs, strict=False):
                 in_flight[label] = owner, task
-                yield replace(task, suite=label, keep=keep or not is_simulated)
+                yield replace(task, suite=label, keep=keep or not task.config.repeats_itself)
 
         if self._night.has_disagreement:
             return
-        workers = pool.local_workers(self._jobs) if is_simulated else pool.local_workers(1, queued=0)
+        workers = pool.local_workers(self._jobs) if is_parallel else pool.local_workers(1, queued=0)
         with contextlib.closing(run_tasks(tasks(), workers, idle=self._checkpoint)) as results:
             for result in results:
                 if result.signature == DISAGREEMENT:
@@ -410,10 +412,14 @@ class _NightRunner:
             self._night.trouble(str(error))
 
 
+def _is_parallel(config: Config) -> bool:
+    return config.repeats_itself or config.cluster_kind.is_traced
+
+
 def _by_kind(rechecks: Sequence[Recheck]) -> list[list[Recheck]]:
     """Return the simulated failures and then those on real nodes, without an empty group."""
     groups = (
-        [one for one in rechecks if one.saved.plan.config.repeats_itself is kind] for kind in (True, False)
+        [one for one in rechecks if _is_parallel(one.saved.plan.config) is kind] for kind in (True, False)
     )
     return [group for group in groups if group]
 
@@ -422,7 +428,7 @@ def _reproduction(task: Task, result: Result) -> tuple[Plan, str]:
     """Return the plan to save for a failing run. A run on real nodes is not shrunk; its story is the counterexample."""
     plan = subject_of(task.config).draw(task)
     if result.run_dir is not None:
-        plan = performed(plan, Path(result.run_dir))
+        plan = trials.reproduction_of(plan, Path(result.run_dir))
     return plan, "" if plan.config.cluster_kind.is_simulated else "".join(
         f"{line}\n" for line in result.evidence
     )

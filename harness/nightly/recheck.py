@@ -83,7 +83,8 @@ class Recheck:
         finding.server_version = result.server_version or finding.server_version
         self._measured_s += result.wall_seconds if is_trial and finding.state in FAILING else 0.0
         # On real nodes the saved plans are trials too; those of a fixed failure are only a regression test.
-        counts = (is_trial or not self._is_deterministic) and self.failure.state == "open"
+        is_repetition = self._is_deterministic or task.config.cluster_kind.is_traced
+        counts = (is_trial or not is_repetition) and self.failure.state == "open"
         is_old_plan = not is_trial and self.failure.version < VERSION and result.is_failure
         if signature := self.failure.signature_in(result) or (result.signature if is_old_plan else None):
             self._useless = 0

@@ -2,6 +2,8 @@
 
 A failure on real nodes is tried until it shows. So is a saved deterministic failure that no longer fails as it stands,
 with its original plan and then with trials (`harness.nightly.trials`). Unlike a night, a replay stores no evidence.
+
+On a virtual cluster the same plan would pass again, so each try after a miss has another seed and nearby timings.
 """
 
 from __future__ import annotations
@@ -15,11 +17,15 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.words import counted
 from splitbrain.harness import plan as plans
+from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
+from splitbrain.harness.config.seeds import Streams, below
+from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError, Valid
 from splitbrain.harness.nightly import corpus, trials
 from splitbrain.harness.nightly.corpus import Failure, Saved
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, store
+from splitbrain.harness.record.divergence import has_diverged
 from splitbrain.harness.record.performed import performed
 from splitbrain.harness.record.results import read_results
 from splitbrain.harness.run.execute import Execution
@@ -45,7 +51,13 @@ class _Rank(enum.IntEnum):
 class Replay:
     """The replay of a run directory, a saved failure or a plan file.
 
+    Args:
+        cluster: another kind of cluster on which to look for the same failure.
+        until_s: the time at which to stop.
+
     Attributes:
+        is_moved: it runs on another kind of cluster than the source did.
+        is_exact: the source's history is expected again.
         is_run: the source is a run directory.
         saved: the failure to look for; with None any failure counts.
         tries_max: the requested number of tries, or else the default for this source.
@@ -55,13 +67,27 @@ class Replay:
         SplitbrainError: the source cannot be read, or its plan cannot run here.
     """
 
-    def __init__(self, source: Path, tries: int | None = None) -> None:
+    def __init__(
+        self, source: Path, tries: int | None = None, cluster: str | None = None, until_s: float | None = None
+    ) -> None:
         self.is_run = source.is_dir() and not (source / files.FAILURE).exists()
-        plan, self.saved = _read_run(source) if self.is_run else _read_plan(source)
-        self.plan = single_run.prepare(plan)
+        plan, self.saved = _read_run(source, cluster) if self.is_run else _read_plan(source)
+        self.is_moved = cluster not in (None, plan.config.cluster)
+        if cluster is not None and self.is_moved:
+            plan = _moved(plan, cluster)
+        is_traced = plan.config.cluster_kind.is_traced
+        if until_s is not None and not is_traced:
+            raise ConfigError(
+                f"--until needs a virtual cluster, and this run is on cluster {plan.config.cluster!r}; remove --until, "
+                "or first reproduce the run with --cluster virtual"
+            )
+        self.plan = self._next_plan = single_run.prepare(replace(plan, until_s=until_s))
         self._is_deterministic = plan.config.repeats_itself
+        self.is_exact = self.is_run and (
+            self._is_deterministic or (is_traced and not self.is_moved and not has_diverged(source))
+        )
         self._stops_early = tries is None
-        if self.saved is None or (self.is_run and self._is_deterministic):
+        if self.saved is None or self.is_exact or until_s is not None:
             self.tries_max = tries or 1
         else:
             self.tries_max = tries or (TRIES_SIMULATED if self._is_deterministic else TRIES_REAL)
@@ -85,7 +111,7 @@ class Replay:
                 return
 
     def _try(self, execute: Callable[[Plan], Execution]) -> Result:
-        plan = self.plan
+        plan = self._next_plan
         if self.saved is not None and self._is_deterministic and self.reproduced < self.tries - 1:
             later = trials.exact_tasks(self.saved)[1:]
             task = later[0] if later and self.tries == 2 else trials.trial_task(self.saved, self.tries)
@@ -97,6 +123,9 @@ class Replay:
         result = summarize(execution)
         self._is_interrupted = execution.results.interrupted
         self._keep(self._rank(result), execution)
+        if plan.config.cluster_kind.is_traced and self._rank(result) is not _Rank.REPRODUCTION:
+            rng = Streams(self.plan.seed).stream(f"replay/{self.tries}")
+            self._next_plan = trials.nearby(self.plan, below(rng, trials.SEED_MAX), rng)
         return result
 
     def _rank(self, result: Result) -> _Rank:
@@ -146,11 +175,32 @@ def _read_plan(source: Path) -> tuple[Plan, Saved | None]:
     plan = saved.plan if source.is_dir() else plans.read(source, allow_code=True)
     if not source.is_dir() and plan.config.repeats_itself:  # that very plan was asked for
         return plan, None
-    return replace(plan, is_replay=not plan.config.cluster_kind.is_simulated), saved
+    return trials.for_replay(plan), saved
 
 
-def _read_run(run_dir: Path) -> tuple[Plan, Saved | None]:
-    plan = performed(plans.read(run_dir / files.PLAN, allow_code=True), run_dir)
+def _moved(plan: Plan, cluster: str) -> Plan:
+    """Return the plan for another kind of cluster, without the settings that only its own kind has."""
+    old, new = plan.config.cluster_kind, cluster_kind(cluster)
+    if plan.config.is_scenario or new.is_simulated or "hosts" in new.settings:
+        choices = [
+            name
+            for name, kind in CLUSTER_KINDS.items()
+            if not kind.is_simulated and "hosts" not in kind.settings
+        ]
+        remedy = "remove --cluster" if plan.config.is_scenario else f"give one of {', '.join(choices)}"
+        raise ConfigError(f"this run cannot be moved to cluster {cluster!r}; {remedy}")
+    defaults = {name: SETTINGS[name].default for name in old.settings if name not in new.settings}
+    config = replace(plan.config, cluster=cluster, shuffled_wakeups=False, random_commands=False, **defaults)
+    return replace(plan, config=config, is_replay=True)
+
+
+def _read_run(run_dir: Path, cluster: str | None) -> tuple[Plan, Saved | None]:
+    plan = plans.read(run_dir / files.PLAN, allow_code=True)
+    plan = (
+        trials.reproduction_of(plan, run_dir)
+        if cluster in (None, plan.config.cluster)
+        else performed(plan, run_dir)
+    )
     with contextlib.suppress(ConfigError):  # the run was killed
         signature = stored.signature_of(run_dir)
         results = read_results(run_dir)

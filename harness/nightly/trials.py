@@ -10,6 +10,7 @@ Trial number i of a failure is always the same, and each number is used once, so
 
 from __future__ import annotations
 
+from pathlib import Path
 from random import Random
 
 from msgspec.structs import replace
@@ -18,6 +19,8 @@ from splitbrain.harness.config.requirements import waived
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.nightly.corpus import Saved
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.record.divergence import has_diverged
+from splitbrain.harness.record.performed import performed
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
@@ -44,15 +47,29 @@ def trial_task(saved: Saved, number: int, fresh: Task | None = None) -> Task:
         template = fresh if fresh is not None and saved.original is None else Task(original.config, seed)
         return replace(template, seed=seed, config=waived(template.config))
     source = original if turn == 1 else plan
-    return task_of(nearby(source, seed, rng) if plan.config.repeats_itself or turn == 2 else source)
+    return task_of(
+        nearby(source, seed, rng)
+        if plan.config.repeats_itself or plan.config.cluster_kind.is_traced or turn == 2
+        else source
+    )
 
 
 def task_of(plan: Plan) -> Task:
     """Return the task that runs a saved plan."""
     config = waived(plan.config)
-    return Task(
-        config, plan.seed, plan=replace(plan, config=config, is_replay=not config.cluster_kind.is_simulated)
-    )
+    return Task(config, plan.seed, plan=for_replay(replace(plan, config=config)))
+
+
+def for_replay(plan: Plan) -> Plan:
+    """Return a saved plan as it is run again. On a virtual cluster any change would give another history."""
+    kind = plan.config.cluster_kind
+    return plan if kind.is_traced else replace(plan, is_replay=not kind.is_simulated)
+
+
+def reproduction_of(plan: Plan, run_dir: Path) -> Plan:
+    """Return the plan that is most likely to repeat a stored run."""
+    is_exact = plan.config.cluster_kind.is_traced and not has_diverged(run_dir)
+    return plan if is_exact else performed(plan, run_dir)
 
 
 def nearby(plan: Plan, seed: int, rng: Random) -> Plan:

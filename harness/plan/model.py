@@ -58,6 +58,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         shares_operations: whether an operation whose worker is busy goes to any free worker, so that clients stay on
             the same keys when the system falls behind.
         reads_every_node: whether the final reads cover only the keys that were used, and are repeated on each node.
+        until_s: on a virtual cluster, the time at which the run stops and keeps the nodes' data, or None.
     """
 
     version: int
@@ -73,6 +74,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     is_replay: bool = False
     shares_operations: bool = False
     reads_every_node: bool = False
+    until_s: float | None = None
 
 
 def draw(config: Config, seed: int | None = None) -> Plan:

@@ -6,6 +6,7 @@ once: it is stored as it goes, and removed if it is valid.
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -32,7 +33,7 @@ from splitbrain.harness.record import store
 from splitbrain.harness.report.artifacts import present
 from splitbrain.harness.run.execute import Execution, execute, online_check
 from splitbrain.harness.run.in_memory import run_in_memory
-from splitbrain.harness.run.progress import Progress, QuietProgress
+from splitbrain.harness.run.progress import Announcer, Progress, QuietProgress
 from splitbrain.harness.subjects.base import Reduction, Result, StoredRun, Task, effects_of, result_of
 from splitbrain.harness.subjects.coverage import Observer
 from splitbrain.harness.subjects.settings import rerun_command
@@ -45,9 +46,11 @@ class ClusterSubject:
 
     Args:
         generator: decides during a stored run what clients do, instead of the plan's operations.
+        original_sha256: the digest of the history that is being replayed, if any.
     """
 
-    def __init__(self, generator: object = None) -> None:
+    def __init__(self, generator: object = None, original_sha256: str | None = None) -> None:
+        self._original_sha256 = original_sha256
         self._generator = generator
 
     def draw(self, task: Task) -> Plan:
@@ -70,7 +73,7 @@ class ClusterSubject:
 
     def execute(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
         """Run and check a plan, and fill its run directory."""
-        execution = self._record(plan, run_dir, progress)
+        execution = self.check_exactness(plan, self._record(plan, run_dir, progress), progress)
         present(execution)
         return execution
 
@@ -86,6 +89,21 @@ class ClusterSubject:
 
         return shrinking.shrink(plan, seconds, stored)
 
+    def check_exactness(self, plan: Plan, execution: Execution, progress: Progress) -> Execution:
+        """Run a failure of a virtual cluster again, and store whether it repeated. A generator runs only once."""
+        if not plan.config.cluster_kind.is_traced or self._generator is not None:
+            return execution
+        if execution.results.interrupted or not summarize(execution).is_failure:
+            return execution
+        from splitbrain.harness.subjects import exactness  # noqa: PLC0415 - only for a failure
+
+        def run_again(run_dir: Path) -> Execution:
+            if isinstance(progress, Announcer):
+                progress.announce("the run has failed; running it again, to check that it replays exactly")
+            return copy.copy(self)._record(plan, run_dir, QuietProgress())  # noqa: SLF001 - keeps this run's state
+
+        return exactness.check(execution, run_again, self._original_sha256)
+
     def _record(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
         return execute(plan, run_dir, progress, live=self._generator)
 
@@ -96,7 +114,7 @@ class ClusterSubject:
             execution = self._record(plan, run_dir, QuietProgress())
             result = summarize(execution)
             if result.valid != "valid" and keep:
-                present(execution)
+                present(self.check_exactness(plan, execution, QuietProgress()))
                 return result
             store.discard(run_dir)
         return replace(result, run_dir=None)

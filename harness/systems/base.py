@@ -363,6 +363,10 @@ class Driver(ABC):
         del nodes
         return []
 
+    def code_files(self, nodes: Sequence[str]) -> list[Path]:
+        """Return the files of this machine that nodes and clients are known to run, apart from splitbrain."""
+        return self.installed_programs(nodes)
+
 
 class RandomCommandDriver(Protocol):
     """A driver that can send random commands and check the replies against a model (`Config.random_commands`)."""

@@ -13,6 +13,7 @@ import asyncio
 import contextlib
 import hashlib
 import json
+import os
 import re
 import shutil
 import sys
@@ -32,6 +33,7 @@ from splitbrain.nemesis.abilities import MEMBERSHIP
 from splitbrain.nemesis.linux.programs import Order
 
 PROGRAMS = "programs"  # beside the directory of a node on another machine
+SCRIPT_SUFFIXES = (".py", ".sh", ".js", ".rb", ".jar")
 GRACE_S = 0.05  # so that it is rather the driver that says that its time is up
 
 
@@ -246,6 +248,16 @@ class ExternalDriver(Driver):
                 )
             found.append(path)
         return found
+
+    def code_files(self, nodes: Sequence[str]) -> list[Path]:
+        """Return the programs, the scripts and archives that their command lines name, and the adapter's file."""
+        words = [word for order in self._orders(nodes) for line in order.commands for word in line[1:]]
+        named = [Path(part) for word in words for part in word.split(":") if part.startswith("/")]
+        named = [path for path in named if path.suffix in SCRIPT_SUFFIXES]
+        if code := getattr(self.system.connect, "__code__", None):
+            named.append(Path(code.co_filename))
+        files = dict.fromkeys((*self.installed_programs(nodes), *self.service.programs, *named))
+        return [file for file in files if os.access(file, os.R_OK) and file.is_file()]
 
     def _orders(self, nodes: Sequence[str]) -> list[Order]:
         addresses = {node: f"10.0.0.{number}" for number, node in enumerate(nodes, start=1)}

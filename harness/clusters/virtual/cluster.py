@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import functools
+import hashlib
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from pathlib import Path
 from typing import Any, TypeVar
 
 from splitbrain.harness.clusters.real.cluster import RealCluster
@@ -37,13 +40,13 @@ class _VirtualRunLoop(RunLoop):
 
 
 class VirtualCluster(RealCluster):
-    """A `harness.clusters.base.Cluster` and `Stoppable`; one instance serves one run."""
+    """A `harness.clusters.base.Cluster` for one run. Digests of `programs` let a replay notice a change."""
 
     machines: VirtualMachines
 
-    def __init__(self, machines: VirtualMachines) -> None:
+    def __init__(self, machines: VirtualMachines, programs: Sequence[Path] = ()) -> None:
         super().__init__(machines, _VirtualRunLoop(machines.loop))
-        self._stop_us: int | None = None
+        self._digests = {program.name: _digest(program, program.stat().st_mtime_ns) for program in programs}
         self._is_cut_short = False
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
@@ -58,15 +61,17 @@ class VirtualCluster(RealCluster):
                 lambda: machines.traffic.save(machines.directory, self._loop.opened_ns // 1000)
             )
 
-    def stop_at(self, time_s: float) -> None:
-        """End the run at this time as if it had been interrupted, and keep the nodes' data."""
-        self._stop_us = sim_loop.to_us(time_s)
-        self.machines.keeps_data = True
-
     async def open(self) -> None:
         await super().open()
-        if self._stop_us is not None:
-            self.machines.loop.post(self._stop_us, self.interrupt)
+        if (until_s := self.machines.plan.until_s) is not None:
+            self.machines.loop.call_later(until_s, self.interrupt)
+
+    def discard_data(self) -> None:
+        if not self.machines.keeps_all_data:
+            super().discard_data()
+
+    def facts(self) -> dict[str, Any]:
+        return super().facts() | {"programs": self._digests}
 
     def log_matches(self) -> Sequence[LogMatch] | str | None:
         """Return the panics in the logs, unless a call that cannot be simulated may have caused them."""
@@ -82,3 +87,9 @@ class VirtualCluster(RealCluster):
 
     async def probe_clock(self, node: str) -> float:
         return (self.machines.hosts[node].clock.wall_us() - self.machines.loop.now_us) / 1000
+
+
+@functools.lru_cache(maxsize=64)
+def _digest(program: Path, _modified_ns: int) -> str:
+    with program.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()[:12]

@@ -42,7 +42,9 @@ def create(plan: Plan, system: Driver, run_dir: Path | None) -> Cluster:
 
     assert system.service is not None, "the registry has checked the driver"
     assert run_dir is not None, "real nodes need a directory"
-    return VirtualCluster(VirtualMachines(plan, system.service, run_dir, require_tracer()))
+    return VirtualCluster(
+        VirtualMachines(plan, system.service, run_dir, require_tracer()), system.code_files(plan.nodes)
+    )
 
 
 def require_tracer() -> Path:

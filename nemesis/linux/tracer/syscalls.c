@@ -5,11 +5,13 @@
 #include <limits.h>
 #include <linux/futex.h>
 #include <string.h>
+#include <sys/statfs.h>
 #include <sys/sysinfo.h>
 
 /* Runtimes size their thread pools and caches by these, so they must be the same on every machine. */
 #define CPU_MASK 0x3
 #define MEMORY_BYTES (8ULL << 30)
+#define DISK_BYTES (64ULL << 30)
 
 #define ALL_BITS 0xffffffff
 #define TRACE_IF_VIRTUAL_PID(name) TRACE_IF(name, 0, ALL_BITS, BPF_JGE, 1 << 22)
@@ -55,7 +57,9 @@ static const struct sock_filter host_rules[] = {
     TRACE(setsockopt),
     /* A sync takes virtual time instead of real time. */
     TRACE(fsync), TRACE(fdatasync), TRACE(syncfs), TRACE(sync), IGNORE(sync_file_range),
-    TRACE(mq_timedsend), TRACE(mq_timedreceive), TRACE(clock_settime), TRACE(settimeofday),
+    /* Calls that would reveal or change the machine. */
+    TRACE(statfs), TRACE(fstatfs), TRACE(mq_timedsend), TRACE(mq_timedreceive), TRACE(clock_settime),
+    TRACE(settimeofday),
 };
 
 void install_filters(void) {
@@ -120,6 +124,9 @@ static bool emulate_machine_call(struct thread *thread) {
     thread->polls = 0;
     throttle(thread, draw_sync_ns());
     return complete_call(thread, 0);
+  case SYS_statfs:
+  case SYS_fstatfs:
+    return stop_after_call(thread);
   case SYS_io_uring_setup:
     return fail_as_unavailable(thread, "io_uring_setup");
   case SYS_io_setup:
@@ -198,6 +205,14 @@ void perform_call(struct thread *thread) {
   thread->restart_deadline_ns = NEVER;
 }
 
+static void replace_disk_usage(pid_t tid, uint64_t address) {
+  struct statfs disk;
+  if (!read_memory(tid, address, &disk, sizeof disk) || disk.f_bsize <= 0) return;
+  disk.f_blocks = disk.f_files = DISK_BYTES / disk.f_bsize;
+  disk.f_bfree = disk.f_bavail = disk.f_ffree = disk.f_blocks / 2;
+  write_memory(tid, address, &disk, sizeof disk);
+}
+
 void leave_call(struct thread *thread) {
   registers regs = thread->call.regs, now;
   thread->call.is_in_kernel = false;
@@ -208,6 +223,8 @@ void leave_call(struct thread *thread) {
   ptrace(PTRACE_SETREGS, thread->tid, 0, &regs); /* compilers rely on a call leaving its arguments in their registers */
   thread->deadline_ns = NEVER;
   if (regs.orig_rax == SYS_connect && !is_host && (result == 0 || result == -EINPROGRESS)) reply.connections++;
+  if ((regs.orig_rax == SYS_statfs || regs.orig_rax == SYS_fstatfs) && result == 0)
+    replace_disk_usage(thread->tid, regs.rsi);
   leave_timer_call(thread, result);
   leave_socket_call(thread, result);
   if (result == -EAGAIN) count_poll(thread);

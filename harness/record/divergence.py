@@ -1,0 +1,130 @@
+"""Finds where two runs of one plan diverge, and for a virtual cluster the likely reason."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+import msgspec
+
+from splitbrain.checkers.formats import unpack
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.record import files
+from splitbrain.harness.record.legacy import same_values
+from splitbrain.harness.record.results import Results, find_results
+
+_UNCONTROLLED = "the RDRAND instruction, file times, /proc, or a file outside its directory"
+
+
+class _Segment(msgspec.Struct, array_like=True):
+    """A line of the journal of messages."""
+
+    sent_us: int
+    ended_us: int
+    src: str
+    dst: str
+    kind: str
+    body: str
+
+
+def history_bytes(run_dir: Path) -> bytes:
+    """Read the history of a stored run, or raise `ConfigError`."""
+    path = run_dir / files.HISTORY
+    try:
+        return unpack.read_text(path, f"history {path}").data
+    except OSError as error:
+        raise ConfigError(f"history {path}: {error.strerror}; give the directory of a stored run") from None
+
+
+def difference(recorded: bytes, replayed: bytes) -> str:
+    r"""Quote the first lines in which two histories differ; an older way to write a line is no difference.
+
+    >>> difference(b'{"delay_ms":5}\n{"value":1}', b'{"delay_ms":5.0}\n{"value":2}')
+    'the histories differ from line 2: recorded {"value":1}, now {"value":2}'
+    """
+    old, new = recorded.splitlines(), replayed.splitlines()
+    for number, (a, b) in enumerate(zip(old, new, strict=False), start=1):
+        if a != b and not same_values(a, b):
+            return f"the histories differ from line {number}: recorded {_quote(a)}, now {_quote(b)}"
+    if len(old) > len(new):
+        return f"the replay has only the first {len(new)} of {len(old)} lines"
+    if len(old) < len(new):
+        return (
+            f"the recorded history has only the first {len(old)} of {len(new)} lines: that run ended early, and "
+            "those lines are identical"
+        )
+    return "the histories differ in their last bytes"
+
+
+def _quote(line: bytes) -> str:
+    return line[:200].decode(errors="replace")
+
+
+def before(history: bytes, time_s: float) -> bytes:
+    """Return the header of a history, and its events before this time."""
+    lines = []
+    with contextlib.suppress(msgspec.DecodeError):  # a run that was killed may end in half a line
+        for line in history.splitlines(keepends=True):
+            if msgspec.json.decode(line).get("time_ns", 0) >= round(time_s * 1e6) * 1000:
+                break
+            lines.append(line)
+    return b"".join(lines)
+
+
+def has_diverged(run_dir: Path) -> bool:
+    """Return whether a second run of this one's plan is known to have had another history."""
+    results = find_results(run_dir)
+    return results is not None and results.facts.get("is_exact") is False
+
+
+def changed_programs(before: Results, after: Results) -> list[str]:
+    """Describe each program of a virtual cluster that is not the same in two runs."""
+    old, new = before.facts.get("programs") or {}, after.facts.get("programs") or {}
+    changes = [
+        f"{name} has changed (sha256 {old[name]}, now {new[name]})"
+        for name in old
+        if new.get(name, old[name]) != old[name]
+    ]
+    versions = before.facts.get("server_version"), after.facts.get("server_version")
+    if not changes and all(versions) and versions[0] != versions[1]:
+        changes.append(f"the server has changed (version {versions[0]}, now {versions[1]})")
+    return changes
+
+
+def explain(first: Path, second: Path) -> list[str]:
+    """Describe the first divergence in the traffic of two virtual runs, and its likely source."""
+    lines, source = (
+        [],
+        f"the adapter's clients, or a node, read something that the seed does not control: {_UNCONTROLLED}",
+    )
+    if (segments := _first_different_segments(first, second)) is not None:
+        segment = min(segments, key=lambda one: one.ended_us)
+        is_content = msgspec.structs.replace(segments[0], body=segments[1].body) == segments[1]
+        what = "sent different bytes" if is_content else "sent something in only one run"
+        lines.append(
+            f"first divergence: at {segment.sent_us / 1e6:.6f} s {segment.src} {what}, to {segment.dst} ({segment.kind})"
+        )
+        source = f"{segment.src} read something that the seed does not control: {_UNCONTROLLED}"
+    results = [one for one in map(find_results, (first, second)) if one is not None]
+    if preempted := sorted({host for one in results for host in one.facts.get("preempted_hosts", ())}):
+        source = f"a thread of {', '.join(preempted)} computed for over a second without a system call, and was preempted"
+    if len(results) == 2 and changed_programs(*results):
+        source = "the changed program"
+    return [*lines, f"likely source: {source}"]
+
+
+def _first_different_segments(first: Path, second: Path) -> tuple[_Segment, _Segment] | None:
+    decode = msgspec.json.Decoder(_Segment).decode
+    with (
+        contextlib.suppress(OSError, msgspec.DecodeError),
+        unpack.open_lines(first / files.MESSAGES) as old,
+        unpack.open_lines(second / files.MESSAGES) as new,
+    ):
+        shift_us = None  # times count from the start of the load, which a divergence before it moves
+        for one, other in zip(map(decode, old), map(decode, new), strict=False):
+            shift_us = one.sent_us - other.sent_us if shift_us is None else shift_us
+            other.sent_us += shift_us
+            other.ended_us += shift_us
+            if one != other:
+                return one, other
+    return None
