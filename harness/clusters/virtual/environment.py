@@ -13,6 +13,7 @@ from pathlib import Path
 #: Every machine has this directory, and a host must have its own anyway. So it holds all private files.
 PRIVATE = Path("/dev/shm")  # noqa: S108
 DATA, TEMPORARY = PRIVATE / "node", PRIVATE / "tmp"
+PRELOAD = PRIVATE / "random.so"
 #: The variables that a node inherits. Its adapter sets any others.
 INHERITED = ("PYTHONPATH", "PYTHONHOME", "LD_LIBRARY_PATH", "JAVA_HOME", "CLASSPATH")
 PATH_CHARS = 2048
@@ -31,6 +32,8 @@ _FILES = {
 }
 _VARIABLES = {
     "TMPDIR": str(TEMPORARY),
+    "LD_PRELOAD": str(PRELOAD),
+    "ASAN_OPTIONS": "verify_asan_link_order=0:detect_leaks=0",  # these checks reject a preload and a tracer
     "LANG": "C.UTF-8",
     "TZ": "UTC",
     "PYTHONHASHSEED": "random",  # which the tracer makes depend on the seed
@@ -38,7 +41,7 @@ _VARIABLES = {
 }
 
 
-def mount_options(scratch: Path, addresses: Mapping[str, str], data: Path | None) -> list[str]:
+def mount_options(scratch: Path, addresses: Mapping[str, str], preload: Path, data: Path | None) -> list[str]:
     """Create a host's files in a new directory, and return the options that make the tracer mount them."""
     private = scratch / "private"
     for directory in (private / DATA.name, private / TEMPORARY.name, scratch / "empty"):
@@ -46,7 +49,8 @@ def mount_options(scratch: Path, addresses: Mapping[str, str], data: Path | None
     hosts = "127.0.0.1 localhost\n::1 localhost\n" + "".join(
         f"{address} {name}\n" for name, address in addresses.items()
     )
-    mounts = [(scratch / "empty", NAME_CACHE)]
+    (private / PRELOAD.name).touch()
+    mounts = [(scratch / "empty", NAME_CACHE), (preload, private / PRELOAD.name)]
     for name, text in (_FILES | {"/etc/hosts": hosts}).items():
         file = scratch / Path(name).name
         file.write_text(text, encoding="utf-8")

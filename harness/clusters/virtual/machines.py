@@ -31,6 +31,7 @@ from splitbrain.harness.sim.kernel.network import SimNetwork
 from splitbrain.harness.systems.base import Service
 from splitbrain.nemesis.linux import backend
 from splitbrain.nemesis.linux.damage import inflict
+from splitbrain.nemesis.linux.tracer import preload_of
 from splitbrain.nemesis.target import Damage, LinkProbe, ProcessState
 
 CLIENTS, CLIENTS_ADDRESS = "clients", "10.0.1.1"
@@ -79,10 +80,14 @@ class VirtualMachines(Machines):
             )
             resources.callback(host.terminate)
             if name == CLIENTS:
-                host.options = environment.mount_options(directory / name, addresses, None)
+                host.options = environment.mount_options(
+                    directory / name, addresses, preload_of(self._tracer), None
+                )
             else:
                 self._data_of(name).mkdir(exist_ok=True)
-                mounts = environment.mount_options(directory / name, addresses, self._data_of(name))
+                mounts = environment.mount_options(
+                    directory / name, addresses, preload_of(self._tracer), self._data_of(name)
+                )
                 host.options = [*mounts, "--directory", str(environment.DATA)]
 
     def remove(self) -> None:

@@ -21,6 +21,7 @@ SOURCES = (
     "timeouts.c", "timers.c", "tracee.c", "transfers.c", "vdso.c", "waits.c",
 )  # fmt: skip
 HEADERS = ("tracee.h", "virtual_time.h")
+PRELOAD = "random_device.c"
 FLAGS = ("-fno-stack-protector",)  # the code of the vDSO must not call the C library
 
 
@@ -34,8 +35,22 @@ def build_virtual_time(directory: Path) -> Path:
         raise ShimError(
             f"virtual time needs Linux on x86-64, and this is {sys.platform} on {platform.machine()}"
         )
-    content = b"".join((DIRECTORY / name).read_bytes() for name in (*SOURCES, *HEADERS))
+    content = b"".join((DIRECTORY / name).read_bytes() for name in (*SOURCES, *HEADERS, PRELOAD))
     program = directory / f"virtual-time-{hashlib.sha256(content).hexdigest()[:12]}"
     if not program.exists():
+        compile_c(
+            "virtual time",
+            [DIRECTORY / PRELOAD],
+            preload_of(program),
+            "-shared",
+            "-fPIC",
+            "-nostdlib",
+            *FLAGS,
+        )
         compile_c("virtual time", [DIRECTORY / name for name in SOURCES], program, *FLAGS)
     return program
+
+
+def preload_of(program: Path) -> Path:
+    """Return the `LD_PRELOAD` library that was built with a tracer."""
+    return program.with_suffix(".so")

@@ -13,6 +13,7 @@
 #define SPIN_PAUSE_NS (20 * NS_PER_MS) /* the time that passes whenever such a thread is preempted */
 #define TURNS_PER_STEP 20000           /* threads that keep each other busy must let time pass too */
 #define BUSY_PAUSE_NS (20 * NS_PER_MS)
+#define ANY_THREAD (-1)
 #define YIELDS_BEFORE_SLEEP 3
 
 static struct thread *current;
@@ -20,8 +21,8 @@ static bool may_have_deaths; /* a stopped thread may have been killed */
 static int turns_left;
 
 /* A node may have hundreds of threads, and reading the state of each after every switch would dominate. So a thread
- * that sleeps on a futex is checked again only after a wake of that futex, or after anything that may wake any thread
- * (`address` is 0): a signal, or the exit of a thread. */
+ * that waits for a futex, a child or a signal is checked again only after a wake of that futex,
+ * or after anything that may wake any thread (`address` is 0): a signal, or the exit of a thread. */
 void recheck_sleepers(uint64_t address) {
   for (int i = 0; i < thread_count; i++)
     if (address == 0 || threads[i]->call.regs.rdi == address) threads[i]->awaits_wake = false;
@@ -94,11 +95,12 @@ static void on_stop(struct thread *thread, int event, int signal) {
   }
 }
 
-/* Handles one event of any thread; returns whether there was one. */
-static bool handle_event(int flags) {
+/* Handles one event of this thread, or of any for ANY_THREAD; returns whether there was one. */
+static bool handle_event(pid_t wanted, int flags) {
   check_control();
   int status;
-  pid_t tid = waitpid(-1, &status, __WALL | flags);
+  pid_t tid = waitpid(wanted, &status, __WALL | flags);
+  if (tid < 0 && errno == ECHILD && wanted != ANY_THREAD) return handle_event(ANY_THREAD, flags); /* exec renamed it */
   if (tid < 0 && errno != EINTR) fail("wait for the program");
   if (tid <= 0) return false;
   if (WIFSTOPPED(status)) {
@@ -119,12 +121,17 @@ static void let_others_run(int attempt) {
   else nanosleep(&(struct timespec){0, attempt < 100 ? 20000 : NS_PER_MS}, NULL);
 }
 
+static bool has_known_wakers(unsigned long long number) {
+  return number == SYS_futex || number == SYS_wait4 || number == SYS_waitid || number == SYS_pause ||
+         number == SYS_rt_sigsuspend || number == SYS_rt_sigtimedwait;
+}
+
 /* Whether a thread that is in the kernel will do nothing until something wakes it. A thread that is woken changes its
  * state before the waking call returns, so it is never mistaken for asleep. */
 static bool is_asleep(struct thread *thread) {
   if (thread->awaits_wake) return true;
   char state = kernel_state(thread);
-  thread->awaits_wake = state == 'S' && thread->call.is_in_kernel && thread->call.regs.orig_rax == SYS_futex;
+  thread->awaits_wake = state == 'S' && thread->call.is_in_kernel && has_known_wakers(thread->call.regs.orig_rax);
   if (state == 'Z' && thread->tid == thread->pid) thread->state = ZOMBIE;
   if (state == 'S') thread->polls = 0;
   return state == (thread->state == IN_VFORK ? 'D' : 'S');
@@ -145,11 +152,12 @@ static void find_dying(void) {
 static void settle(void) {
   for (int attempt = 0;; attempt++) {
     if (may_have_deaths) find_dying();
-    bool is_settled = true;
-    for (int i = 0; i < thread_count && is_settled; i++)
+    bool is_settled = true, has_zombie = false, had_event = false;
+    for (int i = 0; i < thread_count && is_settled; i++) {
       if (threads[i]->state == IN_KERNEL || threads[i]->state == IN_VFORK) is_settled = is_asleep(threads[i]);
-    bool had_event = false;
-    while (handle_event(WNOHANG)) had_event = true;
+      has_zombie |= threads[i]->state == ZOMBIE;
+    }
+    while ((!is_settled || has_zombie) && handle_event(ANY_THREAD, WNOHANG)) had_event = true;
     if (had_event) attempt = -1;
     else if (is_settled) return;
     else let_others_run(attempt);
@@ -165,7 +173,7 @@ static int ready_count(void) {
 static void stop_current(void) {
   ptrace(PTRACE_INTERRUPT, current->tid, 0, 0);
   while (current != NULL && current->state == RUNNING)
-    if (!handle_event(0) && kernel_state(current) == 'Z') current->state = ZOMBIE;
+    if (!handle_event(current->tid, 0) && kernel_state(current) == 'Z') current->state = ZOMBIE;
 }
 
 /* The current thread sleeps in a call that the filter does not trace. Restart the call as a traced one. */
@@ -187,12 +195,20 @@ static void preempt_current(void) {
   throttle(current, SPIN_PAUSE_NS);
 }
 
+/* An exec and a core dump wait until the tracer has reaped the other threads. Returns whether there was one. */
+static bool reap_dead(void) {
+  for (int i = 0; i < thread_count; i++)
+    if (kernel_state(threads[i]) == 'Z' && handle_event(threads[i]->tid, WNOHANG)) return true;
+  return false;
+}
+
 /* Waits until the current thread stops, sleeps, or must be preempted. */
 static void await_stop(void) {
   long first_ticks = -1;
   while (current != NULL && current->state == RUNNING) {
-    if (handle_event(0)) continue;
+    if (handle_event(current->tid, 0)) continue;
     char state = kernel_state(current);
+    if (state == 'D' && reap_dead()) continue;
     bool is_first = first_ticks < 0;
     if (is_first) first_ticks = cpu_ticks(current);
     if (state == 'Z' && current->tid == current->pid) {

@@ -86,7 +86,7 @@ struct thread {
   int pending_signal;
   bool may_have_signal;        /* one was sent since it was last seen to have none */
   bool awaits_call_entry;      /* an interrupted untraced call is about to restart */
-  bool awaits_wake;            /* it sleeps on a futex in the kernel, and nothing has happened that could wake it */
+  bool awaits_wake;            /* it sleeps in the kernel, and nothing has happened that could wake it */
   bool is_spinning;            /* it was preempted, and has made no traced call since */
   int64_t deadline_ns;         /* of the current call, or NEVER */
   int64_t restart_deadline_ns; /* of a call that the kernel is about to restart, or NEVER */

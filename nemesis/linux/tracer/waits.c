@@ -26,8 +26,21 @@ static bool is_any_ready(struct thread *thread) {
 }
 
 void unpark_ready(void) {
+  static struct pollfd *all;
+  static size_t capacity;
+  size_t count = 0;
+  for (int i = 0; i < thread_count; i++) {
+    for (size_t j = 0; j < threads[i]->watched_count; j++) {
+      if (count == capacity && (all = reallocarray(all, capacity += DESCRIPTORS_MAX, sizeof *all)) == NULL)
+        fail("watch more descriptors");
+      all[count++] = threads[i]->watched[j];
+    }
+  }
+  if (count == 0 || TEMP_FAILURE_RETRY(poll(all, count, 0)) == 0) return;
+  struct pollfd *result = all;
   for (int i = 0; i < thread_count; i++)
-    if (is_any_ready(threads[i])) unpark(threads[i]);
+    for (size_t left = threads[i]->watched_count; left > 0; left--)
+      if (result++->revents != 0) unpark(threads[i]);
 }
 
 static bool watch(struct thread *thread, int descriptor, short events) {

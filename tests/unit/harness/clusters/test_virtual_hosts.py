@@ -190,6 +190,15 @@ def test_the_seed_determines_threads_syncs_and_randomness(run):
     assert [a != b for a, b in zip(first, other, strict=True)] == [True] * 4
 
 
+@pytest.mark.parametrize("caller", ["replace()", "threading.Thread(target=replace).start(); time.sleep(9)"])
+def test_any_thread_may_replace_a_program_that_has_others(run, caller):
+    script = f"""
+    def replace(): os.execvp("echo", ["echo", "replaced"])
+    threading.Thread(target=time.sleep, args=[9]).start(); {caller}
+    """
+    assert run(script) == ["replaced"]
+
+
 def test_a_host_cannot_reach_a_server_of_this_machine(run):
     with socket.create_server(("127.0.0.1", 0)) as server:
         assert run(f"print(outcome(create_connection, {server.getsockname()}))") == ["ECONNREFUSED"]
