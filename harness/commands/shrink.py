@@ -25,6 +25,7 @@ from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.shrink.driver import Step
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import SHRINK_MAELSTROM_S, SHRINK_REAL_S, SHRINK_S, Reduction, StoredRun
+from splitbrain.harness.verdict.report import exactness
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -128,7 +129,7 @@ class _Display:
         )
         if search.is_interrupted:
             end = "the search was interrupted. The smallest run so far is kept, and can be shrunk further"
-        if reduction.execution is not None:
+        if reduction.execution is not None and not original.config.cluster_kind.is_traced:
             end += f". The shrunk run reproduced the failure on try {search.tries} of at most {max_tries}"
         before, after = counted(len(original.faults), "fault"), counted(len(reduction.plan.faults), "fault")
         if not original.config.is_scenario:
@@ -139,6 +140,8 @@ class _Display:
             f"shrunk from {before} to {after} in {counted(search.attempts, 'attempt')} "
             f"({search.seconds:.1f} s); {end}"
         )
+        for line in exactness(execution.results.facts):
+            self.print(one_line(line))
         self.print(f"stored in {one_line(str(execution.run_dir))}")
         self.print(f"to replay the stored run: {files.command('replay', execution.run_dir)}")
         self.print(f"the original run used random seed {original.seed}")

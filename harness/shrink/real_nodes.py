@@ -18,6 +18,7 @@ from typing import Self
 from msgspec.structs import replace
 
 from splitbrain.checkers import Op, read_history
+from splitbrain.harness.config.seeds import MAX_SEED
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
 from splitbrain.harness.record.performed import read_performance
@@ -111,7 +112,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         super().__init__(plan, budget, report)
         self.best_run = original
         self._directory = directory
-        self._rounds = tries
+        self._rounds, self._round, self._first_seed = tries, 1, plan.seed
 
     def reproduce(self, candidate: Plan) -> FailingRun | None:
         """Run a candidate in a new run directory, which replaces the best one if the run fails."""
@@ -135,12 +136,20 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
 
     def consider(self, candidate: Plan) -> bool:
         """Run a candidate, unless no client would observe the system."""
-        return bool(candidate.ops or candidate.final) and super().consider(candidate)
+        return bool(candidate.ops or candidate.final) and super().consider(self._reseeded(candidate))
+
+    def _reseeded(self, candidate: Plan) -> Plan:
+        """On a virtual cluster a candidate would pass again, so each later round has a seed of its own."""
+        if not candidate.config.cluster_kind.is_traced:
+            return candidate
+        seed = (self._first_seed + self._round - 1) % MAX_SEED
+        return replace(candidate, seed=seed, config=replace(candidate.config, seed=seed))
 
     def search(self) -> bool:
         """Repeat the passes in each round until none of them succeeds."""
         for round_number in range(1, self._rounds + 1):
-            self.tries_allowed = round_number
+            self._round = round_number
+            self.tries_allowed = 1 if self.best.config.cluster_kind.is_traced else round_number
             while self._all_passes():
                 pass
         return self.best_run.execution is not None

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from pathlib import Path
 
 from splitbrain.checkers import Op, read_history
 from splitbrain.checkers.formats import unpack
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters.maelstrom.cluster import tracer_of
+from splitbrain.harness.clusters.real import scratch
 from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import resolve
@@ -17,11 +19,14 @@ from splitbrain.harness.record.performed import performed, read_performance
 from splitbrain.harness.record.results import find_results
 from splitbrain.harness.report.timeline.cluster import ClusterTimeline
 from splitbrain.harness.report.timeline.observer import ClusterObserver, logged_events, recorded_events
+from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.in_memory import run_in_memory
+from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.shrink import simulated
 from splitbrain.harness.shrink.attempt import attempt
 from splitbrain.harness.shrink.driver import Budget
 from splitbrain.harness.shrink.real_nodes import FailingRun, RealNodeShrinker
+from splitbrain.harness.subjects import exactness
 from splitbrain.harness.subjects.base import (
     SHRINK_MAELSTROM_S,
     SHRINK_REAL_S,
@@ -39,7 +44,9 @@ REAL_TIME_SHARE = 0.5
 
 
 def shrink(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduction | None:
-    """Shrink a plan; without a stored run, only in the simulator."""
+    """Shrink a plan; without a stored run, only on virtual time."""
+    if stored is None and plan.config.cluster_kind.is_traced:
+        return _in_temporary_store(plan, seconds)
     if stored is None:
         return _in_simulator(plan, seconds, None) if plan.config.cluster_kind.is_simulated else None
     results = find_results(stored.run_dir)
@@ -51,7 +58,7 @@ def shrink(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduc
     )
     if plan.config.cluster_kind.is_simulated and not has_real_timers:
         return _in_simulator(plan, seconds, stored)
-    if not plan.config.cluster_kind.has_virtual_time:
+    if not plan.config.cluster_kind.is_simulated:
         plan = performed(plan, stored.run_dir)
     original = FailingRun.find(plan, read_history(stored.run_dir / files.HISTORY).lines, results)
     if original is None:
@@ -114,9 +121,25 @@ def _on_real_nodes(plan: Plan, seconds: float | None, stored: StoredRun, origina
     ]
     evidence = [line for check in failed for line in report.told(check)]
     run_dir = run.execution.run_dir
-    events = [*recorded_events(run_dir), *logged_events(run_dir, run.violation.time_ns)]
+    events = [
+        *recorded_events(run_dir, with_messages=not plan.config.cluster_kind.is_traced),
+        *logged_events(run_dir, run.violation.time_ns),
+    ]
     story = ClusterTimeline(shrunk.case, run.ops, [run.violation], events, evidence).text()
-    return Reduction(shrunk.case, story, shrunk, run.execution)
+    execution = run.execution
+    if plan.config.cluster_kind.is_traced and not shrunk.is_interrupted:
+        execution = exactness.check(execution, lambda other: execute(shrunk.case, other, QuietProgress()))
+    return Reduction(shrunk.case, story, shrunk, execution)
+
+
+def _in_temporary_store(plan: Plan, seconds: float | None) -> Reduction | None:
+    with scratch.passing("shrink") as directory:
+        execution = execute(plan, store.create(Path(directory), plan), QuietProgress())
+        if execution.results.interrupted:  # the run has consumed the signal
+            raise KeyboardInterrupt
+        left_s = seconds and max(seconds - execution.results.wall_seconds, 1.0)
+        reduction = shrink(plan, left_s, StoredRun(execution.run_dir, Path(directory), 1, lambda _step: None))
+    return reduction._replace(execution=None) if reduction is not None and reduction.search.cases else None
 
 
 def _result(plan: Plan) -> Result:

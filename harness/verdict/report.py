@@ -197,8 +197,21 @@ def coverage(result: Results, checks: Sequence[Check]) -> list[str]:
         roles and f"roles: {roles}",
         figures and figures.summary(),
         *node_time(result.facts),
+        *exactness(result.facts),
     ]
     return [one_message(line) for line in lines if line]
+
+
+def exactness(facts: dict[str, Any]) -> list[str]:
+    """For a failure on a virtual cluster: return lines on whether it repeated."""
+    if "is_exact" not in facts:
+        return []
+    if facts["is_exact"]:
+        return ["exact: two runs of this plan had the same history, byte for byte"]
+    return [
+        "not exact: a second run of this plan differed, so a replay may need several tries, as on real nodes",
+        *(f"  {line}" for line in facts.get("divergence", ())),
+    ]
 
 
 def node_time(facts: dict[str, Any]) -> list[str]:

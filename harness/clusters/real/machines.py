@@ -75,7 +75,10 @@ class Machines(ABC):
         keeps_data: the nodes' data that is in the run directory stays there, within `kept.DATA_BYTES_MAX`.
         fetches_data: the nodes' data that is elsewhere is copied there, within the same limit.
         shim_kinds: the `LD_PRELOAD` libraries that the plan's faults need.
+        poll_s_min: the shortest pause between two requests for a node's status.
     """
+
+    poll_s_min = 0.0
 
     def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:
         self.plan, self.service, self.directory, self.backend = plan, service, directory, backend

@@ -120,7 +120,7 @@ class Monitor:
                 term = self._service.leader_term(status)
                 recorder.take(None if term is True and self.claims.is_leaderless else term)
                 self._publish_leader()
-            await asyncio.sleep(leaders.INTERVAL_S)
+            await asyncio.sleep(max(leaders.INTERVAL_S, self._machines.poll_s_min))
 
     def _publish_leader(self) -> None:
         known = self._polled_claims.nodes()
@@ -164,7 +164,7 @@ class Monitor:
                 await self._supervisor.is_up(name)
             if crashes := unexcused(self._supervisor.exits):
                 raise SetupError(f"cluster {config.cluster!r}: {crashes[0]}; see its log in {logs}")
-            await asyncio.sleep(READY_POLL_S)
+            await asyncio.sleep(max(READY_POLL_S, self._machines.poll_s_min))
         what = self._access.why_silent(silent) if silent else "no node became the leader"
         raise SetupError(
             f"cluster {config.cluster!r}: {what} within {timeout_s:g} s{self._machines.limits.told()}; see the logs in "
@@ -185,7 +185,7 @@ class Monitor:
             is_ready = up and all(statuses[name] is not None for name in up) and self.claims.leader(statuses)
             if is_ready or asyncio.get_running_loop().time() > deadline_s:
                 return {name: mask(self._access.why_silent([name])) for name in silent}
-            await asyncio.sleep(READY_POLL_S)
+            await asyncio.sleep(max(READY_POLL_S, self._machines.poll_s_min))
 
     # -- the nodes' data
 

@@ -32,7 +32,6 @@ _FILES = {
 }
 _VARIABLES = {
     "TMPDIR": str(TEMPORARY),
-    "LD_PRELOAD": str(PRELOAD),
     "ASAN_OPTIONS": "verify_asan_link_order=0:detect_leaks=0",  # these checks reject a preload and a tracer
     "LANG": "C.UTF-8",
     "TZ": "UTC",
@@ -58,7 +57,7 @@ def mount_options(scratch: Path, addresses: Mapping[str, str], preload: Path, da
     if data is not None:
         mounts.append((data, private / DATA.name))
     mounts.append((private, PRIVATE))
-    return [
+    return ["--preload", str(PRELOAD)] + [
         word for source, target in mounts if target.exists() for word in ("--mount", str(source), str(target))
     ]
 

@@ -24,6 +24,7 @@ from splitbrain.harness.clusters.virtual import environment, streams, udp
 from splitbrain.harness.clusters.virtual.host import Host
 from splitbrain.harness.clusters.virtual.internet import Internet
 from splitbrain.harness.clusters.virtual.traffic import Traffic
+from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.sim.kernel.loop import SimLoop
@@ -40,6 +41,8 @@ CLIENTS, CLIENTS_ADDRESS = "clients", "10.0.1.1"
 class VirtualMachines(Machines):
     """Traced processes of this machine, on simulated links."""
 
+    poll_s_min = 0.3  # more frequent polls would cost more CPU time than a moderate load
+
     def __init__(self, plan: Plan, service: Service, directory: Path, tracer: Path) -> None:
         super().__init__(plan, service, directory, backend.choose(backend.parse("")))
         self.loop = SimLoop()  # type: ignore[abstract]  # see `harness.clusters.sim`
@@ -48,9 +51,9 @@ class VirtualMachines(Machines):
         self.links = SimNetwork(self.loop, Streams(plan.seed), replace(plan.network, loss=0.0, duplicate=0.0))
         self.links.observer = functools.partial(udp.record, self.traffic, is_lost=True)
         self.hosts: dict[str, Host] = {}
-        self.keeps_data = False
         self._addresses = {name: f"10.0.0.{number}" for number, name in enumerate(plan.nodes, start=1)}
         self._tracer = tracer
+        self.keeps_all_data = plan.until_s is not None and not masking.known()
         self._resources = contextlib.ExitStack()
 
     async def open(self, launch: Launch) -> None:
@@ -92,9 +95,9 @@ class VirtualMachines(Machines):
 
     def remove(self) -> None:
         self._resources.close()
-        if self.service.keep is not None and not self.keeps_data:
+        if self.service.keep is not None and not self.keeps_all_data:
             for node in self._names:
-                kept.tidy(self._data_of(node), self.service.keep)
+                kept.tidy(self._data_of(node), self.service.keep, with_data=self.keeps_data)
 
     def facts(self) -> dict[str, Any]:
         return {

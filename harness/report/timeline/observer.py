@@ -192,10 +192,10 @@ class ClusterObserver:
         return 0 if self._cluster is None else self._now_us() - self._cluster.now_ns() // 1000
 
 
-def recorded_events(run_dir: Path) -> list[Event]:
+def recorded_events(run_dir: Path, *, with_messages: bool = True) -> list[Event]:
     """Return what a run of real nodes recorded: changes of leader, and messages between Maelstrom nodes."""
     observer = ClusterObserver()
-    for message in between_nodes(run_dir / files.MESSAGES):
+    for message in between_nodes(run_dir / files.MESSAGES) if with_messages else ():
         observer.on_message(*message)
     return [*sorted(_of_nodes(run_dir / files.EVENTS), key=lambda event: event[0]), *observer.events()]
 

@@ -4,6 +4,7 @@
  *
  *   --host NAME ADDRESS SYNC_LATENCY_NS    make the program a host of a virtual cluster
  *   --mount SOURCE TARGET                  on such a host, replace a file or a directory
+ *   --preload LIBRARY                      set LD_PRELOAD for the program alone
  *   --directory PATH                       change to this directory
  */
 #include "virtual_time.h"
@@ -84,6 +85,9 @@ static char **apply_options(char **words, char **end) {
       words += 3;
     } else if (end - words > 1 && strcmp(*words, "--directory") == 0) {
       if (chdir(words[1]) != 0) fail("enter the program's directory");
+      words += 2;
+    } else if (end - words > 1 && strcmp(*words, "--preload") == 0) {
+      setenv("LD_PRELOAD", words[1], true);
       words += 2;
     } else if (end - words > 1 && strcmp(*words, "--") == 0) {
       return words + 1;
