@@ -26,6 +26,7 @@ nav:
       - coming-from.md
   - How to:
       - own-system.md
+      - virtual.md
       - simulator.md
       - maelstrom.md
       - history-format.md

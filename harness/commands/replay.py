@@ -71,14 +71,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def main(args: argparse.Namespace) -> int:
     """Replay and compare; the exit code is the verdict's, or 255 for nondeterminism within one version."""
     source: Path = unpack.stored(args.run_dir)
-    if not source.exists():
-        raise ConfigError(
-            f"the directory {str(source)!r} does not exist; give the directory of a stored run, or a plan.json file"
-        )
-    if args.tries is not None and not 1 <= args.tries <= TRIES_MAX:
-        raise ConfigError(f"tries is {args.tries}; give a number from 1 to {TRIES_MAX}")
-    if args.until is not None and not 0 <= args.until < math.inf:
-        raise ConfigError(f"until is {args.until:g}; give a time of the run, such as 4.5s")
+    _check_arguments(source, args)
     replay = Replay(source, args.tries, args.cluster, args.until)
     plan, saved, is_run = replay.plan, replay.saved, replay.is_run
     original = source.resolve()  # the new run moves the link `latest`
@@ -119,6 +112,17 @@ def main(args: argparse.Namespace) -> int:
     if identical is False and plan.config.repeats_itself and is_same_version and not plan.config.scenario:
         return EXIT_INTERNAL
     return EXIT_CODES[replay.valid]
+
+
+def _check_arguments(source: Path, args: argparse.Namespace) -> None:
+    if not source.exists():
+        raise ConfigError(
+            f"the directory {str(source)!r} does not exist; give the directory of a stored run, or a plan.json file"
+        )
+    if args.tries is not None and not 1 <= args.tries <= TRIES_MAX:
+        raise ConfigError(f"tries is {args.tries}; give a number from 1 to {TRIES_MAX}")
+    if args.until is not None and not 0 <= args.until < math.inf:
+        raise ConfigError(f"until is {args.until:g}; give a time of the run, such as 4.5s")
 
 
 def _run(replay: Replay, directory: Path, console: Console, subject: Subject | None) -> Execution:

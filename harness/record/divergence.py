@@ -101,13 +101,14 @@ def explain(first: Path, second: Path) -> list[str]:
         segment = min(segments, key=lambda one: one.ended_us)
         is_content = msgspec.structs.replace(segments[0], body=segments[1].body) == segments[1]
         what = "sent different bytes" if is_content else "sent something in only one run"
+        at_s = segment.sent_us / 1e6
         lines.append(
-            f"first divergence: at {segment.sent_us / 1e6:.6f} s {segment.src} {what}, to {segment.dst} ({segment.kind})"
+            f"first divergence: at {at_s:.6f} s {segment.src} {what}, to {segment.dst} ({segment.kind})"
         )
         source = f"{segment.src} read something that the seed does not control: {_UNCONTROLLED}"
     results = [one for one in map(find_results, (first, second)) if one is not None]
     if preempted := sorted({host for one in results for host in one.facts.get("preempted_hosts", ())}):
-        source = f"a thread of {', '.join(preempted)} computed for over a second without a system call, and was preempted"
+        source = f"a thread of {', '.join(preempted)} made no system call for a second, and was preempted"
     if len(results) == 2 and changed_programs(*results):
         source = "the changed program"
     return [*lines, f"likely source: {source}"]

@@ -24,6 +24,8 @@ from splitbrain.nemesis.linux.tracer.control import RUNNING, Reply, call_name
 
 #: The mean duration of a sync; each incarnation draws one.
 SYNC_LATENCIES_NS = (100_000, 500_000, 500_000, 3_000_000)
+#: A program that exits so soon after a call has failed as unavailable may have needed it.
+SUSPECT_US = 3_000_000
 STEP_S_MAX = 120.0
 EXIT_TIMEOUT_S = 30.0
 TAIL_BYTES = 1024
@@ -56,6 +58,7 @@ class Host:
         self._running: tuple[Tracee, subprocess.Popen[bytes]] | None = None
         self._incarnation = 0
         self._signal = 0
+        self._unavailable_us = NEVER_US  # when the program first made an unavailable call
         self._due_us = NEVER_US
         self._posted: set[int] = set()  # the times for which the loop has an event
         self._waiting_since_s: float | None = None
@@ -66,6 +69,7 @@ class Host:
     ) -> subprocess.Popen[bytes]:
         """Start a program, with pipes for its standard input and output if requested."""
         self._incarnation += 1
+        self._unavailable_us = NEVER_US
         rng = self._streams.stream(f"virtual/process/{self.name}/{self._incarnation}")
         tracee = Tracee(self._tracer, self.clock, rng, self._sockets.perform)
         host = ("--host", self.name, self.interface.address, str(pick(rng, SYNC_LATENCIES_NS)))
@@ -137,6 +141,8 @@ class Host:
             raise CutShort(f"the tracer of {self.name} failed: {self._last_line()}")
         if reply.unsupported[0]:
             raise UnsupportedCall(call_name(reply.unsupported))
+        if reply.unavailable[0]:
+            self._unavailable_us = min(self._unavailable_us, self._loop.now_us)
         if reply.exit_status != RUNNING:
             self._handle_exit(reply)
             return
@@ -146,7 +152,7 @@ class Host:
     def _handle_exit(self, reply: Reply) -> None:
         self.kill()
         self.exit_code = os.waitstatus_to_exitcode(reply.exit_status)
-        if reply.unavailable[0] and self.exit_code not in (0, -SIGTERM):
+        if 0 <= self._loop.now_us - self._unavailable_us < SUSPECT_US and self.exit_code not in (0, -SIGTERM):
             raise CutShort(
                 f"{self.name} exited ({self._last_line()}), perhaps because it called "
                 f"{call_name(reply.unavailable)}, {REMEDY}"

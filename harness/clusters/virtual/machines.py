@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
+import resource
 import shutil
 import signal
 import socket
@@ -65,6 +66,10 @@ class VirtualMachines(Machines):
     def _create_hosts(self) -> None:
         resources = self._resources
         resources.enter_context(_on_one_cpu())
+        _, files_max = resource.getrlimit(
+            resource.RLIMIT_NOFILE
+        )  # each connection takes two descriptors here
+        resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
         directory = scratch.make(self.plan.config.cluster)
         resources.callback(shutil.rmtree, directory, ignore_errors=True)
         descriptor = os.open(directory, os.O_PATH)
