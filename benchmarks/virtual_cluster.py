@@ -6,7 +6,7 @@
 
 replay   runs each seed for 30 s, and replays it from another directory, with another environment
 run      only runs the seeds, to count false alarms
-shrink   runs seeds until one fails, shrinks it for at most 10 minutes, and replays the result 10 times
+shrink   sweeps seeds until one fails, shrinks it for at most 10 minutes, and replays the result 10 times
 
 All use the default faults, three nodes and 50 operations a second. Further options go to `splitbrain run`, such as
 --binaries and --workload. The speed is the simulated time of a run for each CPU second of the whole command, which
@@ -29,7 +29,7 @@ from typing import Any
 
 from splitbrain.harness.config.seeds import seed_range
 
-LOAD = ("--cluster", "virtual", "--nodes", "3", "--rate", "50", "--time-limit", "30")
+LOAD = ("--cluster", "virtual", "--nodes", "3", "--rate", "50")
 COMMAND_TIMEOUT_S = 3_600
 REPLAYS = 10
 
@@ -67,8 +67,14 @@ def replays_exactly(folder: Path, run_dir: str) -> bool:
 def measure(args: argparse.Namespace, options: list[str], seed: int) -> dict[str, Any]:
     """Return the figures of one seed."""
     folder = args.folder.resolve()
-    words = ("--system", args.system, *LOAD, *options, "--seed", str(seed), "--store", str(folder / "store"))
-    run = splitbrain(folder, "run", *words)
+    words = ("--system", args.system, *LOAD, *options, "--store", str(folder / "store"))
+    if args.mode == "shrink":
+        sweep = splitbrain(folder, "sweep", *words, "--seeds", f"{seed}:{seed + 1}")
+        if sweep["valid"] is not False:
+            return {"seed": seed, "valid": sweep["valid"]}
+        run = sweep | sweep["groups"][0]
+    else:
+        run = splitbrain(folder, "run", "--time-limit", "30", *words, "--seed", str(seed))
     stored = json.loads((Path(run["run_dir"]) / "results.json").read_text())
     figures = {name: stored.get(name) for name in ("seed", "valid", "signature", "ops", "run_dir")}
     figures["version"] = stored["facts"]["server_version"]
@@ -76,7 +82,7 @@ def measure(args: argparse.Namespace, options: list[str], seed: int) -> dict[str
         figures["speed"] = round(stored["sim_seconds"] / run["cpu_s"], 2)
     if args.mode == "replay":
         figures["identical"] = replays_exactly(folder, run["run_dir"])
-    if args.mode == "shrink" and run["valid"] is False:
+    if args.mode == "shrink":
         shrunk = splitbrain(folder, "shrink", run["run_dir"], "--budget-s", args.budget)
         figures["shrunk"] = {name: shrunk[name] for name in ("operations", "faults", "seconds", "run_dir")}
         figures["identical_replays"] = sum(replays_exactly(folder, shrunk["run_dir"]) for _ in range(REPLAYS))
