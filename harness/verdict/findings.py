@@ -25,6 +25,7 @@ _EXCEPTION_DETAIL = re.compile(
 
 Reason = Literal[
     "not-planned", "not-triggered", "too-late", "not-injected", "no-overlap", "unconfirmed", "no-request", "test-ended",
+    "run-stopped",
 ]  # fmt: skip
 _REASONS: Mapping[Reason, str] = {
     "not-planned": "it was never scheduled (the run is too short, has too few nodes, or was shrunk)",
@@ -35,6 +36,7 @@ _REASONS: Mapping[Reason, str] = {
     "unconfirmed": "no probe confirmed that it was active",
     "no-request": "the test made no request after it was injected",
     "test-ended": TEST_WAS_OVER,
+    "run-stopped": "the run was stopped at a violation first",
 }
 
 

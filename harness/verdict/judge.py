@@ -49,7 +49,7 @@ from splitbrain.harness.verdict import availability, effect, exercise
 from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.exercise_figures import exercise_of
-from splitbrain.harness.verdict.findings import IncompleteLog, NoProgress, ReplicasDiffer
+from splitbrain.harness.verdict.findings import FaultWithoutEffect, IncompleteLog, NoProgress, ReplicasDiffer
 from splitbrain.harness.verdict.linearizable import check_model, crashed, details
 from splitbrain.harness.verdict.recovery import check_recovery
 from splitbrain.harness.verdict.run_checks import (
@@ -271,6 +271,8 @@ def check_effect(spans: Sequence[Span], config: Config, record: RunRecord) -> Ch
     missing = effect.without_effect(
         kinds, record.faults, effect.Overlaps(spans), is_test_driven=record.is_test_driven
     )
+    if record.early_stop is not None:
+        missing = {kind: FaultWithoutEffect(kind, "run-stopped") for kind in missing}
     return check_faults(missing, is_required=Requirements.of_run(config).each_fault)
 
 

@@ -69,3 +69,10 @@ def test_a_polled_second_leader_counts_once_a_higher_term_cannot_excuse_it():
     ]
     assert not violations_so_far(events, 5.5)
     assert violations_so_far(events, 6.5)
+
+
+def test_a_stop_is_the_reason_why_later_faults_had_no_effect():
+    run = run_in_memory(plans.draw(Config(time_limit_s=1, faults=("kill",)), 1))
+    run.record.early_stop, run.record.faults = EarlyStop(1, "not linearizable"), []
+    (faults,) = (check for check in run.checks() if check.name == "faults")
+    assert "stopped at a violation" in faults.details["without_effect"]["kill"]
