@@ -108,7 +108,7 @@ def explain(first: Path, second: Path) -> list[str]:
         source = f"{segment.src} read something that the seed does not control: {_UNCONTROLLED}"
     results = [one for one in map(find_results, (first, second)) if one is not None]
     if preempted := sorted({host for one in results for host in one.facts.get("preempted_hosts", ())}):
-        source = f"a thread of {', '.join(preempted)} made no system call for a second, and was preempted"
+        source = f"a thread of {', '.join(preempted)} made no system call for 3 s, and was preempted"
     if len(results) == 2 and changed_programs(*results):
         source = "the changed program"
     return [*lines, f"likely source: {source}"]

@@ -36,7 +36,8 @@ class Traffic:
         encode = msgspec.json.Encoder().encode
         with (run_dir / MESSAGES).open("wb") as file:
             for sent_us, ended_us, src, dst, kind, size, checksum, is_lost in self._rows:
-                body = encode({"type": kind, "bytes": size, "checksum": checksum}).decode()
+                content = {"size": f"{size} B", "checksum": f"#{checksum:04x}"} if size else {}
+                body = encode({"type": kind} | content).decode()
                 file.write(
                     encode((sent_us - opened_us, ended_us - opened_us, src, dst, kind, body, is_lost)) + b"\n"
                 )

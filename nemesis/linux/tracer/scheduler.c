@@ -9,7 +9,8 @@
 #define LEAD_NS 200000    /* timeouts this close expire within the step, which saves steps for short sleeps */
 #define SWITCH_ODDS 16    /* one traced call in so many lets another thread run */
 #define POLL_ODDS 4       /* while threads are ready, one switch in so many polls the descriptors of parked ones */
-#define QUANTUM_TICKS 100 /* CPU time without a traced call, in 10 ms, after which a thread counts as spinning */
+/* The CPU time without a traced call, in 10 ms, after which a thread counts as spinning. Servers compute for longer. */
+#define QUANTUM_TICKS (is_host ? 300 : 100)
 #define SPIN_PAUSE_NS (20 * NS_PER_MS) /* the time that passes whenever such a thread is preempted */
 #define TURNS_PER_STEP 20000           /* threads that keep each other busy must let time pass too */
 #define BUSY_PAUSE_NS (20 * NS_PER_MS)
