@@ -311,6 +311,6 @@ void step(const struct request *request) {
   for (int i = 0; i < thread_count && request->signal != 0; i++)
     if (threads[i]->tid == threads[i]->pid) kill(threads[i]->pid, request->signal);
   expect_signal(0, request->signal);
-  if (reply.connections > 0) recheck_sleepers(0); /* a process outside may share a futex */
+  while (handle_event(ANY_THREAD, WNOHANG)) {} /* something outside may have woken or killed a thread */
   while (advance(request->monotonic_ns + LEAD_NS)) {}
 }

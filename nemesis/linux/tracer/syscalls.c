@@ -7,6 +7,7 @@
 #include <string.h>
 #include <sys/statfs.h>
 #include <sys/sysinfo.h>
+#include <sys/wait.h>
 
 /* Runtimes size their thread pools and caches by these, so they must be the same on every machine. */
 #define CPU_MASK 0x3
@@ -175,6 +176,11 @@ static bool perform_process_call(struct thread *thread) {
   case SYS_rt_tgsigqueueinfo:
     expect_signal(regs->rsi, regs->rdx);
     return translate_pid(thread);
+  case SYS_wait4:
+  case SYS_waitid:
+    if (!((regs->orig_rax == SYS_wait4 ? regs->rdx : regs->r10) & WNOHANG)) return false;
+    count_poll(thread);
+    return true;
   case SYS_pidfd_send_signal:
     expect_signal(0, regs->rsi);
     return true;

@@ -65,7 +65,22 @@ static const char *stat_field(const struct thread *thread, int number) {
   return at != NULL ? at + 1 : "X";
 }
 
-char kernel_state(const struct thread *thread) { return *stat_field(thread, 3); }
+/* A thread marks itself as sleeping before it checks whether it must, and may be preempted in between. Reading this
+ * file waits until the thread has really left the run queue, or else gives "running". */
+static bool is_runnable(const struct thread *thread) {
+  char path[64], first = 0;
+  snprintf(path, sizeof path, "/proc/%d/task/%d/syscall", thread->pid, thread->tid);
+  int file = open(path, O_RDONLY);
+  bool is_read = read(file, &first, 1) == 1;
+  close(file);
+  return is_read && first == 'r';
+}
+
+char kernel_state(const struct thread *thread) {
+  char state = *stat_field(thread, 3);
+  if (state != 'S') return state;
+  return is_runnable(thread) ? 'R' : *stat_field(thread, 3);
+}
 
 long cpu_ticks(const struct thread *thread) {
   long user = atol(stat_field(thread, 14));

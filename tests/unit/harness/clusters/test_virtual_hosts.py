@@ -199,6 +199,18 @@ def test_any_thread_may_replace_a_program_that_has_others(run, caller):
     assert run(script) == ["replaced"]
 
 
+def test_a_parent_sees_each_exit_at_once(run):
+    script = """
+    for number in range(60):
+        if os.fork() == 0:
+            threading.Thread(target=signal.sigwait, args=[[signal.SIGUSR1]]).start()
+            threading.Timer(number % 2 / 1000, os._exit, [0]).start(); time.sleep(0.0005); os._exit(0)
+        os.wait()
+    print(now())
+    """
+    assert run(script) == ["0"]
+
+
 def test_a_host_cannot_reach_a_server_of_this_machine(run):
     with socket.create_server(("127.0.0.1", 0)) as server:
         assert run(f"print(outcome(create_connection, {server.getsockname()}))") == ["ECONNREFUSED"]
