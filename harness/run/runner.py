@@ -430,7 +430,8 @@ class _Runner:
 
     def report_failed_final(self, op: PlannedOp, tried: str) -> None:
         """Record a final operation that never succeeded: a finding, if it once worked and no data was destroyed."""
-        failure = f"final {op.f} of key {op.key} did not succeed in {tried}"
+        target = f" of key {op.key}" if op.key is not None else f" of {op.value}" if op.value else ""
+        failure = f"final {op.f}{target} did not succeed in {tried}"
         recovery = self.result.recovery
         if recovery is not None and not recovery.damaged and self.recorder.outcomes[op.f, "ok"]:
             recovery.read_error = recovery.read_error or failure

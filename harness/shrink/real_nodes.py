@@ -36,7 +36,7 @@ from splitbrain.harness.verdict.violations import (
 )
 
 SLACK_FACTOR, SLACK_MS = 1.25, 1_000  # the next run may reach the violation later
-START_WINDOWS_MS = (4_000, 8_000, 16_000, 32_000)
+WINDOWS_MS = (4_000, 8_000, 16_000, 32_000)
 LENGTH_SHARE_MAX = 0.9  # a cut that keeps more of the run is not worth an attempt
 SIZE_SHARE_MAX = 0.75  # likewise for a new counterexample; delta debugging makes the small steps
 GAP_MS_MIN = 2_000  # closing a shorter gap saves too little
@@ -160,7 +160,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         if self.best_run.execution is None:
             self.stage = "original plan"
             return self.consider(self.best)
-        if self._start():  # it makes every later attempt cheaper
+        if self._tail() or self._start():  # they make every later attempt cheaper
             return True
         passes = (self._faults, self._operations, self._final_reads, self._gaps, self._simplify)
         return sum(shrink_pass() for shrink_pass in passes) > 0
@@ -183,10 +183,23 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
             edits.clipped(earlier, limit_ms)
         )
 
+    def _tail(self) -> bool:
+        """If a final read went wrong, most faults after the last operation may have come after the damage."""
+        self.stage = "remove the end of the run"
+        plan = self.best
+        last_ms = max((op.at_us // edits.US_PER_MS for op in plan.ops), default=0)
+        ends_ms = (last_ms + window for window in WINDOWS_MS)
+        return self.consider_first(
+            edits.clipped(plan, end_ms)
+            for end_ms in ends_ms
+            if end_ms < LENGTH_SHARE_MAX * edits.limit_ms(plan)
+        )
+
     def _start(self) -> bool:
         self.stage = "remove the start of the run"
-        cuts_ms = (self.best_run.violation.time_ns // 1_000_000 - window for window in START_WINDOWS_MS)
-        return self.consider_first(edits.cut_off_start(self.best, cut) for cut in cuts_ms if cut > SLACK_MS)
+        cuts_ms = (self.best_run.violation.time_ns // 1_000_000 - window for window in WINDOWS_MS)
+        candidates = (edits.cut_off_start(self.best, cut) for cut in cuts_ms if cut > SLACK_MS)
+        return self.consider_first(one for one in candidates if one.ops or not self.best.ops)
 
     def _faults(self) -> bool:
         self.stage = "remove faults"

@@ -208,6 +208,8 @@ class Source:
             yield "concurrent pairs on one key", f"{exercised.get('contending_pairs', 0) / pairs:.0%}"
         if version := found.facts.get("server_version"):
             yield "server version", version
+        if "is_exact" in found.facts:
+            yield "second run", "identical" if found.facts["is_exact"] else "different"
 
 
 def _times(row: Sequence[int]) -> str:

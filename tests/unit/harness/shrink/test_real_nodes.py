@@ -1,5 +1,6 @@
 """Shrinking where runs do not repeat themselves: real nodes are stood for by simulated ones with another seed a run."""
 
+import dataclasses
 import itertools
 
 import msgspec
@@ -71,6 +72,19 @@ def test_what_never_fails_again_is_tried_so_often_and_no_more(failing, tmp_path,
     assert (shrunk.cases, shrunk.is_complete) == ((), False)
     assert sum(step.stage == "original plan" for step in steps) == 2
     assert list(tmp_path.iterdir()) == []
+
+
+def test_the_time_after_the_last_operation_goes_before_any_fault_is_removed(failing, tmp_path, monkeypatch):
+    plan, original = failing
+    longer = msgspec.structs.replace(plan, config=msgspec.structs.replace(plan.config, time_limit_s=60.0))
+    late = dataclasses.replace(original, violation=Violation(None, 0, 63 * 10**9, "set"), execution=object())
+    monkeypatch.setattr(counterexample, "candidates", lambda *_: ())
+    monkeypatch.setattr(real_nodes.RealNodeShrinker, "reproduce", lambda *_: late)
+    shrinker = real_nodes.RealNodeShrinker(
+        longer, Budget(attempts=1), original=late, directory=tmp_path, tries=1
+    )
+    shrunk = shrinker.shrink().case
+    assert (shrunk.ops, shrunk.faults, round(shrunk.config.time_limit_s)) == (plan.ops, plan.faults, 9)
 
 
 def test_ctrl_c_ends_the_search_and_not_only_a_run(failing, tmp_path, monkeypatch):
