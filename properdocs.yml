@@ -49,6 +49,7 @@ nav:
       - workloads.md
       - models.md
       - nemesis.md
+      - disks.md
       - fault-plans.md
       - clusters.md
       - systems.md

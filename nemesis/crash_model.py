@@ -1,26 +1,43 @@
 """Which unsynced changes survive a crash: the one model of the simulator's disk and of the FUSE disk.
 
-- Each pending write is kept or lost on its own, and a kept one may be torn at sector boundaries.
-- Under `DiskRule.lose_unsynced` all are lost, except for the beginning of a file's first one if that is torn.
-- A prefix of the pending name changes is kept, as by a journaling file system.
+The strict model (`power_loss`, `DroppedWrites`, `nemesis.crash_names`)
+    - A power loss keeps no pending write, or only the newest ones, or a random subset; a kept write may be torn.
+    - A sector is written whole, so it never holds a later write without the earlier ones.
+    - The size of a file changes in order, as on ext4, XFS and Btrfs: of several appends, a prefix survives.
+    - A failed sync drops the pending writes of its file. No later sync stores them, unless their sector is rewritten.
+
+The ordered model (`surviving_changes`, `surviving_names`), for plans that were stored with it
+    - A power loss discards all pending writes, except for the beginning of a file's first one if that is torn.
+    - A prefix of the pending name changes of the whole disk is kept.
+
+In both, a kill in the simulator keeps, loses or tears each pending write on its own.
 
 >>> from random import Random
 >>> pending = [Write(1, 0, b"first"), Write(1, 5, b"second")]
 >>> surviving_changes(pending, DiskRule(lose_unsynced=True), Random(1))
 []
 >>> surviving_changes(pending, DiskRule(lose_unsynced=True, torn_write=1.0), Random(1))
-[Write(inode=1, at=0, data=b'firs')]
+[Write(inode=1, at=0, data=b'firs', at_ns=0)]
 """
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple, Protocol
+from typing import Generic, NamedTuple, Protocol, TypeVar
 
+from splitbrain.nemesis.discards import Discard
 from splitbrain.nemesis.target import DiskRule
 
 SECTOR_BYTES = 512
 TORN_PROBABILITY = 0.3  # the probability that a pending write which survives a crash is torn
+# The shares of power losses that keep no write, which exposes a missing sync, and that keep only the newest writes,
+# which exposes a missing barrier. The others keep a random subset.
+NONE_SHARE, NEWEST_SHARE = 0.25, 0.5
+ONE_MORE_PROBABILITY = 0.4  # that the newest writes include the one before them
+TRUNCATE_PROBABILITY = 0.6  # that a pending truncation survives
+
+T = TypeVar("T")
 
 
 class RandomSource(Protocol):
@@ -31,11 +48,31 @@ class RandomSource(Protocol):
 
 
 class Write(NamedTuple):
-    """Bytes at an offset of an inode."""
+    """Bytes at an offset of an inode, and the time at which they were written."""
 
     inode: int
     at: int
     data: bytes
+    at_ns: int = 0
+
+    @property
+    def end(self) -> int:
+        """The offset after the last byte."""
+        return self.at + len(self.data)
+
+    @property
+    def sectors(self) -> range:
+        """The numbers of the sectors that it touches."""
+        return range(self.at // SECTOR_BYTES, -(-self.end // SECTOR_BYTES))
+
+    def within(self, start: int, end: int) -> Write:
+        """Return the part between two offsets of the file, which may be empty."""
+        start = max(start, self.at)
+        return Write(self.inode, start, self.data[start - self.at : max(0, end - self.at)], self.at_ns)
+
+    def in_sector(self, sector: int) -> Write:
+        """Return the part in one sector."""
+        return self.within(sector * SECTOR_BYTES, (sector + 1) * SECTOR_BYTES)
 
 
 class Truncate(NamedTuple):
@@ -43,9 +80,136 @@ class Truncate(NamedTuple):
 
     inode: int
     size: int
+    at_ns: int = 0
 
 
 Change = Write | Truncate
+
+
+class PendingFile(NamedTuple):
+    """The size of a file at its last sync, and its changes since; a change is identified by its time."""
+
+    size: int
+    changes: Sequence[Change]
+
+
+def power_loss(
+    files: Sequence[PendingFile], rule: DiskRule, rng: RandomSource, *, atomic_bytes: int = SECTOR_BYTES
+) -> list[list[Change]]:
+    """Return what reaches the disk of each file in the strict model; an append tears at `atomic_bytes`."""
+    writes = [change for file in files for change in file.changes if isinstance(change, Write)]
+    chosen = _choose_sectors(sorted(writes, key=lambda write: write.at_ns), rng)
+    survivors = []
+    for size, changes in files:
+        kept = list(_with_ordered_sizes(size, _by_sector(changes, chosen, rng)))
+        if not kept and changes and isinstance(first := changes[0], Write):
+            unit = atomic_bytes if first.at >= size else SECTOR_BYTES
+            kept = surviving_changes(changes, rule, rng, atomic_bytes=unit)
+        survivors.append(kept)
+    return survivors
+
+
+def _choose_sectors(writes: Sequence[Write], rng: RandomSource) -> dict[int, Sequence[int]]:
+    """Return the sectors that the disk has stored of each write, by the time of the write."""
+    style = rng.random()
+    if style < NONE_SHARE or not writes:
+        return {}
+    if style >= NONE_SHARE + NEWEST_SHARE:
+        return {
+            write.at_ns: _some_sectors(write, rng) if rng.random() < TORN_PROBABILITY else write.sectors
+            for write in writes
+            if rng.random() < 0.5
+        }
+    if len(writes) == 1:  # only its sectors can be reordered
+        (write,) = writes
+        return {write.at_ns: _some_sectors(write, rng)} if len(write.sectors) > 1 else {}
+    count = 1
+    while count < len(writes) - 1 and rng.random() < ONE_MORE_PROBABILITY:
+        count += 1
+    return {write.at_ns: write.sectors for write in writes[-count:]}
+
+
+def _by_sector(
+    changes: Sequence[Change], chosen: dict[int, Sequence[int]], rng: RandomSource
+) -> Iterator[tuple[Change, bool]]:
+    """Split a file's changes into parts, each with whether it is stored. A sector includes its earlier writes."""
+    times_ns = sorted(change.at_ns for change in changes)
+    stored_ns = {sector: at_ns for at_ns in times_ns for sector in chosen.get(at_ns, ())}
+    for change in changes:
+        if isinstance(change, Truncate):
+            yield change, rng.random() >= 1 - TRUNCATE_PROBABILITY
+            continue
+        start = change.sectors.start * SECTOR_BYTES
+        flags = [stored_ns.get(sector, -1) >= change.at_ns for sector in change.sectors]
+        for is_stored, run in itertools.groupby(flags):
+            end = start + len(list(run)) * SECTOR_BYTES
+            yield change.within(start, end), is_stored
+            start = end
+
+
+def _with_ordered_sizes(size: int, parts: Iterator[tuple[Change, bool]]) -> Iterator[Change]:
+    """Yield the stored parts. After the first change of size that is lost, only overwrites remain."""
+    is_frozen = False
+    for part, is_stored in parts:
+        if is_stored and not is_frozen:
+            size = part.size if isinstance(part, Truncate) else max(size, part.end)
+            yield part
+        elif isinstance(part, Truncate):
+            is_frozen, size = True, min(size, part.size)  # writes beyond it went to new blocks
+        elif not is_stored:
+            is_frozen = is_frozen or part.end > size
+        elif part.at < size:
+            yield part.within(0, size)
+
+
+def discarded(file: str, changes: Sequence[Change], kept: Sequence[Change]) -> Iterator[Discard]:
+    """Describe the parts of a file's changes that are not among its survivors."""
+    parts = {at_ns: list(own) for at_ns, own in itertools.groupby(kept, lambda part: part.at_ns)}
+    for change in changes:
+        own = parts.get(change.at_ns, [])
+        if isinstance(change, Write):
+            inner = (offset for part in own if isinstance(part, Write) for offset in (part.at, part.end))
+            borders = [change.at, *inner, change.end]
+            gaps = zip(borders[::2], borders[1::2], strict=True)
+            yield from (Discard(file, change.at_ns, start, end) for start, end in gaps if start < end)
+        elif not own:
+            yield Discard(file, change.at_ns, change.size, kind="truncation")
+
+
+class DroppedWrites(Generic[T]):
+    """The writes to one file whose sync has failed, each with a value of the caller.
+
+    Linux marks their pages clean, so programs still read them, but the disk never gets them.
+    """
+
+    def __init__(self) -> None:
+        self._sectors: dict[int, list[tuple[Write, T]]] = {}
+
+    def add(self, change: Change, value: T) -> None:
+        """Drop a pending write, or apply a pending truncation to the writes before it."""
+        if isinstance(change, Truncate):
+            self.revive(change)
+            return
+        for sector in change.sectors:
+            self._sectors.setdefault(sector, []).append((change.in_sector(sector), value))
+
+    def revive(self, change: Change) -> list[tuple[Write, T]]:
+        """Remove and return the parts that a new change makes dirty again; forget those that it cuts off."""
+        if isinstance(change, Write):
+            return [part for sector in change.sectors for part in self._sectors.pop(sector, ())]
+        for sector in [sector for sector in self._sectors if sector >= change.size // SECTOR_BYTES]:
+            parts = self._sectors.pop(sector)
+            if left := [(one.within(0, change.size), value) for one, value in parts if one.at < change.size]:
+                self._sectors[sector] = left
+        return []
+
+    def parts(self) -> list[tuple[Write, T]]:
+        """Return the dropped parts by sector, and within a sector by time."""
+        return [part for sector in sorted(self._sectors) for part in self._sectors[sector]]
+
+    def discarded(self, file: str) -> list[Discard]:
+        """Describe the dropped parts."""
+        return [Discard(file, one.at_ns, one.at, one.end, "dropped write") for one, _ in self.parts()]
 
 
 def surviving_changes(
@@ -64,7 +228,7 @@ def surviving_changes(
         if rng.random() < 0.5:
             continue
         if isinstance(change, Write) and rng.random() < torn:
-            kept += _some_sectors(change, rng)
+            kept += map(change.in_sector, _some_sectors(change, rng))
         else:
             kept.append(change)
     return kept
@@ -75,10 +239,5 @@ def surviving_names(count: int, rng: RandomSource) -> int:
     return int(rng.random() * (count + 1))
 
 
-def _some_sectors(write: Write, rng: RandomSource) -> Iterator[Write]:
-    begin, end = write.at, write.at + len(write.data)
-    while begin < end:
-        border = min(end, (begin // SECTOR_BYTES + 1) * SECTOR_BYTES)
-        if rng.random() < 0.5:
-            yield Write(write.inode, begin, write.data[begin - write.at : border - write.at])
-        begin = border
+def _some_sectors(write: Write, rng: RandomSource) -> list[int]:
+    return [sector for sector in write.sectors if rng.random() < 0.5]

@@ -84,7 +84,7 @@ class DiskRule:
         stalled: writes and fsyncs begin and do not end before the fault does.
         misdirect: probability in [0, 1] that a write lands where something older lies.
         lying_sync: probability in [0, 1] that an fsync says that it is done and has made nothing durable.
-        lose_unsynced: when the process dies, all that was not synced is lost, as when the power goes.
+        lose_unsynced: when the process dies, unsynced data is lost as in a power failure; see `nemesis.crash_model`.
         torn_write: probability in [0, 1] that of the first write that is lost so, the beginning is kept.
         before_sync: the process is killed just before the sync with this number, counted from 1; 0 for any time.
         sync_path: only syncs of files that match this pattern are counted; empty for all.

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Protocol, TypeVar, runtime_checkable
 
-from splitbrain.harness.record.facts import LogMatch, Recovery
+from splitbrain.harness.record.facts import DiskLoss, LogMatch, Recovery
 from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.systems.base import CommittedRequests
@@ -92,6 +92,14 @@ class Replicated(Protocol):
 
     def replicas(self) -> Replicas | None:
         """What came of it; None where the system does not tell what its nodes hold."""
+
+
+@runtime_checkable
+class DiskRecorder(Protocol):
+    """A cluster that records what its disk faults discard."""
+
+    def disk_losses(self) -> Sequence[DiskLoss]:
+        """Return the losses of all nodes, in order of time."""
 
 
 @runtime_checkable

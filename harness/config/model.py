@@ -106,6 +106,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
             The invariant monitor checks the responses against a model.
         disk_backend: the backend for disk faults on real nodes: `fuse`, `shim` (`LD_PRELOAD`), or `auto`, which uses
             FUSE if it is available.
+        crash_model: `strict` or `ordered`; see `nemesis.crash_model`. A stored plan that lacks it has `ordered`.
         damaged_nodes: the total number of nodes hit by faults that destroy synced data; None for at most a minority.
         upgrade_to: a directory with the programs of another version, for the faults `upgrade` and `upgrade-downgrade`.
         node_cpus, node_memory_mb: the resource limits of each node, on `local` and `docker`; None for no limit.
@@ -167,6 +168,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
     upgrade_to: str | None = None
     require_failover: bool | None = None
     keep_going: bool = False
+    crash_model: str = "strict"
 
     @property
     def is_scenario(self) -> bool:

@@ -288,6 +288,11 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             help="how disk faults are injected: through a FUSE file system or an LD_PRELOAD shim; `auto` uses FUSE "
             "if it works",
         ),
+        Setting(
+            "crash_model", "--crash-model", "NAME", choices=("strict", "ordered"), scope="both",
+            help="what FUSE disks and simulated files may lose: `strict` reorders unsynced writes, drops them after a "
+            "failed fsync, and syncs each directory separately; `ordered` does none of these",
+        ),
     ),
     "checks": (
         Setting(

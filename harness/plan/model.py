@@ -77,6 +77,12 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     until_s: float | None = None
 
 
+class _StoredSettings(msgspec.Struct):
+    """The settings that a plan file has, without defaults."""
+
+    config: dict[str, msgspec.Raw]
+
+
 def draw(config: Config, seed: int | None = None) -> Plan:
     """Generate a plan from a configuration, making the random choices of operations and faults.
 
@@ -222,6 +228,10 @@ def read(path: str | Path, *, allow_code: bool = False) -> Plan:
     if plan.version != PLAN_VERSION:
         raise ConfigError(
             f"plan {path}: version {plan.version}; this splitbrain reads version {PLAN_VERSION}"
+        )
+    if "crash_model" not in msgspec.json.decode(data, type=_StoredSettings).config:
+        plan = msgspec.structs.replace(
+            plan, config=msgspec.structs.replace(plan.config, crash_model="ordered")
         )
     is_saved_failure = path.with_name("failure.json").exists()
     plan = msgspec.structs.replace(

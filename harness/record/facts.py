@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from splitbrain.harness.systems.invariants import InvariantViolation
+from splitbrain.nemesis.discards import Discard
 from splitbrain.nemesis.live.proof import NOTHING, Evidence
 from splitbrain.nemesis.node_exits import NodeExit, unexcused
 from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of
@@ -97,6 +98,22 @@ class Recovery:
     read_error: str | None = None
 
 
+@dataclass(frozen=True, slots=True)
+class DiskLoss:
+    """What the disk of a real node has discarded at one time.
+
+    Attributes:
+        cause: `power loss`, or `restart` after a failed sync.
+        unseen: the calls of the node that the disk backend could not follow.
+    """
+
+    node: str
+    at_ns: int
+    cause: str
+    discards: tuple[Discard, ...]
+    unseen: tuple[str, ...] = ()
+
+
 class EarlyStop(NamedTuple):
     """The load ended at this time of the run, because a check found this violation."""
 
@@ -157,6 +174,7 @@ class RunRecord:
     recovery: Recovery | None = None
     early_stop: EarlyStop | None = None
     positions: dict[int, int] = field(default_factory=dict)
+    disk_losses: Sequence[DiskLoss] = ()
 
     @property
     def crashes(self) -> list[str]:

@@ -37,6 +37,7 @@ import msgspec
 from splitbrain.harness.clusters.base import (
     LOAD_BALANCER,
     Cluster,
+    DiskRecorder,
     EventRecorder,
     Insight,
     Leaving,
@@ -130,6 +131,7 @@ def run(
     runner.result.replicas = cluster.replicas() if isinstance(cluster, Replicated) else None
     runner.result.log_matches = cluster.log_matches() if isinstance(cluster, LogSearcher) else None
     runner.result.end_ns = cluster.now_ns()
+    runner.result.disk_losses = cluster.disk_losses() if isinstance(cluster, DiskRecorder) else ()
     runner.result.facts = cluster.facts()
     runner.result.events = _node_events(cluster, runner)
     service = components.system.service

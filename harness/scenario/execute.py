@@ -124,6 +124,7 @@ def run(  # noqa: PLR0913 - a released signature
     scenario: Scenario, seed: int, *, kinds: Sequence[str] = (), limit_s: float | None = None,
     arg: str | None = None, events: FaultPlan | None = None, watcher: ScenarioObserver | None = None,
     lateness: DelaySchedule | None = None, require_effect: bool = True, require_each: bool = False,
+    crash_model: str = "strict",
 ) -> ScenarioResult:  # fmt: skip
     """Run and check one seed of a scenario.
 
@@ -139,6 +140,7 @@ def run(  # noqa: PLR0913 - a released signature
         require_effect: whether the verdict is unknown if `kinds` is given and no fault had an effect.
         require_each: whether it is unknown if any kind was injected without effect. A test may end before a kind is
             due.
+        crash_model: `strict` or `ordered`, as in `--crash-model`.
 
     Raises:
         NotSimulated: a program used a feature that the simulator does not support.
@@ -158,7 +160,7 @@ def run(  # noqa: PLR0913 - a released signature
 
     timeout_s = TEST_LIMIT_FACTOR * max(limit_s or LIMIT_S, length_s or 0.0)
     for _ in range(ATTEMPTS_MAX):
-        world = World(seed, inline_executor=False)
+        world = World(seed, inline_executor=False, crash_model=crash_model)
         if lateness is not None:
             world.loop.use_delays(lateness)
         faults = ScenarioFaults(

@@ -63,6 +63,7 @@ class ScenarioRunner:
             events=events,
             watcher=watcher,
             lateness=delays,
+            crash_model=self.config.crash_model,
             require_effect=bool(self.config.require_effect),
             require_each=bool(self.config.require_effect),
         )

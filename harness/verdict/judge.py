@@ -17,6 +17,7 @@
                    the history fits the model and the system's own log (`--with-log`, `checkers.linear.commit_log`)
     harness        the harness did all it was asked to: faults injected and healed, final reads made, no node died by
                    itself, not interrupted
+    disk           the disk backend saw how the nodes sync; after a failure, it lists what was discarded
     faults         every kind of fault had an effect; unknown otherwise, if `config.requirements` requires it
 
 Merged as invalid > unknown > valid. A checker that crashes is ``unknown``, and says with what.
@@ -47,6 +48,7 @@ from splitbrain.harness.record.facts import EarlyStop, RunRecord
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.verdict import availability, effect, exercise
 from splitbrain.harness.verdict.checks import Check, merged
+from splitbrain.harness.verdict.disk import check_disk
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.exercise_figures import exercise_of
 from splitbrain.harness.verdict.findings import FaultWithoutEffect, IncompleteLog, NoProgress, ReplicasDiffer
@@ -90,6 +92,7 @@ def check_run(
         available := check_availability(spans, config, record, ops),
         check_exercise(ops, config, record, availability.Availability(**available.details)),
     ]
+    checks += check_disk(record.disk_losses, has_failed=merged(checks) == "invalid" or bool(record.crashes))
     if config.faults or record.faults:
         checks.append(check_effect(spans, config, record))
     if record.liveness is not None:

@@ -2,17 +2,21 @@
  *   SPLITBRAIN_DISK_FILE  a file that holds `struct rule`, mapped, so that a change counts from the next call on;
  *   SPLITBRAIN_DISK_DIR   only files below this directory are concerned: its real path, without a final slash.
  *
- * Concerned are fsync, fdatasync, write, writev, pwrite and pwritev. A sync that fails has not synced. A write
+ * Concerned are fsync, fdatasync, write, writev, pwrite, pwritev and pwritev2. A write with O_SYNC, O_DSYNC, RWF_SYNC
+ * or RWF_DSYNC counts as a write and a sync. sync and syncfs are noted, and never fail. A sync that fails has not synced. A write
  * that fails with ENOSPC has written nothing. While the disk stands still, calls begin and do not end. Counts of what
  * struck follow the rule in the same file.
  *
  * Where SPLITBRAIN_DISK_SYNCED names a file, all that is needed to let the disk forget what was not synced is noted there, a
  * line each, of files by their inode:
  *   c INODE                     it was made
- *   w INODE PLACE LENGTH OLD    so much was written there, over these bytes: in hex, or zN for N zeros; LENGTH 0 where
- *                               these bytes were cut off
+ *   w INODE PLACE LENGTH OLD NS so much was written there, over these bytes: in hex, or zN for N zeros; LENGTH 0 where
+ *                               these bytes were cut off; NS is the monotonic time
  *   s INODE SIZE MTIME          it was synced, and is so long: what is above outlives the machine; MTIME in nanoseconds
  *   m INODE                     it was mapped for writing, so its writes and syncs cannot be followed
+ *   o INODE                     it was opened with O_SYNC or O_DSYNC
+ *   d INODE                     this directory was synced
+ *   u CALL                      the process uses this call, which can sync any file without a line
  * A sync that lies says that it is done, does nothing and adds no line.
  *
  * The process dies (SIGKILL), once, before a sync, after one, or when it renames a file below the directory, which is
@@ -26,9 +30,11 @@
  * nemesis/power.py takes them away then, by what is noted. Names are not forgotten.
  */
 #define _GNU_SOURCE
+#include <aio.h>
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <ftw.h>
 #include <limits.h>
 #include <signal.h>
 #include <stdarg.h>
@@ -157,12 +163,14 @@ static void note(const char *line, size_t size) {
   if (syscall(SYS_write, synced_log, line, size) < 0) return;
 }
 
+static long long nanoseconds(struct timespec time) { return (long long)time.tv_sec * 1000000000 + time.tv_nsec; }
+
 static int is_noted(int descriptor) { return synced_log >= 0 && is_concerned(descriptor); }
 
 /* Notes that `length` bytes are about to be written at a place, and what of the old ones, up to `end`, that replaces. */
 static void note_change(int descriptor, const struct stat *file, off_t place, size_t length, off_t end) {
   size_t size = end > place ? (size_t)(end - place) : 0, got = 0;
-  char *line = malloc(2 * size + 96), *old = malloc(size + 1), link[32];
+  char *line = malloc(2 * size + 128), *old = malloc(size + 1), link[32];
   if (line != NULL && old != NULL) {
     if (size > 0) {
       /* The descriptor itself may be for writing only. */
@@ -184,7 +192,9 @@ static void note_change(int descriptor, const struct stat *file, off_t place, si
         line[head + 1] = "0123456789abcdef"[old[i] & 15];
       }
     }
-    line[head++] = '\n';
+    struct timespec now;
+    syscall(SYS_clock_gettime, CLOCK_MONOTONIC, &now); /* past the clock shim */
+    head += snprintf(line + head, 24, " %lld\n", nanoseconds(now));
     note(line, (size_t)head);
   }
   free(line);
@@ -217,14 +227,41 @@ static size_t total(const struct iovec *parts, int count) {
   return length;
 }
 
-/* What a sync came to, for whoever is still there to hear it. */
+static void note_synced(const struct stat *file) {
+  char line[96];
+  int size = S_ISDIR(file->st_mode) ? snprintf(line, sizeof line, "d %llu\n", (unsigned long long)file->st_ino)
+                                    : snprintf(line, sizeof line, "s %llu %lld %lld\n", (unsigned long long)file->st_ino,
+                                               (long long)file->st_size, nanoseconds(file->st_mtim));
+  note(line, (size_t)size);
+}
+
+static int note_entry(const char *path, const struct stat *file, int kind, struct FTW *position) {
+  (void)path, (void)position;
+  if (kind == FTW_F) note_synced(file);
+  return 0;
+}
+
+static void note_all_synced(void) {
+  if (synced_log >= 0) nftw(directory, note_entry, 16, FTW_PHYS);
+}
+
+static void note_unseen(const char *call) {
+  static int is_done;
+  char line[48];
+  if (synced_log < 0 || is_done) return;
+  note(line, (size_t)snprintf(line, sizeof line, "u %s\n", call));
+  is_done = 1;
+}
+
+/* Notes a sync that succeeded, and returns its result. */
 static int synced(int descriptor, int result) {
   struct stat file;
-  if (result == 0 && is_noted(descriptor) && fstat(descriptor, &file) == 0) {
-    char line[96];
-    int size = snprintf(line, sizeof line, "s %llu %lld %lld\n", (unsigned long long)file.st_ino, (long long)file.st_size,
-                        (long long)file.st_mtim.tv_sec * 1000000000 + file.st_mtim.tv_nsec);
-    note(line, (size_t)size);
+  if (result == 0 && synced_log >= 0 && fstat(descriptor, &file) == 0 &&
+      (S_ISDIR(file.st_mode) || is_concerned(descriptor))) {
+    off_t size = file.st_size;
+    note_synced(&file);
+    /* That line may have overtaken the line of another thread's later sync. */
+    if (fstat(descriptor, &file) == 0 && file.st_size != size) note_synced(&file);
   }
   if (rule->crash == AFTER_SYNC && result == 0 && is_concerned(descriptor)) crash_at(AFTER_SYNC);
   return result;
@@ -254,6 +291,7 @@ static int open_noted(int directory_fd, const char *path, int flags, mode_t mode
     }
   }
   if (!was_there) note_file('c', descriptor);
+  if (flags & O_DSYNC) note_file('o', descriptor);
   return descriptor;
 }
 
@@ -264,6 +302,18 @@ static int write_trouble(int descriptor) {
   if (errors == 0 || !happens(errors)) return 0;
   count(WRITE_ERROR);
   return ENOSPC;
+}
+
+/* Returns the result of a write, after the sync that its flags or those of its descriptor imply. O_SYNC includes O_DSYNC. */
+static ssize_t written(int descriptor, int flags, ssize_t result) {
+  int is_watched = synced_log >= 0 || rule->sync_delay_us || rule->sync_error_per_million || rule->crash;
+  if (result <= 0 || !is_watched) return result;
+  if (!(flags & (RWF_SYNC | RWF_DSYNC)) && !(fcntl(descriptor, F_GETFL) & O_DSYNC)) return result;
+  int error = sync_trouble(descriptor);
+  if (error == 0) synced(descriptor, 0);
+  if (error <= 0) return result;
+  errno = error;
+  return -1;
 }
 
 /* Whether a path is a file below the directory, as the program names it. */
@@ -282,12 +332,14 @@ static void renaming(const char *path) {
   static __typeof__(&name) real_##name;                                       \
   if (!real_##name) real_##name = (__typeof__(&name))dlsym(RTLD_NEXT, #name)
 
-#define WRITE_STAND_IN(name, fd, place, length, ...)                          \
+#define FLAGGED_WRITE_STAND_IN(name, fd, flags, place, length, ...)           \
   FIND(name);                                                                 \
   int error = write_trouble(fd);                                              \
   if (error != 0) { errno = error; return -1; }                               \
   if (synced_log >= 0) note_write(fd, place, length);                         \
-  return real_##name(__VA_ARGS__)
+  return written(fd, flags, real_##name(__VA_ARGS__))
+
+#define WRITE_STAND_IN(name, fd, ...) FLAGGED_WRITE_STAND_IN(name, fd, 0, __VA_ARGS__)
 
 #define SYNC_STAND_IN(name, fd)                                               \
   FIND(name);                                                                 \
@@ -299,6 +351,63 @@ static void renaming(const char *path) {
 int fsync(int fd) { SYNC_STAND_IN(fsync, fd); }
 
 int fdatasync(int fd) { SYNC_STAND_IN(fdatasync, fd); }
+
+void sync(void) {
+  FIND(sync);
+  real_sync();
+  note_all_synced();
+}
+
+int syncfs(int fd) {
+  FIND(syncfs);
+  struct stat file, data;
+  int result = real_syncfs(fd);
+  if (result == 0 && synced_log >= 0 && fstat(fd, &file) == 0 && stat(directory, &data) == 0 && file.st_dev == data.st_dev)
+    note_all_synced();
+  return result;
+}
+
+int aio_fsync(int operation, struct aiocb *request) {
+  FIND(aio_fsync);
+  note_unseen("aio_fsync");
+  return real_aio_fsync(operation, request);
+}
+
+int aio_fsync64(int operation, struct aiocb64 *request) {
+  FIND(aio_fsync64);
+  note_unseen("aio_fsync");
+  return real_aio_fsync64(operation, request);
+}
+
+#ifdef __x86_64__
+/* Without dlsym, which may allocate: allocators call this while they start. */
+long syscall(long number, ...) {
+  long arguments[6], result;
+  va_list rest;
+  va_start(rest, number);
+  for (int i = 0; i < 6; i++) arguments[i] = va_arg(rest, long);
+  va_end(rest);
+  switch (number) {
+    case SYS_fsync: return fsync((int)arguments[0]);
+    case SYS_fdatasync: return fdatasync((int)arguments[0]);
+    case SYS_syncfs: return syncfs((int)arguments[0]);
+    case SYS_sync: sync(); return 0;
+    case SYS_pwritev2: note_unseen("syscall(SYS_pwritev2)"); break;
+    case SYS_io_submit: note_unseen("io_submit"); break;
+#ifdef SYS_io_uring_enter
+    case SYS_io_uring_enter: note_unseen("io_uring_enter"); break;
+#endif
+  }
+  register long r10 __asm__("r10") = arguments[3], r8 __asm__("r8") = arguments[4], r9 __asm__("r9") = arguments[5];
+  __asm__ volatile("syscall"
+                   : "=a"(result)
+                   : "a"(number), "D"(arguments[0]), "S"(arguments[1]), "d"(arguments[2]), "r"(r10), "r"(r8), "r"(r9)
+                   : "rcx", "r11", "memory");
+  if (result >= 0 || result < -4095) return result;
+  errno = (int)-result;
+  return -1;
+}
+#endif
 
 int rename(const char *from, const char *to) {
   FIND(rename);
@@ -332,6 +441,16 @@ ssize_t pwritev(int fd, const struct iovec *parts, int count, off_t place) {
 
 ssize_t pwritev64(int fd, const struct iovec *parts, int count, off64_t place) {
   WRITE_STAND_IN(pwritev64, fd, place, total(parts, count), fd, parts, count, place);
+}
+
+ssize_t pwritev64v2(int fd, const struct iovec *parts, int count, off64_t place, int flags) {
+  struct stat file;
+  off64_t start = (flags & RWF_APPEND) && fstat(fd, &file) == 0 ? file.st_size : place;
+  FLAGGED_WRITE_STAND_IN(pwritev64v2, fd, flags, start, total(parts, count), fd, parts, count, place, flags);
+}
+
+ssize_t pwritev2(int fd, const struct iovec *parts, int count, off_t place, int flags) {
+  return pwritev64v2(fd, parts, count, place, flags);
 }
 
 int ftruncate(int fd, off_t size) {

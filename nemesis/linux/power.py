@@ -4,12 +4,13 @@ Rules of this module
     1. The process is dead, and was started with `disk.c` in front and `environment(file)`: the library notes what
        was written, over what, and what was synced.
     2. Each file becomes what it was when it was synced last, also where it was overwritten or cut since; one that was
-       made and never synced is gone. A file of which nothing is known is left alone.
+       made and never synced is gone, or empty if a directory was synced.
+       A file of which nothing is known is left alone.
     3. Names are as durable as in a journal: a file that was synced is found by its last name, and one that was removed
        does not come back.
     4. With `torn` the first half of the first write that is lost stays, in each file.
     5. Writes can bypass the library: through a mapping, a stream, or a direct system call. `cut` names the files that
-       show signs of this, since their unsynced data may have survived.
+       show signs of this, since their unsynced data may have survived. If syncs can bypass it, nothing is discarded.
 
 `python -m splitbrain.nemesis.linux.power DIRECTORY FILE [torn]` does it where the files are.
 
@@ -28,13 +29,15 @@ Rules of this module
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+import time
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 
+from splitbrain.nemesis.discards import DISCARDS_MAX, Discard, summarize
 from splitbrain.nemesis.linux.disk import SYNCED_VARIABLE
 
 
@@ -44,6 +47,7 @@ class Change(NamedTuple):
     place: int
     length: int
     old: bytes
+    at_ns: int = 0
 
 
 @dataclass(slots=True)
@@ -56,6 +60,8 @@ class Notes:
         changes: since it was synced last.
         modified_ns: its modification time at that sync.
         is_mapped: a process mapped it for writing.
+        is_synchronous: a process opened it with `O_SYNC` or `O_DSYNC`.
+        unseen_call: a call that may have synced it without a note.
     """
 
     size: int | None = None
@@ -63,6 +69,8 @@ class Notes:
     changes: list[Change] = field(default_factory=list)
     modified_ns: int | None = None
     is_mapped: bool = False
+    is_synchronous: bool = False
+    unseen_call: str = ""
 
 
 UNKNOWN = Notes()
@@ -75,13 +83,19 @@ class Loss(msgspec.Struct, frozen=True):
         lost_bytes: how many unsynced bytes were discarded.
         bypassed: the files whose writes could not be followed.
         lost_names: how many creations, renames and removals were undone.
-        write_backs: how often so far a limit of the FUSE disk made unsynced changes durable.
+        write_backs: how often so far a limit of the FUSE disk or the kernel's writeback made unsynced changes durable.
+        discards: what was discarded, as far as `discards.summarize` keeps it.
+        unseen: the calls that the shim could not follow, each with its file.
+        now_ns: the time of this result, on the clock of `discards`.
     """
 
     lost_bytes: int
     bypassed: tuple[str, ...] = ()
     lost_names: int = 0
     write_backs: int = 0
+    discards: tuple[Discard, ...] = ()
+    unseen: tuple[str, ...] = ()
+    now_ns: int = msgspec.field(default_factory=time.monotonic_ns)
 
 
 def environment(file: Path) -> dict[str, str]:
@@ -92,12 +106,41 @@ def environment(file: Path) -> dict[str, str]:
 def cut(directory: Path, synced: Path, *, torn: bool) -> Loss:
     """Discard the unsynced writes below a directory, and name the files for which that is impossible."""
     known = _read(synced)
-    bypassed = tuple(
-        str(file.relative_to(directory))
-        for file in _files(directory)
-        if _was_bypassed(file, known.get(file.stat().st_ino, UNKNOWN))
-    )
-    return Loss(sum(lose(directory, synced, torn=torn).values()), bypassed)
+    bypassed: dict[str, str] = {}
+    discards: list[Discard] = []
+    for file in _files(directory):
+        name, notes = str(file.relative_to(directory)), known.get(file.stat().st_ino, UNKNOWN)
+        if call := _unseen_sync(file, notes):
+            bypassed[name] = call
+        elif _was_bypassed(file, notes):
+            bypassed[name] = "write or fsync through stdio or without the C library"
+        elif notes != UNKNOWN:
+            discards += _discards(file, name, notes, torn=torn)
+    unseen = tuple(f"{call} (file {name})" for name, call in bypassed.items())[:DISCARDS_MAX]
+    lost_bytes = sum(lose(directory, synced, torn=torn).values())
+    return Loss(lost_bytes, tuple(bypassed), discards=summarize(discards), unseen=unseen)
+
+
+def _discards(file: Path, name: str, notes: Notes, *, torn: bool) -> Iterator[Discard]:
+    """Describe what `_undo` will discard."""
+    for number, (place, length, _, at_ns) in enumerate(notes.changes):
+        if length:
+            yield Discard(name, at_ns, place + (length // 2 if torn and not number else 0), place + length)
+        else:
+            yield Discard(name, at_ns, place, kind="truncation")
+    status = file.stat()
+    if not notes.changes and status.st_size > (notes.size or 0):  # a stream has appended
+        at_ns = status.st_mtime_ns - time.time_ns() + time.monotonic_ns()
+        yield Discard(name, at_ns, notes.size or 0, status.st_size)
+
+
+def _unseen_sync(file: Path, notes: Notes) -> str:
+    """Return the call that may have made more of the file durable than the notes say, or ""."""
+    if notes.is_mapped:
+        return "mmap and msync"
+    if notes.is_synchronous and not notes.changes and file.stat().st_size > (notes.size or 0):
+        return "O_SYNC or O_DSYNC with a call other than write"
+    return notes.unseen_call
 
 
 def _files(directory: Path) -> list[Path]:
@@ -117,28 +160,30 @@ def _was_bypassed(file: Path, notes: Notes) -> bool:
         None,
         status.st_mtime_ns,
     )
-    return notes.is_mapped or (is_overwritten and not notes.changes)
+    return is_overwritten and not notes.changes
 
 
 def lose(directory: Path, synced: Path, *, torn: bool) -> dict[str, int]:
     """Lets files below a directory forget what was not synced; how many bytes that was written of which."""
     known = _read(synced)
+    has_notes = bool(known)
     lost: dict[str, int] = {}
     durable: list[str] = []
     for file in _files(directory):
         inode = file.stat().st_ino
-        if (notes := known.get(inode, UNKNOWN)) == UNKNOWN:
+        if (notes := known.pop(inode, UNKNOWN)) == UNKNOWN:  # a file with several names is undone once
             continue
         if notes.is_mapped:  # msync may have made any of it durable
             durable.append(f"m {inode}\n")
             continue
-        kept = _undo(file, notes, torn=torn)
+        gone = 0
+        if not _unseen_sync(file, notes):
+            gone = sum(change.length for change in notes.changes) - _undo(file, notes, torn=torn)
         if file.exists():
             durable.append(f"s {inode} {file.stat().st_size} {file.stat().st_mtime_ns}\n")
-        gone = sum(change.length for change in notes.changes) - kept
         if gone > 0:
             lost[str(file.relative_to(directory))] = gone
-    if known:  # what is there now is not lost again
+    if has_notes:  # what is there now is not lost again
         with synced.open("r+") as opened:
             opened.truncate(0)
             opened.writelines(durable)
@@ -150,7 +195,7 @@ def _undo(file: Path, notes: Notes, *, torn: bool) -> int:
     torn_bytes = b""
     with file.open("r+b") as opened:
         for number in range(len(notes.changes) - 1, -1, -1):
-            place, length, old = notes.changes[number]
+            place, length, old, _ = notes.changes[number]
             if torn and number == 0:
                 opened.seek(place)
                 torn_bytes = opened.read(length // 2)
@@ -172,26 +217,39 @@ def _read(synced: Path) -> dict[int, Notes]:
         text = synced.read_text(encoding="ascii")
     except FileNotFoundError:
         return {}
+    unseen_call = ""
+    created: list[Notes] = []  # since the last sync of a directory
     for line in text[: text.rfind("\n") + 1].splitlines():
-        what, *words = line.split()
-        inode, values = int(words[0]), words[1:]
-        if what == "c":
-            known[inode] = Notes(is_new=True)
-        elif what == "s":
-            size, *modified_ns = map(int, values)
-            is_mapped = known.get(inode, UNKNOWN).is_mapped
-            known[inode] = Notes(size, modified_ns=next(iter(modified_ns), None), is_mapped=is_mapped)
-        elif what == "m":
-            known.setdefault(inode, Notes()).is_mapped = True
-        elif inode in known:  # of others nobody knows what they were before
-            known[inode].changes.append(_change(values))
+        what, subject, *values = line.split()
+        if what == "u":
+            unseen_call = subject
+        elif what == "c":
+            known[int(subject)] = Notes(is_new=True)
+            created.append(known[int(subject)])
+        elif what == "d":
+            for notes in created:
+                notes.size = notes.size or 0
+            created.clear()
+        elif what in "sm" or int(subject) in known:  # the earlier contents of other files are unknown
+            _update(known.setdefault(int(subject), Notes()), what, values)
+    for notes in known.values():
+        notes.unseen_call = unseen_call
     return known
 
 
-def _change(values: Sequence[str]) -> Change:
-    place, length, old = values
-    replaced = bytes(int(old[1:])) if old.startswith("z") else bytes.fromhex(old)
-    return Change(int(place), int(length), replaced)
+def _update(notes: Notes, what: str, values: Sequence[str]) -> None:
+    if what == "s":
+        notes.size, *modified_ns = map(int, values)
+        notes.modified_ns = next(iter(modified_ns), None)
+        notes.changes.clear()
+    elif what == "m":
+        notes.is_mapped = True
+    elif what == "o":
+        notes.is_synchronous = True
+    else:
+        place, length, old, *at_ns = values
+        replaced = bytes(int(old[1:])) if old.startswith("z") else bytes.fromhex(old)
+        notes.changes.append(Change(int(place), int(length), replaced, *map(int, at_ns)))
 
 
 def argv(directory: Path, synced: Path, *, torn: bool) -> list[str]:

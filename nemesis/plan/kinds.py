@@ -451,7 +451,7 @@ _CLOCKS: tuple[FaultKind, ...] = (
 _DISKS: tuple[FaultKind, ...] = (
     FaultKind("disk-stall", "writes and syncs hang until the fault ends", draw_stalls, category="disk"),
     FaultKind(
-        "power-loss", "machines lose power, and with it all unsynced data",
+        "power-loss", "machines lose power, and with it unsynced data",
         draw_power_losses(KILL_AIMS, torn=False), draw_flap=draw_power_losses(("leader",), torn=False),
         draw_first=draw_power_losses(("all",), torn=False), category="disk",
     ),

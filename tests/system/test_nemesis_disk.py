@@ -306,3 +306,26 @@ def test_unsynced_writes_are_discarded_or_else_reported(tmp_path, data, file, wr
     synced = wrote_under_a_lie(script, tmp_path, data, file)
     assert power.cut(data, synced, torn=False).bypassed == bypassed
     assert ((data / "file").read_bytes() if (data / "file").exists() else None) == left
+
+
+@pytest.mark.parametrize(
+    ("flags", "calls", "unseen", "left"),
+    [
+        ("os.O_DSYNC", "os.write(end, b'NEW')", None, b"NEW"),
+        ("os.O_SYNC", "os.writev(end, [b'NEW'])", None, b"NEW"),
+        ("0", "os.pwritev(end, [b'NEW'], 0, os.RWF_DSYNC); os.pwritev(end, [b'lost'], 0)", None, b"NEW"),
+        ("0", "os.write(end, b'NEW'); libc.syncfs(end); os.write(end, b'lost')", None, b"NEW"),
+        ("0", "os.write(end, b'lost'); os.fsync(os.open(sys.argv[1], os.O_RDONLY))", None, b""),
+        ("0", "os.write(end, b'NEW'); libc.aio_fsync(0, None)", "aio_fsync", b"NEW"),
+        ("os.O_DSYNC", "libc.dprintf(end, b'NEW')", "O_SYNC", b"NEW"),
+    ],
+)
+def test_a_sync_other_than_fsync_is_followed_or_else_named(tmp_path, data, file, flags, calls, unseen, left):
+    script = (
+        "import ctypes, os, sys\n"
+        f"libc, end = ctypes.CDLL(None), os.open(sys.argv[1] + '/file', os.O_CREAT | os.O_RDWR | {flags})\n"
+        f"{calls}\nprint(flush=True), sys.stdin.readline()\n"
+    )
+    loss = power.cut(data, wrote_under_a_lie(script, tmp_path, data, file), torn=False)
+    assert [call.split()[0] for call in loss.unseen] == ([unseen] if unseen else [])
+    assert (data / "file").read_bytes() == left

@@ -52,12 +52,14 @@ def _fuse():
 
 
 class Machine:
-    """One node that runs Python scripts in its data directory."""
+    """One node that runs Python scripts in its data directory. In the ordered model, losses are predictable."""
 
-    def __init__(self, folder, kind="local"):
+    def __init__(self, folder, kind="local", model="ordered"):
         (folder / "idle.py").write_text(IDLE)
         asked = {"system": f"{folder}/idle.py:Idle", "cluster": kind, "nodes": 1, "disk_backend": "fuse"}
-        drawn = plan.draw(config.load(None, asked | {"faults": [], "time_limit_s": 1.0}), 1)
+        drawn = plan.draw(
+            config.load(None, asked | {"faults": [], "time_limit_s": 1.0, "crash_model": model}), 1
+        )
         self.cluster = clusters.make_cluster(drawn, systems.by_name(drawn.config.system), folder)
         self.data = folder / "nodes" / "n1"
 
@@ -193,6 +195,50 @@ def test_syncs_fail_and_lie_and_the_disk_fills_up(tmp_path):
         assert await machine.said() == ["done"]
         await machine.lose_power()
         assert (machine.data / "file").read_text() == "1"
+
+    machine.run(main)
+
+
+SYNCFS = """
+libc = ctypes.CDLL(None)
+put("a", b"1"), put("b", b"2"), libc.renameat2(-100, b"a", -100, b"b", 2)
+for count in range(20): libc.syncfs(put("count", b"%d" % count))
+"""
+
+
+def test_syncfs_makes_writes_and_an_exchange_durable(tmp_path):
+    machine = Machine(tmp_path)
+
+    async def main(_cluster):
+        await machine.start(SYNCFS)
+        await machine.said()
+        await machine.lose_power()
+        assert [(machine.data / name).read_text() for name in ("a", "b", "count")] == ["2", "1", "19"]
+
+    machine.run(main)
+
+
+def test_a_failed_sync_is_reported_to_each_open_file_and_its_writes_are_gone_after_the_fault(tmp_path):
+    machine = Machine(tmp_path, model="strict")
+    script = (
+        f"one, other = put('file', b'NEW'), put('file', b''){TRY.format('os.fsync(one)')}"
+        f"while not os.path.exists('go'): time.sleep(0.01){TRY.format('os.fsync(other)')}"
+        "os.fsync(one), os.fsync(other), say(open('file').read())"
+    )
+
+    async def main(cluster):
+        (machine.data / "file").write_text("old")
+        await machine.start(script, DiskRule(sync_error=1.0))
+        await machine.said("EIO")
+        await cluster.set_disk("n1", DiskRule(sync_error=1e-9))
+        (machine.data / "go").touch()
+        assert await machine.said() == ["EIO", "EIO", "NEW", "done"]
+        await cluster.set_disk("n1", HEALTHY_DISK)
+        await cluster.start("n1")
+        assert (machine.data / "file").read_text() == "old"
+        ((lost,),) = (loss.discards for loss in cluster.disk_losses())
+        assert (lost.file, lost.start, lost.end, lost.kind) == ("file", 0, 3, "dropped write")
+        assert 0 < lost.at_ns < cluster.now_ns()
 
     machine.run(main)
 

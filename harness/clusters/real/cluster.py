@@ -21,7 +21,7 @@ from splitbrain.harness.clusters.real.run_loop import RunLoop, cancel
 from splitbrain.harness.clusters.real.target import RealTarget
 from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.record.facts import LogMatch, Recovery
+from splitbrain.harness.record.facts import DiskLoss, LogMatch, Recovery
 from splitbrain.harness.record.node_events import NodeEvent, merge
 from splitbrain.harness.record.node_logs import LogTimes
 from splitbrain.harness.record.replicas import Replicas
@@ -159,6 +159,10 @@ class RealCluster(RealTarget):
 
     def exits(self) -> list[NodeExit]:
         return self.supervisor.exits
+
+    def disk_losses(self) -> list[DiskLoss]:
+        losses = (loss for disk in self.supervisor.disks.values() for loss in disk.records)
+        return sorted(losses, key=lambda loss: loss.at_ns)
 
     def violations(self) -> Sequence[InvariantViolation] | None:
         """Return None: the state of a real node is not visible."""

@@ -7,8 +7,11 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from random import Random
 
+from msgspec.structs import replace
+
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.node import RealNode
+from splitbrain.harness.record.facts import DiskLoss
 from splitbrain.nemesis.linux import power
 from splitbrain.nemesis.target import (
     BYPASSED,
@@ -26,11 +29,17 @@ DURING_SYNC_PROBABILITY = 0.75
 
 
 class Disk:
-    """The disk of one node, and the record of which faults have reached its incarnations."""
+    """The disk of one node, and the record of which faults have reached its incarnations.
 
-    def __init__(self, machines: Machines, node: RealNode) -> None:
+    Attributes:
+        records: what each power loss and each restart after a failed sync has discarded.
+    """
+
+    def __init__(self, machines: Machines, node: RealNode, now_ns: Callable[[], int]) -> None:
+        self.records: list[DiskLoss] = []
+        self._now_ns = now_ns
         self._machines, self._fuse, self._node, self._name = machines, machines.fuse, node, node.name
-        self._rule = HEALTHY_DISK
+        self.rule = HEALTHY_DISK
         self._is_loss_due = False  # the process ended during a power loss
         self._losses: list[power.Loss] = []
         self._counts: Mapping[str, int] = {}  # as last read
@@ -40,7 +49,7 @@ class Disk:
         """Make the disk behave exactly like this."""
         if self._machines.shims is None:
             return
-        was_losing, self._rule = self._rule.lose_unsynced, rule
+        was_losing, self.rule = self.rule.lose_unsynced, rule
         if rule.before_sync and not was_losing:
             self._fuse.missed_sync.add(self._name)  # until it is reached
         self._note_rule()
@@ -49,11 +58,16 @@ class Disk:
             self._is_loss_due = True  # no kill will follow: another fault has stopped the node already
             await self.lose_if_due()
 
+    async def needs_restart(self, previous: DiskRule) -> bool:
+        """Whether syncs have just stopped failing, and only a restart can show the node what they have dropped."""
+        has_healed = previous.sync_error > 0 and not self.rule.sync_error
+        return has_healed and await self._fuse.has_dropped_writes(self._name)
+
     def _note_rule(self) -> None:
         incarnation = self._node.incarnations[-1]
-        if (self._rule.sync_error or self._rule.write_error) and incarnation.failing_from is None:
+        if (self.rule.sync_error or self.rule.write_error) and incarnation.failing_from is None:
             incarnation.failing_from = self._node.log_size()
-        if self._rule.lying_sync and self._lying_from is None:
+        if self.rule.lying_sync and self._lying_from is None:
             self._lying_from = self._node.log_size()
 
     async def note_exposure(self) -> None:
@@ -73,6 +87,8 @@ class Disk:
     async def before_start(self) -> None:
         """Prepare for a new incarnation."""
         await self.lose_if_due()
+        if self._name in self._fuse and self._counts.get("sync_error"):
+            self._record("restart", await self._fuse.evict(self._name))
         self._note_rule()
         await self._fuse.starting(self._name)
 
@@ -80,17 +96,17 @@ class Disk:
         """On FUSE, send SIGKILL, in a power loss during a sync; then end the calls that keep the node from dying."""
         if self._name not in self._fuse:
             return
-        is_during_sync = self._rule.lose_unsynced and self._draw() < DURING_SYNC_PROBABILITY
+        is_during_sync = self.rule.lose_unsynced and self._draw() < DURING_SYNC_PROBABILITY
         try:
-            if (self._rule.before_sync or is_during_sync) and not self._node.is_paused:
-                await self._fuse.block_sync(self._name, self._rule)
+            if (self.rule.before_sync or is_during_sync) and not self._node.is_paused:
+                await self._fuse.block_sync(self._name, self.rule)
         finally:
             await self._machines.send_signal(self._name, signal.SIGKILL)
             await self._fuse.killed(self._name)
 
     def process_ended(self) -> None:
         """Note that the node's process is gone."""
-        self._is_loss_due = self._is_loss_due or self._rule.lose_unsynced
+        self._is_loss_due = self._is_loss_due or self.rule.lose_unsynced
 
     async def lose_if_due(self) -> None:
         """Discard what was not synced, if the process has ended during a power loss."""
@@ -98,10 +114,18 @@ class Disk:
             return
         self._is_loss_due = False
         if self._name in self._fuse:
-            loss = await self._fuse.lose_power(self._name, self._rule.torn_write)
+            loss = await self._fuse.lose_power(self._name, self.rule.torn_write)
         else:
-            loss = await self._machines.lose_unsynced(self._name, torn=self._draw() < self._rule.torn_write)
+            loss = await self._machines.lose_unsynced(self._name, torn=self._draw() < self.rule.torn_write)
         self._losses.append(loss)
+        self._record("power loss", loss)
+
+    def _record(self, cause: str, loss: power.Loss) -> None:
+        """Record a loss, with its times converted to the clock of the run."""
+        if loss.discards or loss.unseen:
+            now_ns = self._now_ns()
+            discards = tuple(replace(one, at_ns=one.at_ns + now_ns - loss.now_ns) for one in loss.discards)
+            self.records.append(DiskLoss(self._name, now_ns, cause, discards, loss.unseen))
 
     def _draw(self) -> float:
         """Return a number in [0, 1) that depends on the seed and on the number of starts so far."""

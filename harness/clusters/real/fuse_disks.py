@@ -179,6 +179,7 @@ class FuseDisks:
         self.is_used = is_used(plan)
         self.missed_sync: set[str] = set()
         self._seed = plan.seed
+        self._model = plan.config.crash_model
         self._logs = logs
         self._servers: dict[str, _Server] = {}
 
@@ -194,7 +195,7 @@ class FuseDisks:
         """
         if node in self._servers:
             self._servers.pop(node).close()
-        arguments = map(str, (pid, path, real, rule_file, f"{self._seed}/{node}"))
+        arguments = map(str, (pid, path, real, rule_file, f"{self._seed}/{node}", self._model))
         self._servers[node] = _Server(node, [*prefix, *SERVER, *arguments], self._logs / f"{node}-disk.log")
         await self.starting(node)
 
@@ -224,6 +225,14 @@ class FuseDisks:
     async def lose_power(self, node: str, torn_write: float) -> Loss:
         """Discard the unsynced changes of a node that is down."""
         return msgspec.convert(await self._servers[node].ask("lose_power", torn_write), Loss)
+
+    async def has_dropped_writes(self, node: str) -> bool:
+        """Whether the node can still read writes that a failed sync has dropped."""
+        return bool(await self._ask(node, "has_dropped_writes"))
+
+    async def evict(self, node: str) -> Loss:
+        """Discard those writes of a node that is down."""
+        return msgspec.convert(await self._servers[node].ask("evict"), Loss)
 
     @contextlib.asynccontextmanager
     async def changing_files(self, node: str) -> AsyncIterator[None]:

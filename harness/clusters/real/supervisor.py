@@ -11,6 +11,7 @@ from splitbrain.harness.clusters.real.events import EventStream
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.slowness import SlowProcesses
 from splitbrain.nemesis.node_exits import NodeExit
+from splitbrain.nemesis.target import DiskRule
 
 SHUTDOWN_TIMEOUT_S, SHUTDOWN_POLL_S = 3.0, 0.01
 
@@ -24,7 +25,7 @@ class Supervisor:
 
     def __init__(self, machines: Machines, events: EventStream, now_ns: Callable[[], int]) -> None:
         self.exits: list[NodeExit] = []
-        self.disks = {name: Disk(machines, node) for name, node in machines.nodes.items()}
+        self.disks = {name: Disk(machines, node, now_ns) for name, node in machines.nodes.items()}
         self.slowness = SlowProcesses(self._may_run, machines.send_signal)
         self._machines, self._nodes, self._events, self._now_ns = machines, machines.nodes, events, now_ns
 
@@ -69,6 +70,14 @@ class Supervisor:
             self._events.record(name, "killed")
             disk.process_ended()
         await disk.lose_if_due()
+
+    async def set_disk(self, name: str, rule: DiskRule) -> None:
+        """Change a node's disk. A node that has outlived dropped writes is killed; the heal then restarts it."""
+        disk = self.disks[name]
+        previous = disk.rule
+        await disk.set_rule(rule, self.is_up)
+        if await disk.needs_restart(previous):
+            await self.kill(name)
 
     async def shut_down(self, name: str) -> None:
         """Send SIGTERM, and wait up to `SHUTDOWN_TIMEOUT_S` for the exit."""

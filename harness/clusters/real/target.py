@@ -143,7 +143,7 @@ class RealTarget:
             await asyncio.sleep(CLOCK_READ_POLL_S)
 
     async def set_disk(self, node: str, rule: DiskRule) -> None:
-        await self.supervisor.disks[node].set_rule(rule, self.supervisor.is_up)
+        await self.supervisor.set_disk(node, rule)
 
     async def damage_disk(self, node: str, damage: Damage) -> str:
         async with self.machines.fuse.changing_files(node):

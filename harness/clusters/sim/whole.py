@@ -132,7 +132,7 @@ class WholeCluster(SimulatedCluster[WholeMachine]):
         self._plan = plan
         self._system = system
         self._run_dir = run_dir
-        self.world = World(plan.seed, plan.network)
+        self.world = World(plan.seed, plan.network, crash_model=plan.config.crash_model)
         loop = self.world.loop
         super().__init__(plan, system.watch(lambda: loop.now_us), loop, self.world.network)
         self._transports: dict[HttpTransport, None] = {}

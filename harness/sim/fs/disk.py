@@ -3,7 +3,7 @@
 Theory of operation
     A process reads the view, which shows every write at once. The durable state is built beside it. Each operation
     enters a journal with the time at which it completes. A completed write is pending until its file is synced; a
-    creation, rename or removal is pending until `sync_names`. At a crash:
+    creation, rename or removal is pending until its directory is. At a crash:
 
         - an operation that has not completed never happened;
         - `nemesis.crash_model` decides which pending writes and name changes are kept;
@@ -36,18 +36,33 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter, deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from splitbrain.harness.config.seeds import HasRandom, HasTime, below, skewed
 from splitbrain.harness.sim.kernel.failures import NothingToDamage, eio, enospc, matches
-from splitbrain.nemesis.crash_model import SECTOR_BYTES, Truncate, Write, surviving_changes, surviving_names
+from splitbrain.nemesis import crash_model, crash_names
+from splitbrain.nemesis.crash_model import (
+    SECTOR_BYTES,
+    DroppedWrites,
+    PendingFile,
+    Truncate,
+    Write,
+    surviving_changes,
+    surviving_names,
+)
+from splitbrain.nemesis.discards import Discard, summarize
 from splitbrain.nemesis.target import HEALTHY_DISK, CrashPoint, Damage, DiskRule
 
 SYNC_MIN_US, SYNC_MEAN_US = 100, 400
+DISCARDS_SHOWN = 3  # of one file
 
 
 class _Sync(NamedTuple):
+    inode: int
+
+
+class _FailedSync(NamedTuple):
     inode: int
 
 
@@ -67,10 +82,10 @@ class _Moved(NamedTuple):
 
 
 class _SyncNames(NamedTuple):
-    pass
+    directory: str | None  # None for all
 
 
-_Step = Write | Truncate | _Sync | _Name | _Moved | _SyncNames
+_Step = Write | Truncate | _Sync | _FailedSync | _Name | _Moved | _SyncNames
 
 
 class SimFiles:
@@ -84,9 +99,11 @@ class SimFiles:
         took_time: whether any call has taken time since this was last cleared.
         reached: is called at each crash point.
         troubles: how often each field of the rule has taken effect.
+        failed_syncs: by inode, how often a failed sync has dropped its pending writes.
     """
 
-    def __init__(self, clock: HasTime, rng: HasRandom) -> None:
+    def __init__(self, clock: HasTime, rng: HasRandom, *, is_strict: bool = True) -> None:
+        self._is_strict = is_strict  # which model of `nemesis.crash_model`
         self._clock = clock
         self._rng = rng
         self.blocks: Callable[[], None] = lambda: None
@@ -96,7 +113,8 @@ class SimFiles:
         self.bytes_written = 0
         self.syncs = 0
         self.troubles = Counter[str]()
-        self._end_us = 0
+        self.failed_syncs = Counter[int]()
+        self._end_us = self._last_change_ns = 0
         self._stalled_us: int | None = None  # the work that has piled up during a stall
         self._waiters: list[Callable[[], None]] = []
         self._rule = HEALTHY_DISK
@@ -108,6 +126,7 @@ class SimFiles:
         self._journal: deque[tuple[int, _Step]] = deque()
         self._stalled: list[tuple[int, _Step]] = []
         self._pending: dict[int, list[Write | Truncate]] = {}
+        self._dropped: dict[int, DroppedWrites[None]] = {}
         self._pending_names: list[_Name | _Moved] = []
         self._open_counts: dict[int, int] = {}  # how often each file is open
 
@@ -137,6 +156,11 @@ class SimFiles:
         """Block the caller until the disk is done, unless it does its own waiting."""
         if not self.in_call:
             self.blocks()
+
+    def _change_ns(self) -> int:
+        """Return the time for a new change, which is later than that of any other."""
+        self._last_change_ns = max(self._last_change_ns + 1, self._clock.now_us * 1000)
+        return self._last_change_ns
 
     def _record(self, step: _Step) -> None:
         if self._stalled_us is not None:
@@ -175,7 +199,7 @@ class SimFiles:
         view = self._view[inode]
         _put(view, at, stored)
         if stored:
-            self._record(self._maybe_misdirect(Write(inode, at, stored)))
+            self._record(self._maybe_misdirect(Write(inode, at, stored, self._change_ns())))
             self.bytes_written += len(stored)
         if room < len(data):
             raise enospc()
@@ -193,19 +217,19 @@ class SimFiles:
     def sync_inode(self, inode: int) -> None:
         """Like `sync`, for an open file."""
         try:
-            self._flush()
+            self._flush(inode)
             if not self._lies():
                 self._record(_Sync(inode))
         finally:
             self._block_caller()
         self.reached("after-sync")
 
-    def sync_names(self) -> None:
-        """Make all creations, renames and removals durable."""
+    def sync_names(self, directory: str | None = None) -> None:
+        """Make the creations, renames and removals in a directory durable; by default, in all."""
         try:
             self._flush()
             if not self._lies():
-                self._record(_SyncNames())
+                self._record(_SyncNames(directory if self._is_strict else None))
         finally:
             self._block_caller()
 
@@ -226,7 +250,7 @@ class SimFiles:
     def cut_inode(self, inode: int, size: int) -> None:
         """Like `truncate`, for an open file."""
         del self._view[inode][size:]
-        self._record(Truncate(inode, size))
+        self._record(Truncate(inode, size, self._change_ns()))
 
     def remove(self, name: str) -> None:
         """Remove a file."""
@@ -320,7 +344,7 @@ class SimFiles:
         self.crash()
         self._names, self._view, self._durable_names, self._durable = {}, {}, {}, {}
 
-    def _flush(self) -> None:
+    def _flush(self, inode: int | None = None) -> None:
         self._settle()
         rule = self._rule
         self.syncs += 1
@@ -329,6 +353,9 @@ class SimFiles:
         self._spend(SYNC_MIN_US + int(skewed(self._rng, SYNC_MEAN_US)) + int(rule.sync_delay_ms * 1000))
         if rule.sync_error and self._rng.random() < rule.sync_error:
             self.troubles["sync_error"] += 1
+            if inode is not None and self._is_strict:
+                self.failed_syncs[inode] += 1
+                self._record(_FailedSync(inode))
             raise eio("sync")
 
     def _lies(self) -> bool:
@@ -399,14 +426,34 @@ class SimFiles:
     def _complete(self, step: _Step) -> None:
         match step:
             case Write() | Truncate():
-                self._pending.setdefault(step.inode, []).append(step)
+                pending = self._pending.setdefault(step.inode, [])
+                if step.inode in self._dropped:
+                    pending += (part for part, _ in self._dropped[step.inode].revive(step))
+                pending.append(step)
+            case _FailedSync():
+                self._drop_pending(step.inode)
             case _Sync():
                 for change in self._pending.pop(step.inode, ()):
                     self._store(change)
             case _Name() | _Moved():
                 self._pending_names.append(step)
+            case _SyncNames(directory=str(directory)):
+                self._store_names(crash_names.synced_with(directory, self._pending_paths()))
             case _SyncNames():
-                self._store_names(len(self._pending_names))
+                self._store_names(range(len(self._pending_names)))
+
+    def _drop_pending(self, inode: int) -> None:
+        for change in self._pending.pop(inode, ()):
+            self._dropped.setdefault(inode, DroppedWrites()).add(change, None)
+            if isinstance(change, Truncate):
+                self._store(change)
+
+    def _pending_paths(self) -> list[crash_names.Paths]:
+        pairs = (
+            (step.new, step.old) if isinstance(step, _Moved) else (step.name, step.instead_of)
+            for step in self._pending_names
+        )
+        return [tuple(name.removesuffix("/") for name in pair if name is not None) for pair in pairs]
 
     def _store(self, change: Write | Truncate) -> None:
         data = self._durable.setdefault(change.inode, bytearray())
@@ -415,8 +462,12 @@ class SimFiles:
         else:
             _put(data, change.at, change.data)
 
-    def _store_names(self, count: int) -> None:
-        for step in self._pending_names[:count]:
+    def _store_names(self, positions: Container[int]) -> None:
+        steps, self._pending_names = self._pending_names, []
+        for position, step in enumerate(steps):
+            if position not in positions:
+                self._pending_names.append(step)
+                continue
             if isinstance(step, _Moved):
                 self._durable_names = _moved(self._durable_names, step.old, step.new)
                 continue
@@ -426,8 +477,8 @@ class SimFiles:
                 self._durable_names.pop(step.name, None)
             else:
                 self._durable_names[step.name] = step.inode
-        del self._pending_names[:count]
-        kept = {*self._durable_names.values(), *self._names.values()}
+        pending = (step.inode for step in self._pending_names if isinstance(step, _Name))
+        kept = {*pending, *self._durable_names.values(), *self._names.values()}
         for inode in [inode for inode in self._durable if inode not in kept]:
             del self._durable[inode]
 
@@ -437,11 +488,11 @@ class SimFiles:
         self._settle(at_us)
         self._journal.clear()
         self._stalled.clear()
-        for changes in self._pending.values():
-            for change in surviving_changes(changes, self._rule, self._rng):
-                self._store(change)
-        self._pending.clear()
-        self._store_names(surviving_names(len(self._pending_names), self._rng))
+        discards = self._crash_contents()
+        if self._is_strict and self._pending_names:
+            self._store_names(crash_names.survivors(self._pending_paths(), self._rng))
+        else:
+            self._store_names(range(surviving_names(len(self._pending_names), self._rng)))
         self._pending_names.clear()
         self._names = dict(self._durable_names)
         self._view = {
@@ -451,9 +502,32 @@ class SimFiles:
         self._end_us, self._stalled_us = 0, None
         self._waiters.clear()
         self._open_counts.clear()
-        return list(self._changed(names, view))
+        return list(self._changed(names, view, discards))
 
-    def _changed(self, names: Mapping[str, int], view: Mapping[int, bytearray]) -> Iterator[str]:
+    def _crash_contents(self) -> dict[int, list[Discard]]:
+        """Store the pending changes that survive, and return the others by inode."""
+        files = [PendingFile(len(self._durable.get(inode, b"")), own) for inode, own in self._pending.items()]
+        if self._is_strict and self._rule.lose_unsynced:
+            survivors = crash_model.power_loss(files, self._rule, self._rng, atomic_bytes=1)
+        else:
+            survivors = [surviving_changes(file.changes, self._rule, self._rng) for file in files]
+        names = {inode: name for name, inode in self._names.items()}
+        discards = {inode: own.discarded(names.get(inode, "")) for inode, own in self._dropped.items()}
+        for (inode, changes), kept in zip(self._pending.items(), survivors, strict=True):
+            for change in kept:
+                self._store(change)
+            discards.setdefault(inode, []).extend(crash_model.discarded(names.get(inode, ""), changes, kept))
+        self._pending.clear()
+        self._dropped.clear()
+        self.failed_syncs.clear()
+        return discards
+
+    def _changed(
+        self,
+        names: Mapping[str, int],
+        view: Mapping[int, bytearray],
+        discards: Mapping[int, Sequence[Discard]],
+    ) -> Iterator[str]:
         """Describe how the files differ from an earlier view."""
         for name in sorted({*names, *self._names}):
             before, after = names.get(name), self._names.get(name)
@@ -464,7 +538,8 @@ class SimFiles:
             elif before != after:
                 yield f"{name} is the older file"
             elif view.get(before) != self._view[after]:
-                yield f"{name} lacks writes"
+                shown = "; ".join(map(str, summarize(discards.get(after, ()))[:DISCARDS_SHOWN]))
+                yield f"{name} lacks writes ({shown})" if shown else f"{name} lacks writes"
 
 
 def _moved(names: Mapping[str, int], old: str, new: str) -> dict[str, int]:

@@ -19,7 +19,7 @@ from typing import Any, NoReturn, Self
 
 from splitbrain.harness.sim.fs.tree import NAME_BYTES_MAX, REAL, Tree
 from splitbrain.harness.sim.kernel import cpython
-from splitbrain.harness.sim.kernel.failures import Crashed, os_error
+from splitbrain.harness.sim.kernel.failures import Crashed, eio, os_error
 from splitbrain.harness.sim.kernel.protocols import BaseProcess
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 
@@ -27,6 +27,8 @@ FILES_MAX = 10_000  # open at once in one process
 DIRECTORY = getattr(os, "O_DIRECTORY", 0)
 UNNAMED = getattr(os, "O_TMPFILE", 0) & ~DIRECTORY
 SYNCED = getattr(os, "O_SYNC", 0) | getattr(os, "O_DSYNC", 0)
+SYNCED_WRITE = getattr(os, "RWF_SYNC", 0) | getattr(os, "RWF_DSYNC", 0)
+APPENDED_WRITE = getattr(os, "RWF_APPEND", 0)
 _open_real, _open_fd, _readlink = open, os.open, os.readlink
 # Every disk reports 256 GiB, half of it free.
 DISK_USAGE = os.statvfs_result(
@@ -52,6 +54,8 @@ class OpenFile:
         self.inode: int | None = None  # None while the real file is read
         self._given = given
         self._disk = files.tree.files
+        self._directory = files.tree.find(path) if is_directory else None
+        self._failures_seen = 0
         if inode is not None:
             self.copied(inode)
         elif not is_directory:
@@ -61,6 +65,7 @@ class OpenFile:
         """Switch to the copy on the simulated disk, whatever the file's name means later."""
         if self.files.process.alive:
             self.inode = inode
+            self._failures_seen = self._disk.failed_syncs[inode]
             self._disk.acquire(inode)
 
     def copy_up(self) -> int:
@@ -134,9 +139,16 @@ class OpenFile:
         if not self.files.process.alive:
             return
         if self.is_directory:
-            self._disk.sync_names()
+            tree = self.files.tree
+            has_moved = tree.find(self.path) != self._directory or not tree.is_directory(self.path)
+            self._disk.sync_names(None if has_moved else self.path)
         elif self.inode is not None:
-            self._disk.sync_inode(self.inode)
+            try:
+                self._disk.sync_inode(self.inode)
+                if self._failures_seen < self._disk.failed_syncs[self.inode]:
+                    raise eio("sync")  # Linux reports a failure once to each file that was open
+            finally:
+                self._failures_seen = self._disk.failed_syncs[self.inode]
 
     def seek(self, offset: int, whence: int) -> int:
         at = offset + {os.SEEK_SET: 0, os.SEEK_CUR: self.position, os.SEEK_END: self.size}[whence]
@@ -346,8 +358,13 @@ class Files:
     def writev(self, fd: int, buffers: Any) -> int:
         return self.at(fd).write(b"".join(buffers))
 
-    def pwritev(self, fd: int, buffers: Any, offset: int, _flags: int = 0) -> int:
-        return self.at(fd).write(b"".join(buffers), offset)
+    def pwritev(self, fd: int, buffers: Any, offset: int, flags: int = 0) -> int:
+        opened = self.at(fd)
+        at = opened.size if flags & APPENDED_WRITE else None if offset == -1 else offset
+        written = opened.write(b"".join(buffers), at)
+        if flags & SYNCED_WRITE:
+            opened.sync()
+        return written
 
     def readv(self, fd: int, buffers: Any) -> int:
         return _fill(buffers, self.at(fd).read)

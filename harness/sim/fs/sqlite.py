@@ -144,7 +144,7 @@ def _sync(file: Any, _flags: int) -> int:
     database.opened.sync()
     if database.syncs_names and database.opened.files.process.alive:
         database.syncs_names = False
-        database.opened.files.tree.files.sync_names()
+        database.opened.files.tree.files.sync_names(posixpath.dirname(database.opened.path))
     return OK
 
 
@@ -272,7 +272,7 @@ def _delete(vfs: int, name: bytes, syncs: int) -> int:
     except FileNotFoundError:
         return DELETE_NOENT
     if syncs:
-        files.tree.files.sync_names()
+        files.tree.files.sync_names(posixpath.dirname(files.tree.name(name, files.cwd)))
     return OK
 
 

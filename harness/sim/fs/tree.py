@@ -5,7 +5,7 @@ Rules of this module
        disk, and the real one never changes. Installed packages, ``/dev``, ``/proc`` and ``/sys`` are never copied.
     2. On the disk, a file below the working directory has its relative name (``data/log``), and any other its absolute
        path. `host.files` and disk faults use these names.
-    3. A directory is an empty file whose name ends with a slash. Syncing any directory makes all names durable.
+    3. A directory is an empty file whose name ends with a slash.
     4. A symbolic link is an empty file whose target the tree stores. Real links are followed too.
 """
 

@@ -50,6 +50,9 @@ SOCKET_FUNCTIONS: dict[str, Callable[..., Any]] = {
     "fstat": lambda _sock: os.stat_result((stat.S_IFIFO | 0o600, *(0,) * 9)),
 }
 FIRST_WAIT_S, LONGEST_WAIT_S = 0.001, 1.0  # between two attempts to take a file lock
+#: The functions of the C library that programs call through `ctypes` to make data durable.
+C_FUNCTIONS = frozenset(("fsync", "fdatasync", "sync", "syncfs", "sync_file_range", "fallocate", "renameat2"))
+ON_FUSE = "test the program with --cluster local --disk-backend fuse"
 _real_close = os.close
 
 
@@ -78,6 +81,28 @@ def attributes() -> Iterator[Patch]:
 def mmap_patches(module: Any) -> Iterator[Patch]:
     """Yield the patch of `mmap`."""
     yield Patch(module, "mmap", _guarded_mmap(module.mmap))
+
+
+def ctypes_patches(module: Any) -> Iterator[Patch]:
+    """Yield the patch that rejects a node's calls of `C_FUNCTIONS`, which would reach the real disk."""
+    real = module.CDLL.__getitem__
+
+    def find(library: Any, name: Any) -> Any:
+        function = real(library, name)
+        if name not in C_FUNCTIONS:
+            return function
+
+        class Guarded(type(function)):  # type: ignore[misc]
+            _flags_, _restype_, __name__ = function._flags_, function._restype_, name
+
+            def __call__(self, *args: Any) -> Any:
+                if current_files() is not None:
+                    raise NotSimulated(f"a simulated disk cannot see {name} through ctypes; {ON_FUSE}")
+                return super().__call__(*args)
+
+        return Guarded((name, library))
+
+    yield Patch(module.CDLL, "__getitem__", find)
 
 
 def _by_path(simulate: Callable[..., Any], real: Callable[..., Any]) -> Callable[..., Any]:
@@ -164,7 +189,8 @@ def _guarded_mmap(real: Any) -> type:
         def __new__(cls, fileno: int, *args: Any, **options: Any) -> Any:
             if _simulated_file(fileno) is not None:
                 raise NotSimulated(
-                    "a file of a simulated disk cannot be mapped into memory; read and write it instead"
+                    "a file of a simulated disk cannot be mapped into memory (mmap, msync); read and write it instead, "
+                    f"or {ON_FUSE}"
                 )
             return super().__new__(cls, fileno, *args, **options)
 

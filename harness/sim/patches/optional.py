@@ -20,6 +20,7 @@ MODULES: dict[str, Callable[[Any], Iterable[Patch]]] = {
     "_sqlite3": files.sqlite_patches,
     "sqlite3": files.sqlite_patches,
     "sqlite3.dbapi2": files.sqlite_patches,
+    "ctypes": files.ctypes_patches,
     "ctypes.util": machine.ctypes_patches,
     "ssl": random_patches.ssl_patches,
     "mmap": files.mmap_patches,

@@ -68,6 +68,7 @@ class HostWorld(PatchedWorld, Protocol):
     checks: tuple[Callable[[], None], ...]
     clocks_agree: bool
     inline_executor: bool
+    crash_model: str
     prepare_process: Callable[[], None]
 
     def current(self) -> SimProcess:
@@ -224,7 +225,11 @@ class Host(NetHost):
         self.name = name
         self.address = address
         self.storage: dict[str, Any] = {}
-        self.files = SimFiles(world.loop, world.streams.dice(f"disk/{name}", world.loop))
+        self.files = SimFiles(
+            world.loop,
+            world.streams.dice(f"disk/{name}", world.loop),
+            is_strict=world.crash_model == "strict",
+        )
         self.files.blocks = self._wait_for_disk
         self.files.reached = self.reached
         self.clock = SimClock(world.loop)

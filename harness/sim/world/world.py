@@ -91,6 +91,7 @@ class World(HostWorld):
         uncaught: the errors that asyncio would have logged, each as (host, message).
         crashes: the exceptions that nodes did not handle.
         inline_executor: whether an executor's functions run at once in the loop, and not in simulated threads.
+        crash_model: the model of `nemesis.crash_model` that the disks follow.
         switch, memory: give each process its own modules and its own state of packages; set by `isolated`.
         prepare_process: is called in each new process of a node, before its program.
         unsupported: the unsupported operations that were tried, each as (host, message), even if the error was caught.
@@ -100,11 +101,17 @@ class World(HostWorld):
     """
 
     def __init__(
-        self, seed: int, params: NetworkParams | None = None, *, inline_executor: bool = True
+        self,
+        seed: int,
+        params: NetworkParams | None = None,
+        *,
+        inline_executor: bool = True,
+        crash_model: str = "strict",
     ) -> None:
         install.check_platform()
         self.streams = Streams(seed)
         self.inline_executor = inline_executor
+        self.crash_model = crash_model
         self.threads = Threads(self)
         self.switch: Switch | None = None
         self.memory: Memory | None = None

@@ -18,7 +18,9 @@ from collections.abc import Callable
 from typing import Any
 
 from splitbrain.nemesis.linux.fuse.gate import Gate
-from splitbrain.nemesis.linux.fuse.journal import Journal, NameChange
+from splitbrain.nemesis.linux.fuse.journal import RENAME_EXCHANGE, Journal, NameChange
+from splitbrain.nemesis.linux.fuse.sentinel import NAME as SENTINEL
+from splitbrain.nemesis.linux.fuse.sentinel import Sentinel
 
 HIDDEN = ".fuse_hidden"
 _STATUS = (
@@ -35,6 +37,7 @@ _STATUS = (
 _SPACE = ("f_bsize", "f_frsize", "f_blocks", "f_bfree", "f_bavail", "f_files", "f_ffree", "f_namemax")
 _UTIME_NOW, _UTIME_OMIT = (1 << 30) - 1, (1 << 30) - 2
 _KEEP_SIZE = 1  # a mode of fallocate
+_RENAME_NOREPLACE = 1  # the kernel enforces it
 
 
 class FileSystem:
@@ -49,7 +52,12 @@ class FileSystem:
     use_ns = flag_nopath = flag_nullpath_ok = True  # settings that mfusepy reads
 
     def __init__(
-        self, directory: str, journal: Journal, gate: Gate, caller: Callable[[], tuple[int, int, int]]
+        self,
+        directory: str,
+        journal: Journal,
+        gate: Gate,
+        sentinel: Sentinel,
+        caller: Callable[[], tuple[int, int, int]],
     ) -> None:
         self._root = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         self.mutex = threading.Lock()
@@ -58,7 +66,10 @@ class FileSystem:
         self._journal = journal
         self._gate = gate
         self._caller = caller
-        self._hidden: dict[str, int] = {}
+        self._sentinel = sentinel
+        self._inodes: dict[int, int] = {}  # by handle
+        self._unreported: set[int] = set()  # the handles whose next sync reports the failure of another
+        self._hidden = {SENTINEL: sentinel.descriptor}
         self._last_hidden: dict[int, NameChange] = {}  # by thread
 
     def init(self, _path: str) -> None:
@@ -127,7 +138,7 @@ class FileSystem:
         os.close(descriptor)
 
     def fsyncdir(self, _path: None, _is_data_only: int, descriptor: int) -> None:
-        self._gate.sync(descriptor, lambda: self._locked(self._journal.sync_names))
+        self._gate.sync(descriptor, lambda: self._locked(self._journal.sync_directory, descriptor))
 
     # -- names ----------------------------------------------------------------------------------------------------
 
@@ -165,6 +176,16 @@ class FileSystem:
         with self.mutex:
             self._journal.remove(f".{path}", is_directory=True)
 
+    def rename_with_flags(self, old: str, new: str, flags: int) -> None:
+        """Serve `renameat2`."""
+        if flags == RENAME_EXCHANGE:
+            self._gate.reach("snapshot")
+            self._locked(self._journal.exchange, f".{old}", f".{new}")
+        elif flags in (0, _RENAME_NOREPLACE):
+            self.rename(old, new)
+        else:
+            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+
     def rename(self, old: str, new: str) -> None:
         thread = threading.get_ident()
         if os.path.basename(new).startswith(HIDDEN):
@@ -191,13 +212,18 @@ class FileSystem:
 
     def open(self, path: str, info: Any) -> None:
         """Open without the caller's flags: the kernel turns O_APPEND into offsets, and O_SYNC into syncs."""
+        if path == f"/{SENTINEL}":
+            info.fh = self._sentinel.descriptor
+            return
         writes = info.flags & (os.O_ACCMODE | os.O_TRUNC) != os.O_RDONLY
         info.fh = self._open(path, os.O_RDWR if writes else os.O_RDONLY)
         status = os.fstat(info.fh)
         info.keep_cache = status.st_ino in self.cached and status.st_nlink == 1  # each name has its own pages
         self.cached.add(status.st_ino)
-        if writes:
-            self._locked(self.writers.add, info.fh)
+        with self.mutex:
+            self._inodes[info.fh] = status.st_ino
+            if writes:
+                self.writers.add(info.fh)
         if info.flags & os.O_TRUNC:
             self._locked(self._journal.truncate, info.fh, 0)
 
@@ -210,14 +236,21 @@ class FileSystem:
     def release(self, _path: None, info: Any) -> None:
         with self.mutex:
             self.writers.discard(info.fh)
-            os.close(info.fh)
+            self._unreported.discard(info.fh)
+            if self._inodes.pop(info.fh, None) is not None:
+                os.close(info.fh)
 
     def read(self, _path: None, size: int, at: int, info: Any) -> bytes:
         return os.pread(info.fh, size, at)
 
     def write(self, _path: None, data: bytes, at: int, info: Any) -> int:
+        if info.fh == self._sentinel.descriptor:
+            self._sentinel.note_write()
+            return len(data)
         self._gate.before_write(needs_space=not info.writepage)  # a mapped page has its space already
         with self.mutex:
+            if info.writepage:
+                self._sentinel.note_mapped_write()
             return self._journal.write(info.fh, at, data)
 
     def truncate(self, path: str | None, size: int, info: Any = None) -> None:
@@ -236,7 +269,23 @@ class FileSystem:
                 self._journal.truncate(info.fh, at + length)
 
     def fsync(self, _path: None, _is_data_only: int, info: Any) -> None:
-        self._gate.sync(info.fh, lambda: self._locked(self._journal.sync_file, info.fh))
+        self._gate.sync(info.fh, lambda: self._commit(info.fh), lambda: self._fail(info.fh))
+
+    def _commit(self, handle: int) -> None:
+        with self.mutex:
+            if handle in self._unreported:
+                self._unreported.remove(handle)
+                raise OSError(errno.EIO, os.strerror(errno.EIO))
+            self._journal.sync_file(handle)
+
+    def _fail(self, handle: int) -> None:
+        """Drop the file's pending writes. Like Linux, report that once to each handle that is open now."""
+        with self.mutex:
+            if self._journal.fail_sync(handle):
+                self._unreported.update(
+                    other for other, inode in self._inodes.items() if inode == self._inodes[handle]
+                )
+            self._unreported.discard(handle)
 
     def _locked(self, call: Callable[..., None], *arguments: Any) -> None:
         with self.mutex:

@@ -52,8 +52,10 @@ class Gate:
         if needs_space and self._happens("write_error", rule.write_error):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    def sync(self, descriptor: int, commit: Callable[[], None]) -> None:
-        """Call `commit`, unless the sync fails or lies."""
+    def sync(
+        self, descriptor: int, commit: Callable[[], None], fail: Callable[[], None] = lambda: None
+    ) -> None:
+        """Call `commit`, unless the sync fails or lies; call `fail` before an injected error is raised."""
         self.reach("before-sync")
         if self._rule.read().stalled:
             self._stall()
@@ -65,7 +67,10 @@ class Gate:
         if self._is_held(descriptor):
             while self._is_holding.is_set() and not self._is_aborted:
                 time.sleep(POLL_S)
-        if self._is_aborted or self._happens("sync_error", rule.sync_error):
+        if self._is_aborted:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        if self._happens("sync_error", rule.sync_error):
+            fail()
             raise OSError(errno.EIO, os.strerror(errno.EIO))
         if not self._happens("lying_sync", rule.lying_sync):
             commit()

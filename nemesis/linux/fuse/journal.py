@@ -1,8 +1,9 @@
 """Changes the files below the current directory, and remembers how to undo each change until it is synced.
 
 Rules of this module
-    1. Syncing a file makes its contents durable. As on ext4, XFS and Btrfs, it also makes the file's own name durable,
-       with all name changes before that one. Syncing any directory makes all name changes durable.
+    1. Syncing a file makes its contents durable, and syncing a directory its entries. Many systems rely on ext4, where
+       syncing a file also commits its name and all name changes before that one; here that takes `NAME_DELAY_NS`. In
+       the ordered model it takes no time, and syncing any directory makes all name changes durable.
     2. Owners, modes and times are durable at once.
     3. Beyond the limits below, the oldest changes become durable, as when a kernel writes back under memory pressure.
     4. One caller at a time.
@@ -10,20 +11,34 @@ Rules of this module
 
 from __future__ import annotations
 
+import ctypes
 import os
 import stat
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Container
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import NamedTuple
 
-from splitbrain.nemesis import crash_model
-from splitbrain.nemesis.crash_model import SECTOR_BYTES, Change, RandomSource, Truncate, Write
+from splitbrain.nemesis import crash_model, crash_names
+from splitbrain.nemesis.crash_model import (
+    SECTOR_BYTES,
+    Change,
+    DroppedWrites,
+    PendingFile,
+    RandomSource,
+    Truncate,
+    Write,
+)
+from splitbrain.nemesis.discards import Discard, summarize
 from splitbrain.nemesis.target import DiskRule
 
 PENDING_BYTES_MAX = 256 << 20
 PENDING_FILES_MAX = PENDING_NAMES_MAX = 1_500  # each holds a descriptor
 RECORD_BYTES = 200  # the memory that a change takes beside its data
 COPY_BYTES = 1 << 30
+NAME_DELAY_NS = 1_000_000_000
+AT_FDCWD, RENAME_EXCHANGE = -100, 2
 
 
 class _Undo(NamedTuple):
@@ -32,6 +47,15 @@ class _Undo(NamedTuple):
     at: int
     data: bytes
     size: int
+
+    def under(self, part: Write) -> bytes:
+        """Return the bytes that a part of the write replaced, with zeros beyond the old end of the file."""
+        return self.data[part.at - self.at : part.end - self.at].ljust(len(part.data), b"\0")
+
+
+class _FailedFile(NamedTuple):
+    descriptor: int
+    dropped: DroppedWrites[_Undo]
 
 
 @dataclass(slots=True)
@@ -57,19 +81,37 @@ class NameChange:
         inode: what `path` names afterwards; None for a removal.
         source: the name that this inode had before, of a rename.
         removed: what `path` named before.
+        is_exchange: whether `path` and `source` were swapped.
+        durable_ns: when the sync of its file takes effect on it.
     """
 
     path: str
     inode: int | None = None
     source: str | None = None
     removed: _Removed | None = None
+    is_exchange: bool = False
+    at_ns: int = field(default_factory=time.monotonic_ns)
+    durable_ns: int | None = None
+
+    @property
+    def paths(self) -> crash_names.Paths:
+        """The paths that it affects."""
+        return (self.path,) if self.source is None else (self.path, self.source)
+
+    def as_discard(self) -> Discard:
+        """Describe it for a report."""
+        names = " to ".join(path.removeprefix("./") for path in reversed(self.paths))
+        if self.source is not None:
+            return Discard(names, self.at_ns, kind="rename")
+        return Discard(names, self.at_ns, kind="removal" if self.inode is None else "creation")
 
 
 class Discarded(NamedTuple):
-    """How many unsynced bytes and name changes a power loss discarded."""
+    """How many unsynced bytes and name changes a power loss discarded, and which."""
 
     byte_count: int
     name_count: int
+    changes: tuple[Discard, ...] = ()
 
 
 class Journal:
@@ -77,9 +119,14 @@ class Journal:
 
     Attributes:
         write_backs: how often a limit made changes durable.
+        is_strict: whether it follows the strict crash model.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_strict: bool = True) -> None:
+        self.is_strict = is_strict
+        self._failed: dict[int, _FailedFile] = {}  # by inode
+        self._failed_bytes = 0
+        self._last_ns = 0
         self.write_backs = 0
         self._files: dict[int, _DirtyFile] = {}  # by inode, the oldest first
         self._names: list[NameChange] = []
@@ -101,22 +148,63 @@ class Journal:
         cut_bytes = max(0, status.st_size - size)
         old = os.pread(descriptor, min(cut_bytes, PENDING_BYTES_MAX), size).rstrip(b"\0")
         os.ftruncate(descriptor, size)
-        if cut_bytes > PENDING_BYTES_MAX:
+        if size != status.st_size:
+            self._record(descriptor, Truncate(status.st_ino, size), _Undo(size, old, status.st_size))
+        if cut_bytes > PENDING_BYTES_MAX:  # the undo record is incomplete
             self.write_backs += 1
             self._drop(status.st_ino)
-        elif size != status.st_size:
-            self._record(descriptor, Truncate(status.st_ino, size), _Undo(size, old, status.st_size))
 
     def sync_file(self, descriptor: int) -> None:
         """Make the contents and the name of a file durable."""
         inode = os.fstat(descriptor).st_ino
         self._drop(inode)
-        for count in range(len(self._names), 0, -1):
-            if self._names[count - 1].inode == inode:
-                self._commit_names(count)
-                return
+        named = next((change for change in reversed(self._names) if change.inode == inode), None)
+        if named is not None and named.durable_ns is None:
+            named.durable_ns = time.monotonic_ns() + (NAME_DELAY_NS if self.is_strict else 0)
+            self._commit_due_names()
+
+    def fail_sync(self, descriptor: int) -> bool:
+        """Drop the pending writes of a file, and return whether there were any. They stay readable until `evict`."""
+        inode = os.fstat(descriptor).st_ino
+        file = self._files.get(inode)
+        has_room = self._failed_bytes < PENDING_BYTES_MAX and len(self._failed) < PENDING_FILES_MAX
+        if file is None or not (self.is_strict and has_room):
+            return False
+        if inode not in self._failed:
+            self._failed[inode] = _FailedFile(os.dup(file.descriptor), DroppedWrites())
+        for change, undo in zip(file.changes, file.undo, strict=True):
+            self._failed[inode].dropped.add(change, undo)
+        self._failed_bytes += file.held_bytes
+        self._drop(inode)
+        return True
+
+    def has_dropped_writes(self) -> bool:
+        """Whether `evict` would change a file."""
+        return any(dropped.parts() and os.fstat(file).st_nlink for file, dropped in self._failed.values())
+
+    def evict(self) -> list[Discard]:
+        """Undo the writes that failed syncs have dropped, while no process uses the files."""
+        discards = []
+        for inode, (descriptor, dropped) in self._failed.items():
+            for part, undo in reversed(dropped.parts()):
+                os.pwrite(descriptor, undo.under(part), part.at)
+                if inode not in self._files and undo.size < part.end == os.fstat(descriptor).st_size:
+                    os.ftruncate(descriptor, max(part.at, undo.size))
+            discards += dropped.discarded(_name_of(descriptor))
+            os.close(descriptor)
+        self._failed.clear()
+        self._failed_bytes = 0
+        return discards
 
     def _record(self, descriptor: int, change: Change, undo: _Undo) -> None:
+        if (failed := self._failed.get(change.inode)) is not None:
+            for part, earlier in failed.dropped.revive(change):
+                self._hold(descriptor, part, _Undo(part.at, earlier.under(part), undo.size))
+        self._hold(descriptor, change, undo)
+
+    def _hold(self, descriptor: int, change: Change, undo: _Undo) -> None:
+        self._last_ns = max(self._last_ns + 1, time.monotonic_ns())
+        change = change._replace(at_ns=self._last_ns)
         file = self._files.get(change.inode)
         if file is None:
             file = self._files[change.inode] = _DirtyFile(os.dup(descriptor))
@@ -171,6 +259,11 @@ class Journal:
         if is_half_durable:
             self.sync_names()
 
+    def exchange(self, source: str, path: str) -> None:
+        """Swap two entries atomically."""
+        _exchange(source, path)
+        self._append(NameChange(path, os.lstat(path).st_ino, source, is_exchange=True))
+
     def _is_movable(self, change: NameChange) -> bool:
         """Whether no later change concerns the same path, or a directory above it."""
         later = self._names[self._names.index(change) + 1 :]
@@ -180,53 +273,97 @@ class Journal:
 
     def sync_names(self) -> None:
         """Make all name changes durable."""
-        self._commit_names(len(self._names))
+        self._commit_names(range(len(self._names)))
+
+    def sync_directory(self, descriptor: int) -> None:
+        """Make the entries of a directory durable."""
+        if not self.is_strict:
+            self.sync_names()
+            return
+        directory = f"./{_name_of(descriptor)}".removesuffix("/.")
+        self._commit_due_names()
+        self._commit_names(crash_names.synced_with(directory, [change.paths for change in self._names]))
+
+    def _commit_due_names(self) -> None:
+        now_ns = time.monotonic_ns()
+        for count in range(len(self._names), 0, -1):
+            if (durable_ns := self._names[count - 1].durable_ns) is not None and durable_ns <= now_ns:
+                self._commit_names(range(count))
+                return
 
     def _append(self, change: NameChange) -> None:
         self._names.append(change)
         if len(self._names) > PENDING_NAMES_MAX:
             self.write_backs += 1
-            self._commit_names(PENDING_NAMES_MAX // 2)
+            self._commit_names(range(PENDING_NAMES_MAX // 2))
 
-    def _commit_names(self, count: int) -> None:
-        for change in self._names[:count]:
-            _close(change.removed)
-        del self._names[:count]
+    def _commit_names(self, positions: Container[int]) -> None:
+        changes, self._names = self._names, []
+        for position, change in enumerate(changes):
+            if position in positions:
+                _close(change.removed)
+            else:
+                self._names.append(change)
 
     # -- the whole disk -------------------------------------------------------------------------------------------
 
     def sync_all(self) -> None:
-        """Make everything durable."""
+        """Make all pending changes durable."""
         for inode in list(self._files):
             self._drop(inode)
         self.sync_names()
 
     def lose_power(self, rule: DiskRule, rng: RandomSource) -> Discarded:
         """Undo the changes that do not survive by `nemesis.crash_model`, while no process uses the files."""
-        byte_count = sum(_crash(file, rule, rng) for file in self._files.values())
-        lost = self._names[crash_model.surviving_names(len(self._names), rng) :]
-        for change in reversed(lost):
+        discards: list[Discard] = []
+        for (inode, file), kept in zip(list(self._files.items()), self._survivors(rule, rng), strict=True):
+            _reset(file, kept)
+            discards += crash_model.discarded(_name_of(file.descriptor), file.changes, kept)
+            self._drop(inode)
+        discards += self.evict()
+        self._commit_due_names()
+        if self.is_strict:
+            self._commit_names(crash_names.survivors([change.paths for change in self._names], rng))
+        else:
+            self._commit_names(range(crash_model.surviving_names(len(self._names), rng)))
+        names = [change.as_discard() for change in self._names]
+        for change in reversed(self._names):
             _undo(change)
-        self.sync_all()
-        return Discarded(byte_count, len(lost))
+        self.sync_names()
+        byte_count = sum(one.end - one.start for one in discards if one.end)
+        return Discarded(byte_count, len(names), summarize([*discards, *names]))
+
+    def _survivors(self, rule: DiskRule, rng: RandomSource) -> list[list[Change]]:
+        files = [PendingFile(file.undo[0].size, file.changes) for file in self._files.values()]
+        if self.is_strict:
+            return crash_model.power_loss(files, rule, rng)
+        return [
+            crash_model.surviving_changes(file.changes, rule, rng, atomic_bytes=SECTOR_BYTES)
+            for file in files
+        ]
 
 
-def _crash(file: _DirtyFile, rule: DiskRule, rng: RandomSource) -> int:
-    """Reset a file to its last sync, apply the changes that survive, and return the number of lost bytes."""
+def _reset(file: _DirtyFile, kept: list[Change]) -> None:
+    """Reset a file to its last sync, and apply the changes that survive."""
     for at, data, size in reversed(file.undo):
         os.ftruncate(file.descriptor, size)
         os.pwrite(file.descriptor, data, at)
-    kept = crash_model.surviving_changes(file.changes, rule, rng, atomic_bytes=SECTOR_BYTES)
     for change in kept:
         if isinstance(change, Write):
             os.pwrite(file.descriptor, change.data, change.at)
         else:
             os.ftruncate(file.descriptor, change.size)
-    return _written_bytes(file.changes) - _written_bytes(kept)
 
 
-def _written_bytes(changes: list[Change]) -> int:
-    return sum(len(change.data) for change in changes if isinstance(change, Write))
+def _name_of(descriptor: int) -> str:
+    """Return the path that an open file has now, relative to the current directory."""
+    return os.path.relpath(Path(f"/proc/self/fd/{descriptor}").readlink(), Path("/proc/self/cwd").readlink())
+
+
+def _exchange(one: str, other: str) -> None:
+    libc = ctypes.CDLL(None, use_errno=True)
+    if libc.renameat2(AT_FDCWD, os.fsencode(one), AT_FDCWD, os.fsencode(other), RENAME_EXCHANGE):
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
 
 def _replacing(path: str, call: Callable[[], None]) -> _Removed | None:
@@ -255,7 +392,7 @@ def _close(removed: _Removed | None) -> None:
 
 def _undo(change: NameChange) -> None:
     if change.source is not None:
-        os.rename(change.path, change.source)
+        (_exchange if change.is_exchange else os.rename)(change.path, change.source)
     elif change.inode is not None:
         (os.rmdir if stat.S_ISDIR(os.lstat(change.path).st_mode) else os.unlink)(change.path)
     if change.removed is not None:

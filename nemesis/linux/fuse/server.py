@@ -1,7 +1,7 @@
 """The process that serves one node's FUSE disk: `python -m splitbrain.nemesis.linux.fuse.server ARGUMENTS`.
 
-    PID MOUNTPOINT DIRECTORY RULE_FILE SEED   serve DIRECTORY on MOUNTPOINT, in the mount namespace of PID
-    --check                                   print what this machine lacks; nothing if a mount works
+    PID MOUNTPOINT DIRECTORY RULE_FILE SEED MODEL   serve DIRECTORY on MOUNTPOINT, in the mount namespace of PID
+    --check                                         print what this machine lacks; nothing if a mount works
 
 It prints `"ready"`. Then it reads one command a line, as a JSON list of a method of `Commands` and its arguments, and
 prints each result as JSON. It exits at the end of its standard input, which makes the mount fail all calls.
@@ -19,13 +19,17 @@ import time
 import traceback
 from pathlib import Path
 from random import Random
-from typing import Any
 
+import msgspec
+
+from splitbrain.nemesis.discards import summarize
 from splitbrain.nemesis.linux.disk import MappedRule
 from splitbrain.nemesis.linux.fuse import mount
 from splitbrain.nemesis.linux.fuse.filesystem import FileSystem
 from splitbrain.nemesis.linux.fuse.gate import POLL_S, Gate
 from splitbrain.nemesis.linux.fuse.journal import Journal
+from splitbrain.nemesis.linux.fuse.sentinel import Sentinel
+from splitbrain.nemesis.linux.power import Loss
 from splitbrain.nemesis.target import DiskRule
 
 CACHE_S = 0.1  # for this long the kernel may reuse names and attributes
@@ -37,26 +41,56 @@ DESCRIPTORS = 1 << 16
 class Commands:
     """The requests of the harness."""
 
-    def __init__(self, files: FileSystem, journal: Journal, gate: Gate, rng: Random) -> None:
+    def __init__(
+        self, files: FileSystem, journal: Journal, gate: Gate, sentinel: Sentinel, rng: Random
+    ) -> None:
+        self._sentinel = sentinel
         self._files = files
         self._journal = journal
         self._rng = rng
         self.hold, self.let_pass, self.abort, self.reset = gate.hold, gate.let_pass, gate.abort, gate.reset
 
-    def lose_power(self, torn_write: float) -> dict[str, Any]:
+    def start(self) -> None:
+        """Begin to detect `sync` and `syncfs`."""
+        self._sentinel.start(self._write_back)
+
+    def _write_back(self) -> None:
+        with self._files.mutex:
+            self._journal.write_backs += 1
+            self._journal.sync_all()
+
+    def lose_power(self, torn_write: float) -> Loss:
         """Discard what the dead node has not synced; return the counts, and the files that are still being written."""
         still_open = self._wait_for_writers()
+        self._sentinel.settle()
         with self._files.mutex:
             lost = self._journal.lose_power(DiskRule(lose_unsynced=True, torn_write=torn_write), self._rng)
         self._expire_caches()
-        counts = {"lost_bytes": lost.byte_count, "lost_names": lost.name_count}
-        return counts | {"write_backs": self._journal.write_backs, "bypassed": still_open}
+        return Loss(
+            lost.byte_count, tuple(still_open), lost.name_count, self._journal.write_backs, lost.changes
+        )
+
+    def has_dropped_writes(self) -> bool:
+        """Whether the node can still read writes that a failed sync has dropped."""
+        with self._files.mutex:
+            return self._journal.has_dropped_writes()
+
+    def evict(self) -> Loss:
+        """Discard those writes, while the node is down."""
+        if is_visible := self.has_dropped_writes():
+            self._wait_for_writers()
+        with self._files.mutex:
+            discards = self._journal.evict()
+        if is_visible:
+            self._expire_caches()
+        return Loss(sum(one.end - one.start for one in discards), discards=summarize(discards))
 
     def sync_all(self) -> None:
         """Make everything durable, and let the kernel's caches expire: the harness changes the real files."""
         self._wait_for_writers()
         with self._files.mutex:
             self._journal.sync_all()
+            self._journal.evict()
         self._expire_caches()
 
     def _expire_caches(self) -> None:
@@ -74,6 +108,7 @@ class Commands:
 
 def _obey(commands: Commands) -> None:
     try:
+        commands.start()
         _print("ready")
         for line in sys.stdin:
             name, *arguments = json.loads(line)
@@ -85,26 +120,32 @@ def _obey(commands: Commands) -> None:
 
 
 def _print(result: object) -> None:
-    sys.stdout.write(json.dumps(result) + "\n")
+    sys.stdout.write(json.dumps(msgspec.to_builtins(result)) + "\n")
     sys.stdout.flush()
 
 
-def serve(pid: int, mountpoint: str, directory: str, rule_file: Path, seed: str) -> None:
+def serve(pid: int, mountpoint: str, directory: str, rule_file: Path, seed: str, *, is_strict: bool) -> None:
     """Mount, and serve until standard input ends."""
     os.environ["FUSE_LIBRARY_NAME"] = mount.LIBRARY  # only libfuse 3 accepts a device that is already mounted
     binding = importlib.import_module(mount.BINDING)
     _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(limit, DESCRIPTORS), limit))
-    journal = Journal()
+    sentinel = Sentinel(f"/proc/{pid}/root{mountpoint}")
+    journal = Journal(is_strict=is_strict)
     gate = Gate(MappedRule(rule_file), Random(f"{seed}/gate"), lambda: binding.fuse_get_context()[2])
-    files = FileSystem(directory, journal, gate, binding.fuse_get_context)  # before the mount hides it
+    files = FileSystem(
+        directory, journal, gate, sentinel, binding.fuse_get_context
+    )  # before the mount hides it
     os.umask(0)  # the kernel has applied the caller's
     device = mount.mount(pid, mountpoint)
-    commands = Commands(files, journal, gate, Random(f"{seed}/crashes"))
+    commands = Commands(files, journal, gate, sentinel, Random(f"{seed}/crashes"))
     threading.Thread(target=_obey, args=(commands,), daemon=True).start()
 
     class Session(binding.FUSE):  # type: ignore[misc, name-defined]
         truncate_fuse_3 = binding.FUSE.ftruncate  # the binding's own drops the file handle
+
+        def rename_fuse_3(self, old: bytes, new: bytes, flags: int) -> None:  # and this one the flags
+            files.rename_with_flags(os.fsdecode(old), os.fsdecode(new), flags)
 
     Session(
         files, f"/dev/fd/{device}", raw_fi=True, foreground=True, use_ino=True, entry_timeout=CACHE_S,
@@ -117,8 +158,8 @@ def main(arguments: list[str]) -> None:
     if arguments == ["--check"]:
         sys.stdout.write(mount.why_impossible())
         return
-    pid, mountpoint, directory, rule_file, seed = arguments
-    serve(int(pid), mountpoint, directory, Path(rule_file), seed)
+    pid, mountpoint, directory, rule_file, seed, model = arguments
+    serve(int(pid), mountpoint, directory, Path(rule_file), seed, is_strict=model == "strict")
 
 
 if __name__ == "__main__":

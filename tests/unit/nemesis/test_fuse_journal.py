@@ -1,5 +1,6 @@
 """The undo journal of the FUSE disk, on a real directory and without a mount."""
 
+import contextlib
 import os
 from pathlib import Path
 from random import Random
@@ -23,13 +24,20 @@ class Always:
 @pytest.fixture
 def journal(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    journal = Journal()
+    journal = Journal(is_strict=False)
     yield journal
     journal.sync_all()
 
 
+@pytest.fixture
+def strict(journal):
+    journal.is_strict = True
+    yield journal
+    journal.evict()
+
+
 def on_file(path, call, *arguments):
-    descriptor = os.open(path, os.O_RDWR)
+    descriptor = os.open(path, os.O_RDONLY if call.__name__ == "sync_directory" else os.O_RDWR)
     try:
         call(descriptor, *arguments)
     finally:
@@ -153,3 +161,55 @@ def test_beyond_the_limit_the_oldest_file_is_written_back_and_counted(journal, m
     journal.sync_names()
     journal.lose_power(POWER_LOSS, Always(0.0))
     assert (files(), journal.write_backs) == ({"a": b"data", "b": b"", "c": b""}, 1)
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_a_synced_directory_keeps_its_entries_whatever_the_others_lose(strict, seed):
+    rng, oracle = Random(seed), Oracle()
+    for _ in range(150):
+        with contextlib.suppress(OSError):
+            oracle.step(strict, rng)
+            if rng.random() < 0.1:
+                strict.exchange(*rng.sample(PATHS, 2))
+    directory = rng.choice([Path(), *sorted(path for path in Path().rglob("*") if path.is_dir())])
+    entries = sorted(directory.iterdir())
+    on_file(directory, strict.sync_directory)
+    strict.lose_power(POWER_LOSS, rng)
+    assert sorted(directory.iterdir()) == entries
+    for descriptor in oracle.pins.values():
+        os.close(descriptor)
+
+
+@pytest.mark.parametrize(("delay_ns", "left"), [(0, {"log": b"data"}), (10**12, {})])
+def test_the_sync_of_a_file_reaches_its_name_after_a_delay(strict, monkeypatch, delay_ns, left):
+    monkeypatch.setattr(journals, "NAME_DELAY_NS", delay_ns)
+    create(strict, "./log", b"data", syncs=True)
+    strict.lose_power(POWER_LOSS, Always(0.0))
+    assert files() == left
+
+
+def test_an_unsynced_exchange_is_undone_and_reported(strict):
+    create(strict, "./a", b"1")
+    create(strict, "./b", b"2")
+    strict.sync_all()
+    strict.exchange("./a", "./b")
+    assert files() == {"a": b"2", "b": b"1"}
+    (lost,) = strict.lose_power(POWER_LOSS, Always(0.0)).changes
+    assert (files(), lost.kind, lost.file) == ({"a": b"1", "b": b"2"}, "rename", "a to b")
+
+
+@pytest.mark.parametrize(
+    ("later", "left"),
+    [(None, b"old"), (6, b"oNEWER!"), (SECTOR_BYTES, b"old".ljust(SECTOR_BYTES, b"\0") + b"!")],
+    ids=["no write", "same sector", "next sector"],
+)
+def test_after_a_failed_sync_only_rewritten_sectors_are_stored(strict, later, left):
+    create(strict, "./log", b"old", syncs=True)
+    on_file("./log", strict.write, 1, b"NEWER")
+    on_file("./log", strict.fail_sync)
+    if later:
+        on_file("./log", strict.write, later, b"!")
+    on_file("./log", strict.sync_file)
+    assert files()["log"].startswith(b"oNEWER")
+    dropped = [(one.file, one.start, one.end) for one in strict.evict()]
+    assert (files()["log"], dropped) == (left, [] if b"NEWER" in left else [("log", 1, 6)])

@@ -300,6 +300,7 @@ def test_a_release_is_switched_by_a_link_which_a_kill_can_undo():
                     file.write(release)
                     file.flush()
                     os.fsync(file.fileno())
+                os.fsync(os.open(release, os.O_RDONLY))
             os.symlink("one", "current")
             directory = os.open(".", os.O_RDONLY)
             os.fsync(directory)

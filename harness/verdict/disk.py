@@ -1,0 +1,38 @@
+"""The check `disk`: whether the disk backend could follow the nodes' syncs, and what its faults have discarded."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from splitbrain.harness.record.facts import DiskLoss
+from splitbrain.harness.verdict.checks import Check
+
+LINES_MAX = 12
+
+
+def check_disk(losses: Sequence[DiskLoss], *, has_failed: bool) -> tuple[Check, ...]:
+    """Return the check, if there were losses. Only a run that has failed lists them in its lines."""
+    if not losses:
+        return ()
+    details = {"losses": msgspec.to_builtins(losses)}
+    lines = _describe(losses) if has_failed else ()
+    blind = next((loss for loss in losses if loss.unseen), None)
+    if blind is None:
+        return (Check("disk", "valid", lines, details),)
+    cause = "the disk shim cannot see how a node syncs"
+    line = f"{cause}: {blind.node} uses {blind.unseen[0]}; such programs need --disk-backend fuse"
+    return (Check("disk", "unknown", (line, *lines), details | {"cause": cause}),)
+
+
+def _describe(losses: Sequence[DiskLoss]) -> tuple[str, ...]:
+    lines = [
+        f"the {loss.cause} of {loss.node} at {loss.at_ns / 1e9:.3f} s discarded {discard}"
+        for loss in losses
+        for discard in loss.discards
+    ]
+    if len(lines) > LINES_MAX:
+        half = LINES_MAX // 2
+        lines[half:-half] = [f"({len(lines) - LINES_MAX} more in results.json)"]
+    return tuple(lines)

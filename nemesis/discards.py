@@ -1,0 +1,61 @@
+"""The record of what a disk fault has discarded, for the report of a failure.
+
+>>> (one,) = summarize([Discard("wal", 1_500_000_000, 0, 512), Discard("wal", 1_750_000_000, 512, 600)])
+>>> print(one)
+bytes 0 to 599 of wal, written from 1.500 s to 1.750 s
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Literal
+
+import msgspec
+from msgspec.structs import replace
+
+DISCARDS_MAX = 20  # that are recorded of one power loss or restart
+Kind = Literal["write", "dropped write", "truncation", "creation", "rename", "removal"]
+
+
+class Discard(msgspec.Struct, frozen=True):
+    """A change that never reached the disk.
+
+    Attributes:
+        at_ns: when the program made it.
+        start, end: the range of a write, without `end`; `start` is also the size after a truncation.
+        kind: a `dropped write` is one whose sync failed.
+        span_ns: if adjacent writes were merged, the time from the first to the last.
+    """
+
+    file: str
+    at_ns: int
+    start: int = 0
+    end: int = 0
+    kind: Kind = "write"
+    span_ns: int = 0
+
+    def __str__(self) -> str:
+        first, last = (f"{ns / 1e9:.3f} s" for ns in (self.at_ns, self.at_ns + self.span_ns))
+        when = f"at {first}" if first == last else f"from {first} to {last}"
+        if not self.end:
+            size = f" to {self.start} bytes" if self.kind == "truncation" else ""
+            return f"the {self.kind} of {self.file}{size}, made {when}"
+        cause = " and dropped by a failed sync" if self.kind == "dropped write" else ""
+        return f"bytes {self.start} to {self.end - 1} of {self.file}, written {when}{cause}"
+
+
+def summarize(discards: Iterable[Discard]) -> tuple[Discard, ...]:
+    """Merge adjacent writes, and sort by time. Of more than `DISCARDS_MAX`, keep the earliest and the latest."""
+    merged: list[Discard] = []
+    for one in sorted(discards, key=lambda one: (one.file, one.kind, one.start)):
+        last = merged[-1] if merged else None
+        if last and one.end and (last.file, last.kind) == (one.file, one.kind) and one.start <= last.end:
+            at_ns = min(last.at_ns, one.at_ns)
+            until_ns = max(last.at_ns + last.span_ns, one.at_ns + one.span_ns)
+            merged[-1] = replace(last, end=max(last.end, one.end), at_ns=at_ns, span_ns=until_ns - at_ns)
+        else:
+            merged.append(one)
+    merged.sort(key=lambda one: one.at_ns)
+    del merged[DISCARDS_MAX // 2 : -DISCARDS_MAX // 2]
+    # A file name need not be valid UTF-8, but JSON must be.
+    return tuple(replace(one, file=one.file.encode(errors="backslashreplace").decode()) for one in merged)

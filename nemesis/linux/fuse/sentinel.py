@@ -1,0 +1,92 @@
+"""Detects `sync` and `syncfs`, which the kernel does not pass on to a FUSE server.
+
+Both calls make the kernel write back the dirty pages of the mount. So a child process keeps one page of an unlisted
+file dirty, and a write of that page stands for a sync of the whole disk. The kernel also writes the page on its own,
+about every 30 s and under memory pressure, as it would write unsynced data to a real disk.
+
+The page is dirtied again before the journal is committed, so the commit also covers the calls that found it clean.
+The mapping needs its own process: a page fault in the server would wait for the server.
+"""
+
+from __future__ import annotations
+
+import mmap
+import os
+import socket
+import threading
+import time
+import traceback
+from collections.abc import Callable
+
+NAME = ".splitbrain-sentinel"
+WRITEBACK_S = 0.05  # mapped pages that arrive this soon after the sentinel belong to the same sync
+
+
+class Sentinel:
+    """The dirty page of one mount.
+
+    Attributes:
+        descriptor: the file that the server presents as `NAME`.
+    """
+
+    def __init__(self, mountpoint: str) -> None:
+        """Fork the child. The caller must have only one thread, and must not have opened the FUSE device yet."""
+        self._child, parent = socket.socketpair()
+        if os.fork() == 0:
+            self._child.close()
+            _keep_dirty(f"{mountpoint}/{NAME}", parent)
+        parent.close()
+        self.descriptor = os.memfd_create(NAME)
+        os.ftruncate(self.descriptor, mmap.PAGESIZE)
+        self._is_due = threading.Event()
+        self._written_s = 0.0
+        self._lock = threading.Lock()
+        self._commit: Callable[[], None] = lambda: None
+
+    def start(self, commit: Callable[[], None]) -> None:
+        """Wait until the mount is served; from then on, call `commit` after each sync."""
+        self._commit = commit
+        self._dirty()
+        threading.Thread(target=self._watch, daemon=True).start()
+
+    def note_write(self) -> None:
+        """Note that the kernel has written the sentinel's page."""
+        self._written_s = time.monotonic()
+        self._is_due.set()
+
+    def note_mapped_write(self) -> None:
+        """Note that the kernel has written a mapped page of the node."""
+        if time.monotonic() < self._written_s + WRITEBACK_S:
+            self._is_due.set()
+
+    def settle(self) -> None:
+        """Complete the commit of every sync that has returned."""
+        with self._lock:
+            self._dirty()  # waits for a write of the page that is in flight
+            if self._is_due.is_set():
+                self._is_due.clear()
+                self._dirty()
+                self._commit()
+
+    def _watch(self) -> None:
+        while self._is_due.wait():
+            self.settle()
+
+    def _dirty(self) -> None:
+        self._child.sendall(b".")
+        if not self._child.recv(1):
+            raise EOFError("the process that detects sync and syncfs has ended")
+
+
+def _keep_dirty(path: str, server: socket.socket) -> None:
+    """Dirty the page at each request, and exit when the server does."""
+    try:
+        page = None
+        while server.recv(1):
+            page = page or mmap.mmap(os.open(path, os.O_RDWR), mmap.PAGESIZE)
+            page[0] = 1
+            server.sendall(b".")
+    except OSError:
+        traceback.print_exc()
+    finally:
+        os._exit(0)
