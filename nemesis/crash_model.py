@@ -99,13 +99,13 @@ def power_loss(
     """Return what reaches the disk of each file in the strict model; an append tears at `atomic_bytes`."""
     writes = [change for file in files for change in file.changes if isinstance(change, Write)]
     chosen = _choose_sectors(sorted(writes, key=lambda write: write.at_ns), rng)
-    survivors = []
-    for size, changes in files:
-        kept = list(_with_ordered_sizes(size, _by_sector(changes, chosen, rng)))
-        if not kept and changes and isinstance(first := changes[0], Write):
+    survivors = [list(_with_ordered_sizes(size, _by_sector(changes, chosen, rng))) for size, changes in files]
+    if all(kept == list(file.changes) for file, kept in zip(files, survivors, strict=True)):
+        survivors = [[] for _ in files]  # a loss of nothing would test no more than a kill
+    for (size, changes), kept in zip(files, survivors, strict=True):
+        if not kept and isinstance(first := changes[0], Write):
             unit = atomic_bytes if first.at >= size else SECTOR_BYTES
-            kept = surviving_changes(changes, rule, rng, atomic_bytes=unit)
-        survivors.append(kept)
+            kept.extend(surviving_changes(changes, rule, rng, atomic_bytes=unit))
     return survivors
 
 

@@ -145,6 +145,7 @@ def _scenario_values(config: Config, scenario: ScenarioConfig) -> dict[str, Any]
     return {
         "faults": config.faults,
         "require_effect": config.require_effect if has_faults else config.require_effect or None,
+        "crash_model": config.crash_model if config.crash_model != SETTINGS["crash_model"].default else None,
         **{name: getattr(scenario, name) for name in names},
     }
 

@@ -100,7 +100,7 @@ class Recovery:
 
 @dataclass(frozen=True, slots=True)
 class DiskLoss:
-    """What the disk of a real node has discarded at one time.
+    """The changes that the disk of a real node has discarded at one time.
 
     Attributes:
         cause: `power loss`, or `restart` after a failed sync.

@@ -6,21 +6,27 @@ from collections.abc import Sequence
 
 import msgspec
 
-from splitbrain.harness.record.facts import DiskLoss
+from splitbrain.harness.record.facts import DiskLoss, RunRecord
 from splitbrain.harness.verdict.checks import Check
 
 LINES_MAX = 12
+SHIM_LIMITS = (
+    "the disk shim does not find missing barriers, missing directory syncs or retried fsyncs; "
+    "--disk-backend fuse does"
+)
 
 
-def check_disk(losses: Sequence[DiskLoss], *, has_failed: bool) -> tuple[Check, ...]:
-    """Return the check, if there were losses. Only a run that has failed lists them in its lines."""
-    if not losses:
+def check_disk(record: RunRecord, *, has_failed: bool) -> tuple[Check, ...]:
+    """Return the check, if it has anything to report. Only a run that has failed lists the losses in its lines."""
+    losses = record.disk_losses
+    limits = (SHIM_LIMITS,) if record.facts.get("disk_backend") == "shim" else ()
+    if not (losses or limits):
         return ()
     details = {"losses": msgspec.to_builtins(losses)}
     lines = _describe(losses) if has_failed else ()
     blind = next((loss for loss in losses if loss.unseen), None)
     if blind is None:
-        return (Check("disk", "valid", lines, details),)
+        return (Check("disk", "valid", lines or limits, details),)
     cause = "the disk shim cannot see how a node syncs"
     line = f"{cause}: {blind.node} uses {blind.unseen[0]}; such programs need --disk-backend fuse"
     return (Check("disk", "unknown", (line, *lines), details | {"cause": cause}),)

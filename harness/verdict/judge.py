@@ -92,7 +92,7 @@ def check_run(
         available := check_availability(spans, config, record, ops),
         check_exercise(ops, config, record, availability.Availability(**available.details)),
     ]
-    checks += check_disk(record.disk_losses, has_failed=merged(checks) == "invalid" or bool(record.crashes))
+    checks += check_disk(record, has_failed=merged(checks) == "invalid" or bool(record.crashes))
     if config.faults or record.faults:
         checks.append(check_effect(spans, config, record))
     if record.liveness is not None:

@@ -275,6 +275,10 @@ class SqliteWal(SqliteJournal):
     pragmas = "pragma journal_mode=wal; pragma synchronous=full"
 
 
+class SqliteWalNormal(SqliteJournal):
+    pragmas = "pragma journal_mode=wal; pragma synchronous=normal"
+
+
 def respond(store, line):
     """Serve `[key]`, which reads a set, or `[key, element]`, which adds to it."""
     request = json.loads(line)

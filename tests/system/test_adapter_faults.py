@@ -16,6 +16,7 @@ pytestmark = [pytest.mark.system, pytest.mark.timeout(1500)]
 
 STORE = Path(__file__).parents[1] / "support" / "file_store.py"
 UNSYNCED = STORE.with_name("unsynced.py")
+DURABLE_SET = f"{STORE.with_name('durable_set.py')}:DurableSet"
 QUICK = ("--time-limit", "2", "--recovery", "0", "--seed", "1")
 CLUSTERS = ["local", pytest.param("docker", marks=pytest.mark.long)]
 
@@ -143,6 +144,11 @@ DURABLE = {
         8_000,
     ),
     "raft": (("--nodes", "3"), ("--bug", "never-syncs"), 4_000),
+    "sqlite": (
+        ("--nodes", "1", "--system", DURABLE_SET, "--workload", "set", "--system-option", "store=SqliteWal"),
+        ("--system-option", "store=SqliteWalNormal"),
+        2_500,
+    ),
 }
 
 

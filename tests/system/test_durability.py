@@ -94,6 +94,7 @@ def test_a_correct_store_is_valid_on_fuse(demand_pass, store):
 def test_the_verdict_on_the_shim(tmp_path, demand_pass, store):
     if SHIM[store] in ("valid", "missed"):
         demand_pass(store, "shim")
+        assert "the disk shim does not find" in (tmp_path / "latest" / "report.txt").read_text()
         return
     code, summary = run(tmp_path, store, "shim")
     expected, pattern = {"invalid": (1, DISCARD), "unknown": (2, "uses mmap .* --disk-backend fuse")}[

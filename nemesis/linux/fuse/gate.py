@@ -119,6 +119,11 @@ class Gate:
 
     # -- the harness's commands -----------------------------------------------------------------------------------
 
+    @property
+    def is_holding(self) -> bool:
+        """Whether `hold` has blocked a sync of the node's latest incarnation."""
+        return self._is_holding.is_set()
+
     def hold(self, number: int, pattern: str, timeout_s: float) -> bool:
         """Block the `number`th sync from now of a matching file, and every sync after it; return whether it came."""
         with self._lock:

@@ -313,10 +313,11 @@ class Journal:
             self._drop(inode)
         self.sync_names()
 
-    def lose_power(self, rule: DiskRule, rng: RandomSource) -> Discarded:
+    def lose_power(self, rule: DiskRule, rng: RandomSource, *, reorders: bool = True) -> Discarded:
         """Undo the changes that do not survive by `nemesis.crash_model`, while no process uses the files."""
         discards: list[Discard] = []
-        for (inode, file), kept in zip(list(self._files.items()), self._survivors(rule, rng), strict=True):
+        survivors = self._survivors(rule, rng, reorders=reorders and self.is_strict)
+        for (inode, file), kept in zip(list(self._files.items()), survivors, strict=True):
             _reset(file, kept)
             discards += crash_model.discarded(_name_of(file.descriptor), file.changes, kept)
             self._drop(inode)
@@ -333,9 +334,9 @@ class Journal:
         byte_count = sum(one.end - one.start for one in discards if one.end)
         return Discarded(byte_count, len(names), summarize([*discards, *names]))
 
-    def _survivors(self, rule: DiskRule, rng: RandomSource) -> list[list[Change]]:
+    def _survivors(self, rule: DiskRule, rng: RandomSource, *, reorders: bool) -> list[list[Change]]:
         files = [PendingFile(file.undo[0].size, file.changes) for file in self._files.values()]
-        if self.is_strict:
+        if reorders:
             return crash_model.power_loss(files, rule, rng)
         return [
             crash_model.surviving_changes(file.changes, rule, rng, atomic_bytes=SECTOR_BYTES)

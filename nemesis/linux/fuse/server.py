@@ -47,7 +47,9 @@ class Commands:
         self._sentinel = sentinel
         self._files = files
         self._journal = journal
+        self._gate = gate
         self._rng = rng
+        self._has_lost_power = False
         self.hold, self.let_pass, self.abort, self.reset = gate.hold, gate.let_pass, gate.abort, gate.reset
 
     def start(self) -> None:
@@ -63,8 +65,12 @@ class Commands:
         """Discard what the dead node has not synced; return the counts, and the files that are still being written."""
         still_open = self._wait_for_writers()
         self._sentinel.settle()
+        # One power loss must suffice to expose a node that never syncs.
+        reorders, self._has_lost_power = self._has_lost_power or self._gate.is_holding, True
         with self._files.mutex:
-            lost = self._journal.lose_power(DiskRule(lose_unsynced=True, torn_write=torn_write), self._rng)
+            lost = self._journal.lose_power(
+                DiskRule(lose_unsynced=True, torn_write=torn_write), self._rng, reorders=reorders
+            )
         self._expire_caches()
         return Loss(
             lost.byte_count, tuple(still_open), lost.name_count, self._journal.write_backs, lost.changes

@@ -1,4 +1,4 @@
-"""The states that a power loss can leave in the strict model: all that a disk allows, and no other."""
+"""The states that a power loss can leave in the strict model: those that a disk allows, if they lose data."""
 
 from random import Random
 
@@ -15,12 +15,12 @@ def write(at, size=512):
 @pytest.mark.parametrize(
     ("size", "changes", "lost"),
     [
-        (1024, [write(512), write(0)], {(), (512,), (0,), (512, 0)}),
-        (1024, [write(0, 8), write(8, 8)], {(), (8,), (0, 8)}),
-        (0, [write(0), write(512)], {(), (512,), (0, 512)}),
-        (512, [write(512), write(0)], {(), (512,), (0,), (512, 0)}),
-        (1024, [write(0, 1024)], {(), (0,), (512,)}),
-        (1024, [Truncate(1, 0), write(512)], {(), (512,), (0, 512)}),
+        (1024, [write(512), write(0)], {(512,), (0,), (512, 0)}),
+        (1024, [write(0, 8), write(8, 8)], {(8,), (0, 8)}),
+        (0, [write(0), write(512)], {(512,), (0, 512)}),
+        (512, [write(512), write(0)], {(512,), (0,), (512, 0)}),
+        (1024, [write(0, 1024)], {(0,), (512,)}),
+        (1024, [Truncate(1, 0), write(512)], {(512,), (0, 512)}),
     ],
     ids=["overwrites", "one sector", "appends", "append and header", "torn", "truncation"],
 )
