@@ -55,7 +55,7 @@ def run(folder, store, backend):
         "run", folder, store, "--fault", "none", "--fault-plan", folder / "faults.json", "--disk-backend", backend,
         "--time-limit", "8", "--recovery", "0", "--rate", "40", "--seed", "1", "--no-require-effect",
     )  # fmt: skip
-    assert "n1 lost power" in (Path(summary["run_dir"]) / "results.json").read_text()
+    assert "power fails on n1" in report(summary)
     return code, summary
 
 

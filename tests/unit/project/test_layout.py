@@ -33,6 +33,9 @@ NONDETERMINISTIC = {
     # These run only on real machines.
     "nemesis/linux/clock.py",
     "nemesis/linux/fuse/gate.py",
+    "nemesis/linux/fuse/journal.py",
+    "nemesis/linux/fuse/sentinel.py",
+    "nemesis/linux/power.py",
     "nemesis/linux/fuse/server.py",
     "nemesis/linux/nfqueue.py",
     "nemesis/linux/prober.py",
