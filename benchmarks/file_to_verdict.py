@@ -8,7 +8,7 @@ Peers are ready binaries: AWDIT's own, and for Porcupine, which is a library, `p
 files are made from a seed, each valid and with one violation; `--folder` keeps them. The programs take turns, and each
 figure is the median of its rounds. A peer that crashes, or does not decide within `--seconds` or 10 GiB is run
 once, and its ratio is a lower bound. splitbrain's time includes the explanation and confirmation of a violation.
-For a file in EDN, Porcupine reads the same history as JSON lines. `--test-data` adds the key-value histories in the
+For a file in EDN, Porcupine reads the same history as JSON lines. `--test-data` adds the histories in the
 folder `test_data` of a Porcupine checkout. The exit code is 1 if any program gives a wrong verdict.
 """
 
@@ -18,6 +18,7 @@ import argparse
 import hashlib
 import json
 import os
+import re
 import resource
 import shutil
 import statistics
@@ -32,6 +33,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from splitbrain.checkers import Op, encode_op, fast, read_history
+from splitbrain.checkers.history import is_mismatch
 from splitbrain.checkers.own_code import module_from_file
 
 PEER_BYTES_MAX = 10 << 30
@@ -207,7 +209,7 @@ def by_exit_code(code, _output):
 def programs(options, shape, path):
     """By name, a function that runs each program on the file."""
     model, seconds = SHAPES[shape][0], options.seconds
-    initial = "0" if model.endswith("register") else "null"
+    initial = "0" if model.endswith("register") and path.suffix != ".log" else "null"
     named = ["--checker", f"rw-register:model={model}"] if shape == "transactions" else ["--model", model]
     if model in USER_MODELS:
         named = ["--model", f"{Path(__file__).with_name('user_models.py')}:{model}"]
@@ -275,11 +277,21 @@ def start_up(folder):
 
 
 def porcupine_files(test_data, folder):
-    """Yield the shape, a copy and the verdict of each key-value history, and write it as JSON lines too."""
+    """Yield the shape, a copy and the verdict of each history, and write it as JSON lines too."""
     for source in sorted(test_data.glob("kv/*.txt")):
         path = shutil.copyfile(source, folder / f"{source.stem}.edn")
         path.with_suffix(".jsonl").write_bytes(b"".join(map(encode_op, read_history(source).lines)))
         yield "strings", path, "valid" if source.stem.endswith("ok") else "invalid"
+    tests = test_data.with_name("porcupine_test.go").read_text()
+    for number, is_valid in re.findall(r"checkJepsen\(t, (\d+), (true|false)\)", tests):
+        source = test_data / "jepsen" / f"etcd_{number:0>3}.log"
+        path = shutil.copyfile(source, folder / source.name)
+        lines = [
+            replace(op, error="mismatch") if op.type == "fail" and is_mismatch(op, bare=True) else op
+            for op in read_history(source).lines
+        ]
+        path.with_suffix(".jsonl").write_bytes(b"".join(map(encode_op, lines)))
+        yield "cas", path, "valid" if is_valid == "true" else "invalid"
 
 
 def measure(options, folder):

@@ -37,8 +37,8 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.linear import easy_keys, oracle
 from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.linear.columns import from_events
-from splitbrain.checkers.linear.compiled_search import CompiledSearcher, TooLarge, explore
-from splitbrain.checkers.linear.problem import Meter, compile_problem
+from splitbrain.checkers.linear.compiled_search import CompiledSearcher, explore
+from splitbrain.checkers.linear.problem import Meter, compile_exact, compile_problem
 from splitbrain.checkers.models import misfit, revisions
 from splitbrain.checkers.values import freeze
 
@@ -364,15 +364,12 @@ def compiled(history, model):
     if len({operation.key for operation in operations}) != 1:
         return None
     problem = compile_problem(operations, model)
-    if not problem.forms and explore(problem, CELLS_MAX) is None:
-        return None
-    try:
-        searcher = CompiledSearcher(problem)
-    except TooLarge:
-        return None
+    searchers = [CompiledSearcher(compile_exact(operations, model), until_s=0)]  # without a table
+    if problem.forms or explore(problem, CELLS_MAX) is not None:
+        searchers.append(CompiledSearcher(problem))
     meter = Meter(10**6, 1 << 28, now_s() + 1000)
-    deep, levelwise = (searcher.run(order, meter, 10**5).valid for order in ("dfs", "bfs"))
-    return deep if deep is levelwise else "two answers"
+    answers = {one.run(order, meter, 10**5).valid for one in searchers for order in ("dfs", "bfs")}
+    return answers.pop() if len(answers) == 1 else "two answers"
 
 
 def quick(history, model):

@@ -26,8 +26,9 @@ from splitbrain.checkers import HistoryError, compiled, parse_history
 from splitbrain.checkers.check import judge
 from splitbrain.checkers.events import Events
 from splitbrain.checkers.formats import scanning
+from splitbrain.checkers.formats.span_fields import CODES
 
-USUAL = (0, 1, 2, 3, -1, "a", "b")
+USUAL = (0, 1, 2, 3, -1, "a", "b", {"a": [1], "b": {}})
 ODD = (
     *("é", "", " a", ":a", "3", "\u2028", 'q"', "x" * 40, None, True, False, 1.0, 1.5, 1e300),
     *((1 << 61) - 1, 1 << 61, -(1 << 61), 1 << 63, 1 << 70, 9 * 10**18 + 7),
@@ -38,6 +39,9 @@ ODD = (
         ["x", [1, 2]],
         [1, 2, 3],
         {"a": 1},
+        {"a": True},
+        {"a": 1.0},
+        {},
         [[[[[[[[[[1]]]]]]]]]],
         [["r", 1]],
         [1.5, 2],
@@ -55,6 +59,17 @@ OTHER_FIELDS = (
     "end",
     "processes",
 )
+ANNOTATIONS = {
+    "server": ("n1", "é", 0, None, {"a": 1}),
+    "latency_ms": (0.25, 3, -1.5, ""),
+    "meta": ({"server": "n1"}, {}, {"trace": {"ok": False}}, {"trace": [1]}),
+}
+RESPONSE_FIELDS = ANNOTATIONS | {
+    "err": ("", "timeout", "ErrNoKey", "mismatch", False),
+    "status": ("ok", "fail", "info", 200),
+    "success": (True, False),
+    "revision": (0, 1, 2),
+}
 EDN_WORDS = (
     "1N",
     "1.1M",
@@ -144,11 +159,43 @@ def random_rows(rng):
     return rows
 
 
+def random_records(rng):
+    """Records of whole operations, flat or nested as Porcupine's are."""
+    workload = rng.choice(("register", "register", "strings", "strings", "counter", "w"))
+    is_nested, has_codes, is_split = (rng.random() < 0.5 for _ in range(3))
+    start, end = rng.choice(
+        (("Call", "Return"), ("start", "end"), ("start_ms", "end_ms"), ("start_s", "end"))
+    )
+    clients = rng.choice(((0, 1, 2), (0, 1, 2), (None,), ("a", "1", 1, -1, None)))
+    tick, answer = rng.choice((1, 1, 1, 0.25)), rng.choice(("value", "result", "Output"))
+    rows, call = [], 0
+    for place in range(rng.randrange(1, 9)):
+        f, value = _request(rng, workload, place)
+        call += rng.randrange(3)
+        ret = (
+            tick * (call + rng.randrange(3))
+            if rng.random() < 0.9
+            else rng.choice((None, -1, 99, (1 << 63) - 1))
+        )
+        request = {"Op": CODES.index(f) if has_codes and f in CODES else f, "Key": rng.choice("xy")}
+        request |= {"old": value[0], "new": value[1]} if f == "cas" and is_split else {"value": value}
+        response = {answer: _response(rng, workload, f, value)} if f in {"read", "get"} else {}
+        if rng.random() < 0.3:
+            name = rng.choice(list(RESPONSE_FIELDS))
+            response[name] = rng.choice(RESPONSE_FIELDS[name])
+        if rng.random() < 0.1:
+            spoiled = rng.choice((request, response or request))
+            spoiled[rng.choice(list(spoiled))] = rng.choice((*ODD, "timeout"))
+        row = {"client": rng.choice(clients), start: tick * call, end: ret}
+        rows.append(row | ({"Input": request, "Output": response} if is_nested else request | response))
+    return rows[:: rng.choice((1, 1, -1))]
+
+
 def spoil(rng, rows):
     """Do what people's programs do."""
     for _ in range(rng.choice((0, 0, 1, 1, 2))):
         row = rng.choice(rows)
-        match rng.randrange(12):
+        match rng.randrange(13):
             case 0:
                 rng.shuffle(rows)
             case 1:
@@ -182,6 +229,9 @@ def spoil(rng, rows):
                     one["index"] = 0
             case 11:
                 row["time_ns"] = rng.choice((0, -5, 17 * 10**17))
+            case 12:
+                name = rng.choice(list(ANNOTATIONS))
+                row[name] = rng.choice(ANNOTATIONS[name])
 
 
 def _items(rng, row):
@@ -253,9 +303,12 @@ def as_plume(rng):
 def random_file(rng):
     """A format and the bytes of a file."""
     form = rng.choice(("jsonl", "jsonl", "edn", "edn", "plume"))
-    rows = random_rows(rng)
+    is_whole = rng.random() < 0.4
+    rows = random_records(rng) if is_whole else random_rows(rng)
     spoil(rng, rows)
     text = as_plume(rng) if form == "plume" else as_json(rng, rows) if form == "jsonl" else as_edn(rng, rows)
+    if is_whole and rng.random() < 0.3:
+        form, text = "json", json.dumps(rows, indent=rng.choice((None, 1)))
     data = text.encode()
     for _ in range(rng.choice((*[0] * 8, 1, 2))):
         at = rng.randrange(len(data))

@@ -99,20 +99,18 @@ def pairs_of(history: History, *, needs_indexes: bool = True) -> Pairs | None:
     by_time = history.timed and not history.is_line_order
     if by_time not in kept:
         table = table_of(history)
-        if table is not None and not needs_indexes and not isinstance(history.lines, Events):
-            _index_by_place(table, history.lines)
         pairs = None if table is None else Pairs(table)
         kept[by_time] = pairs if pairs is not None and pairs.pair(by_time) else None
-    return kept[by_time]
+    pairs = kept[by_time]
+    if pairs is None or is_rising(pairs.table.index.column(), 1):
+        return pairs
+    return None if needs_indexes or _repeats_an_index(history.lines) else pairs
 
 
-def _index_by_place(table: EventTable, lines: Sequence[Op]) -> None:
-    """Make the table's indexes rise, unless two invocations share one, which pairing on objects reports."""
-    indexes = table.index.column()
-    if not is_rising(indexes, 1):
-        invoked = [op.index for op in lines if op.type == "invoke"]
-        if len(set(invoked)) == len(invoked):
-            memoryview(indexes)[:] = array("q", range(len(lines)))
+def _repeats_an_index(lines: Sequence[Op]) -> bool:
+    """Whether two invocations share an index, which pairing on objects reports. Scanners never leave such events."""
+    invoked = [] if isinstance(lines, Events) else [op.index for op in lines if op.type == "invoke"]
+    return len(set(invoked)) < len(invoked)
 
 
 def decode_scalar(table: EventTable, code: int) -> Hashable:

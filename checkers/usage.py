@@ -108,7 +108,7 @@ def _columns_show_none(history: History, without_argument: set[str], without_res
         has_argument = op.type == "invoke" and op.f in without_argument and op.value is not None
         if has_argument or (op.type == "ok" and type(op.process) is not int):
             return False
-    pairs = pairs_of(history)
+    pairs = pairs_of(history, needs_indexes=False)
     return pairs is not None and all(
         pairs.results_repeat_arguments(pairs.table.words.number_of(f))
         for f in without_result & history.client_fs()

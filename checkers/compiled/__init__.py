@@ -26,7 +26,10 @@ EXTENSION = "_splitbrain_kernels"
 MODULES = (
     "arrays",
     "events",
+    "lexer",
     "scanner",
+    "span_order",
+    "span_scanner",
     "pairing",
     "writers",
     "zones",

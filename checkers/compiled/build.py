@@ -36,7 +36,7 @@ _DIRECTIVES = {
 #: The functions of the innermost loops.
 _INLINED = {
     *("append", "mix", "_hash", "_slot", "length", "element", "step_kind", "new_list", "outcome", "rank"),
-    *("_next_byte", "_name", "_after", "after"),
+    *("next_byte", "name", "to_value", "pass_comma", "_after", "after"),
 }
 _OPTIMIZED = () if os.name == "nt" else ("-O2", "-g0", "-fwrapv")
 #: With link-time optimization, gcc generates the code of the one large source file on all cores.

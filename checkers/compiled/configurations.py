@@ -7,13 +7,16 @@ subtraction compares all four; and last its entry in the trail, which is no part
 
 from __future__ import annotations
 
+from typing import Any
+
 from splitbrain.checkers.compiled import use_compiled
-from splitbrain.checkers.compiled.arrays import Ints, Vector, full, mix, sort_order
+from splitbrain.checkers.compiled.arrays import Ints, Numbering, Vector, full, mix, sort_order
 from splitbrain.checkers.compiled.pairing import CAS, DIFFERS, NEVER, WRITE
 from splitbrain.checkers.compiled.quick_search import SLOTS
 
-#: The form of a kind whose transitions are in the table.
-BY_TABLE = -1
+#: The form of a kind whose transitions are in the table, and of one for which the model is called on demand.
+BY_TABLE, _BY_MODEL = -1, -2
+_STATES_MAX = 1 << 32
 COUNT_BITS = 15
 COUNT_MAX = (1 << (COUNT_BITS - 1)) - 1
 _SIGNS = (COUNT_MAX + 1) * (1 + (1 << COUNT_BITS) + (1 << 2 * COUNT_BITS) + (1 << 3 * COUNT_BITS))
@@ -31,9 +34,13 @@ class SearchTask:
     ret: Ints
     kind: Ints
     effect: Ints  # by kind
-    code: Ints  # by kind: a register's form and its two values, or `BY_TABLE`
+    code: Ints  # by kind: a register's form and its two values, `BY_TABLE`, or `_BY_MODEL`
     table: Ints  # the next state, at kind * states + state; -1 where the kind is illegal
-    states: int
+    states: int  # a bound, if the model is called
+    calls_model: bool
+    _step: Any
+    _transitions: Numbering  # of a kind and a state, for which the model was called
+    _targets: Vector
     info_kind: Ints  # the kinds that indeterminate operations have
     info_start: Ints  # where those of each are in `info_operation`
     info_operation: Ints
@@ -88,7 +95,18 @@ class SearchTask:
 
     def set_transitions(self, code: Ints, table: Ints, states: int) -> None:
         """Say what each kind does."""
-        self.code, self.table, self.states = code, table, states
+        self.code, self.table, self.states, self.calls_model = code, table, states, False
+
+    def set_model(self, step: Any) -> None:
+        """Have `after` call this function, once for each kind and state that a search meets."""
+        self.code, self.states, self.calls_model = full(3 * len(self.effect), _BY_MODEL), _STATES_MAX, True
+        self._step, self._transitions, self._targets = step, Numbering(), Vector()
+
+    def _by_model(self, kind: int, state: int) -> int:
+        number = self._transitions.number(kind, 4 * state)
+        if number == self._targets.size:
+            self._targets.append(self._step(kind, state))
+        return self._targets.items[number]
 
     def set_indeterminate(self, kinds: Ints, starts: Ints, operations: Ints) -> None:
         """Name the indeterminate operations, kind by kind."""
@@ -100,6 +118,8 @@ class SearchTask:
         form = self.code[3 * kind]
         if form == BY_TABLE:
             return self.table[kind * self.states + state]
+        if form == _BY_MODEL:
+            return self._by_model(kind, state)
         if form == WRITE:
             return self.code[3 * kind + 1]
         if form == CAS:

@@ -2,13 +2,14 @@
 
 A value is one integer, its *code*. The two lowest bits say what the rest is:
 
-    0   a constant: `NIL`, `FALSE`, `TRUE`, or `OPAQUE` for a value that has no code (a float, a map, a huge integer)
+    0   a constant: `NIL`, `FALSE`, `TRUE`, or `OPAQUE` for a value that has no code (a float, a huge integer);
+        or, from `FIRST_MAP` on, the number of a map that a scanner has read
     1   an integer
     2   the number of a text
     3   the offset of a list among the cells: its length, and then the code of each element
 
-Scalars are equal exactly if their codes are. An event's *label* packs its type, its flags, and the numbers of the words
-for its f, error and node.
+Scalars and maps are equal exactly if their codes are. An event's *label* packs its type, its flags, and the numbers of
+the words for its f, error and node.
 """
 
 from __future__ import annotations
@@ -18,10 +19,11 @@ from typing import Any
 from splitbrain.checkers.compiled import use_compiled
 from splitbrain.checkers.compiled.arrays import HASH_MASK, Bytes, Column, Ints, Numbering, Vector, full, mix
 
-NIL, FALSE, TRUE, OPAQUE = 0, 4, 8, 12
+NIL, FALSE, TRUE, OPAQUE, FIRST_MAP = 0, 4, 8, 12, 16
 INTEGER, TEXT, LIST = 1, 2, 3
 INTEGER_MAX = (1 << 61) - 1
 DEPTH_MAX = 8
+_MAP_ENTRIES_MAX = 64
 
 INVOKE, OK, FAIL, INFO = 0, 1, 2, 3
 TYPE_MASK = 3
@@ -123,6 +125,9 @@ class EventTable:
     _types: Any
     _word_numbers: Any
     _text_codes: Any
+    _sequences: Numbering  # of a shorter sequence, or -1 for the empty one, and one more code
+    _map_entries: Vector  # for the sequence of a map, the list of its keys and values as they were first read
+    _maps_end: int  # the cells before it may belong to a map
 
     def __init__(self) -> None:
         self.index, self.time, self.process, self.label = Vector(), Vector(), Vector(), Vector()
@@ -132,6 +137,7 @@ class EventTable:
         self._types = ("invoke", "ok", "fail", "info")
         self._word_numbers = {}
         self._text_codes = {}
+        self._sequences, self._map_entries, self._maps_end = Numbering(), Vector(), 0
 
     def add(self, index: int, time: int, process: int, label: int, key: int, value: int) -> None:
         """Append an event."""
@@ -204,6 +210,45 @@ class EventTable:
         self.cells.items[offset] = length
         return offset
 
+    def release_cells(self, size: int) -> None:
+        """Drop the cells from this offset on, except those that maps need."""
+        self.cells.size = max(size, self._maps_end)
+
+    def map_code(self, entries: int) -> int:
+        """Return the code of the map whose keys and values alternate in a list.
+
+        It is `OPAQUE` unless the keys are a few distinct texts or integers.
+        """
+        length = self.length(entries)
+        if length & 1 == 1 or length > 2 * _MAP_ENTRIES_MAX:
+            return OPAQUE
+        sequence, previous = -1, 0
+        for turn in range(length >> 1):  # a selection sort, by the codes of the keys
+            least = -1
+            for n in range(0, length, 2):
+                key = self.element(entries, n)
+                if (turn == 0 or key > previous) and (least < 0 or key < self.element(entries, least)):
+                    least = n
+            previous = OPAQUE if least < 0 else self.element(entries, least)
+            if previous & 3 not in (INTEGER, TEXT):
+                return OPAQUE
+            sequence = self._extended(self._extended(sequence, previous), self.element(entries, least + 1))
+        number = sequence + 1
+        self._map_entries.reserve(number + 1)
+        if self._map_entries.items[number] == NIL:
+            self._map_entries.items[number] = entries
+            self._maps_end = self.cells.size
+        return FIRST_MAP + 4 * number
+
+    def _extended(self, sequence: int, code: int) -> int:
+        """Return the number of a sequence with one more value; equal lists count as one value."""
+        if code & 3 == LIST:
+            inner = -1
+            for n in range(self.length(code)):
+                inner = self._extended(inner, self.element(code, n))
+            code = 4 * inner + LIST
+        return self._sequences.number(sequence, code)
+
     def length(self, code: int) -> int:
         """Return the length of a list, or -1 for any other value."""
         return self.cells.items[code >> 2] if code & 3 == LIST else -1
@@ -223,6 +268,9 @@ class EventTable:
             for n in range(self.length(code)):
                 elements.append(self.decode_value(self.element(code, n)))
             return elements
+        if code >= FIRST_MAP:
+            entries: Any = self.decode_value(self._map_entries.items[(code - FIRST_MAP) >> 2])
+            return dict(zip(entries[::2], entries[1::2], strict=True))
         return None if code == NIL else code == TRUE
 
     def decode(self, place: int, make_op: Any) -> Any:
@@ -267,8 +315,10 @@ class EventTable:
     def _shape(self, code: int) -> int:
         """Classify a value; of a list the length up to 4, the second element, and whether it is a transaction count."""
         length = self.length(code)
+        if code & 3 == 0:
+            return min(code, FIRST_MAP + 4)
         if length < 0:
-            return code if code & 3 == 0 or code == 4 * EMPTY_TEXT + TEXT else code & 3
+            return code if code == 4 * EMPTY_TEXT + TEXT else code & 3
         second = self.element(code, 1) if length == 2 else TRUE
         shape = 64 + min(length, 4) + (8 if second == NIL else 16 if self.length(second) == 2 else 0)
         appends = 0

@@ -36,10 +36,12 @@ class LevelSearch:
     Attributes:
         configurations: the number that it has expanded.
         deepest: the highest level that it has reached.
+        cutoff: the configurations at which it gives up in the middle of a level, and cannot be resumed; 0 for never.
     """
 
     configurations: int
     deepest: int
+    cutoff: int
     _task: SearchTask
     _is_depth_first: bool
     _bytes_max: int
@@ -87,7 +89,7 @@ class LevelSearch:
         self._trail_before, self._trail_choice, self._watchers = Vector(), Vector(), Vector()
         self._trail_before.append(0)
         self._trail_choice.append(0)
-        self._last_choice = 0
+        self._last_choice = self.cutoff = 0
         self._open, self._pure, self._overwrites = Vector(), Vector(), Vector()
         self._open.reserve(task.words)
         self._pure.reserve(task.words)
@@ -263,11 +265,13 @@ class LevelSearch:
 
     def _is_within_budget(self) -> bool:
         self._ticks += 1
-        if self._ticks & 63 == 0:
+        if 0 < self.cutoff <= self.configurations:
+            self._failure = OUT_OF_CONFIGURATIONS
+        elif self._ticks & 63 == 0:
             held = self._current.held_bytes() + self._other.held_bytes() + self._nodes.held_bytes()
             if held + 16 * self._trail_choice.size > self._bytes_max:
                 self._failure = OUT_OF_BYTES
-            elif self._ticks & (CLOCK_MASK >> 2) == 0 and self._is_late():
+            elif (self._task.calls_model or self._ticks & (CLOCK_MASK >> 2) == 0) and self._is_late():
                 self._failure = OUT_OF_SECONDS
         return self._failure == 0
 
@@ -286,7 +290,7 @@ class LevelSearch:
             self._holder[_MODULUS * w + bit % _MODULUS] = x
 
     def _settle(self, at: int) -> bool:
-        """R1 and R4, for the node at an offset; return whether a pure operation was linearized."""
+        """R1 and R4, for the node at an offset; return whether an operation other than an overwrite fits it."""
         task: SearchTask = self._task
         rows: Vector = self._nodes.rows
         state, is_observed = rows.items[at], False
@@ -299,9 +303,10 @@ class LevelSearch:
                     continue
                 if self._pure.items[w] & bit != 0:
                     rows.items[at + 1 + w] |= bit
-                    is_observed = True
                 else:
                     rows.items[at + 1 + task.words + w] |= bit
+                if self._overwrites.items[w] & bit == 0:
+                    is_observed = True
         return is_observed
 
     def _next_indeterminate(self, at: int, n: int) -> int:
@@ -371,6 +376,8 @@ class LevelSearch:
         overwrites, is_early = task.effect[kind] == OVERWRITE, x != task.returning[self._level]
         then = task.after(kind, state)
         if then < 0 or (overwrites and nodes.flags.items[row] == _UNSEEN):
+            return
+        if then == state and is_early and not overwrites:  # R4
             return
         must_be_seen = (overwrites and is_early) or info >= 0
         if must_be_seen and not self._is_wanted(then):

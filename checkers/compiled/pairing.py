@@ -62,9 +62,9 @@ class Pairs:
         self._ranks = full(0, 0)
 
     def pair(self, is_timed: bool) -> bool:
-        """Pair all events of clients; False unless indexes rise, times do not fall, and the events fit each other."""
+        """Pair all events of clients; False unless times do not fall and the events fit each other."""
         table: EventTable = self.table
-        if not is_rising(table.index.column(), 1) or (is_timed and not is_rising(table.time.column(), 0)):
+        if is_timed and not is_rising(table.time.column(), 0):
             return False
         if is_timed and not is_rising(table.time.column(), 1):
             self._rank_ties()

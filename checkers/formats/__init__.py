@@ -199,7 +199,7 @@ def _scan(
         if reading is None or (mapping.terms is not None and not is_as_recorded):
             return None
         history = _history_of(reading, source, order, mapping)
-    if not is_as_recorded or reading.is_skimmed:
+    if not is_as_recorded or reading.is_skimmed or reading.is_whole:
         history.reread = partial(_reread, lambda: unpack.Text(text(), False), form, source, order, mapping)
     return history
 

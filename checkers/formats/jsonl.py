@@ -36,6 +36,7 @@ from splitbrain.checkers.formats.records import (
     says_nothing,
     word_of,
 )
+from splitbrain.checkers.formats.spans import is_span
 from splitbrain.checkers.formats.times import column_of, columns_in
 from splitbrain.checkers.formats.unpack import not_utf8, text_of
 from splitbrain.checkers.history import (
@@ -210,7 +211,8 @@ def _filled_line(body: bytes, first_line: int, place: int) -> str:
 
 
 def _usual_names(body: bytes) -> bool:
-    """Whether the first lines have the names of `_Line`, as these are written; others may stand beside them."""
+    """Whether the first lines are events with the exact names of `_Line`; others may stand beside them."""
+    records = []
     for raw in body[:_NAMES_BYTES].split(b"\n")[:_NAMES_LINES]:
         try:
             found = _any_decoder.decode(raw)
@@ -222,7 +224,8 @@ def _usual_names(body: bytes) -> bool:
             return False
         if _TIMES.isdisjoint(found) and columns_in(found):
             return False
-    return True
+        records.append(found)
+    return not any(map(is_span, records[:1])) or any(record.get("type") == "invoke" for record in records)
 
 
 def _has_results(lines: Sequence[Op | _Line], body: bytes) -> bool:

@@ -5,19 +5,26 @@ general reader then takes the whole file, and handles it or says what is wrong. 
 not read, such as an event of the nemesis, goes through the general reader and joins the columns.
 
 Extra fields are first *skimmed*: only their names are kept. That is enough for annotations, such as a server or a
-latency, which cannot change a verdict. EDN with other fields is scanned again, with their values.
+latency, which cannot change a verdict, and for fields that the user ignores. EDN with other fields is scanned again,
+with their values.
+
+Records of whole operations have a scanner of their own (`checkers.formats.span_layouts`), which also takes JSON arrays.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from typing import IO, Any
+
+import msgspec
 
 from splitbrain.checkers.compiled import IS_COMPILED
 from splitbrain.checkers.compiled.arrays import count_of, is_rising
 from splitbrain.checkers.compiled.events import EventTable
+from splitbrain.checkers.compiled.lexer import Lexer
 from splitbrain.checkers.compiled.plume import PlumeScanner
 from splitbrain.checkers.compiled.scanner import Scanner
 from splitbrain.checkers.events import Events
@@ -30,6 +37,7 @@ from splitbrain.checkers.formats.maps import add_extras
 from splitbrain.checkers.formats.positions import Where
 from splitbrain.checkers.formats.reading import Metadata, Reading
 from splitbrain.checkers.formats.records import FIELDS, field_of, is_client, named_txn, operation, plain
+from splitbrain.checkers.formats.span_layouts import SpanLayouts, UnusualError
 from splitbrain.checkers.formats.spans import is_known, is_span
 from splitbrain.checkers.formats.times import column_of
 from splitbrain.checkers.formats.unpack import LINE_BYTES_MAX
@@ -41,33 +49,44 @@ BUFFER_BYTES = 1 << 16
 #: JSON lines go to the general reader, which is then faster, once so many and more than a quarter were not scanned.
 _UNSCANNED_MAX = 1000
 _EDN_MAP = re.compile(rb"(?:#[A-Za-z][\w./]*+\s*+)?\{")
+#: The general reader takes the file after these, and has the message.
+_GIVING_UP = (UnusualError, ValueError, OverflowError, RecursionError, msgspec.DecodeError)
 _CLOSERS = {b"[": b"]", b"(": b")"}
 
 
-class _UnusualError(Exception):
-    """The text is for the general reader."""
-
-
-class _ValuesNeededError(_UnusualError):
+class _ValuesNeededError(UnusualError):
     """The values of fields that were skimmed may matter."""
 
 
 def scan(file: IO[bytes], form: str, where: Where, mapping: FieldMapping) -> Reading | None:
     """Read a UTF-8 stream without a byte-order mark; None if it needs the general reader."""
-    start, skims = file.tell(), mapping.terms is None and not mapping.ignored
-    try:
+    start, skims = file.tell(), mapping.terms is None
+    with suppress(*_GIVING_UP):
         if form == "edn":
-            try:
-                return _EdnReader(where, skims=skims).read(file)
-            except _ValuesNeededError:
-                file.seek(start)
-                return _EdnReader(where, skims=False).read(file)
+            with suppress(_ValuesNeededError):
+                return _EdnReader(where, mapping.ignored, skims=skims).read(file)
+            file.seek(start)
+            return _EdnReader(where, mapping.ignored, skims=False).read(file)
         # msgspec reads JSON faster than the scanner does when that is interpreted.
         if form == "jsonl" and IS_COMPILED:
-            return _JsonReader(where, skims=skims).read(file)
-        return _PlumeReader(where).read(file) if form == plume.FORMAT else None
-    except (_UnusualError, ValueError, RecursionError):  # the general reader has the message
-        return None
+            return _JsonReader(where, mapping.ignored, skims=skims).read(file)
+        if form == plume.FORMAT:
+            return _PlumeReader(where).read(file)
+    if form in {"edn", "jsonl", "json"} and skims and not mapping.ignored and IS_COMPILED:
+        file.seek(start)
+        with suppress(*_GIVING_UP):
+            return _SpanReader(where, form).read(file)
+    return None
+
+
+def _lexer(table: EventTable, form: str) -> Lexer:
+    parse_string = _parse_edn_string if form == "edn" else msgspec.json.decode
+    return Lexer(table, form == "edn", form != "jsonl", parse_string)
+
+
+def _parse_edn_string(literal: bytes) -> Any:
+    (text,) = read_forms(literal.decode())
+    return text
 
 
 class _Reader:
@@ -84,7 +103,7 @@ class _Reader:
         rest, is_last = b"", False
         while not is_last:
             if len(rest) > LINE_BYTES_MAX:
-                raise _UnusualError
+                raise UnusualError
             chunk = file.read(max(BUFFER_BYTES, len(rest)))
             is_last = not chunk
             data = b"".join((rest, chunk or b"\n", b"\0"))
@@ -93,7 +112,7 @@ class _Reader:
                 at = self.scan(data, end)
             rest = data[at:-1]
         if rest:
-            raise _UnusualError
+            raise UnusualError
         return self.reading()
 
     def read_record(self, data: bytes, at: int) -> int:
@@ -102,6 +121,20 @@ class _Reader:
 
     def reading(self) -> Reading:
         raise NotImplementedError
+
+    def finish(self, reading: Reading, samples: list[Op]) -> Reading | None:
+        """Move keys out of values; None if `Reading.history` would change the values or names in another way."""
+        split = keyed_values.by_key(samples)
+        if needs_interpretation(samples) or list(named_txn(split or samples)) != (split or samples):
+            return None
+        if split is None:
+            return replace(reading, regular=True)
+        self.table.split_keys()
+        encoded = {
+            place: keyed_values.apart(op) if is_client(op) else op for place, op in self.encoded.items()
+        }
+        notes = (*reading.notes, keyed_values.KEYED)
+        return replace(reading, lines=Events(self.table, encoded), regular=True, notes=notes)
 
 
 class _PlumeReader(_Reader):
@@ -112,27 +145,64 @@ class _PlumeReader(_Reader):
 
     def read_record(self, data: bytes, at: int) -> int:
         if data.find(b"\n", at) >= 0:
-            raise _UnusualError
+            raise UnusualError
         return -1
 
     def reading(self) -> Reading:
         self.scanner.finish()
         if not self.table.label.size:
-            raise _UnusualError
+            raise UnusualError
         return Reading(
             Events(self.table, {}), plume.FORMAT, where=self.where, regular=True, told=Metadata(initial=0)
         )
 
 
+class _SpanReader(_Reader):
+    def __init__(self, where: Where, form: str) -> None:
+        super().__init__(where)
+        self.form = form
+        self.lexer = _lexer(self.table, form)
+        self.layouts = SpanLayouts(self.lexer, is_array=form == "json")
+        self.scan = self.layouts.scan
+        self.brackets = b""  # around the records, as far as they were read
+        self.count_at_bracket = 0
+
+    def read_record(self, data: bytes, at: int) -> int:
+        first, count = data[at : at + 1], self.layouts.scanner.layout.size
+        if first == b";" and self.form == "edn":
+            return data.find(b"\n", at)
+        if first in b"[]()" and len(self.brackets) == (count > 0):
+            self.brackets, self.count_at_bracket = self.brackets + first, count
+            return at + 1
+        end = self.lexer.map_end(at)
+        if end >= 0 and data[end:-1].strip():  # else the buffer may have cut off the record or its separator
+            raise UnusualError
+        return -1
+
+    def reading(self) -> Reading:
+        scanner = self.layouts.scanner
+        allowed = {"jsonl": [b""], "json": [b"[]"] * scanner.is_closed, "edn": [b"", b"[]", b"()"]}[self.form]
+        if self.brackets not in allowed or self.count_at_bracket not in {0, scanner.layout.size}:
+            raise UnusualError
+        reading = self.layouts.reading(self.form, self.where)
+        assert isinstance(reading.lines, Events), "the layouts fill columns"
+        finished = self.finish(reading, reading.lines.samples)
+        if finished is None:
+            raise UnusualError
+        return finished
+
+
 class _MapReader(_Reader):
     """The part that JSON lines and EDN share."""
 
-    def __init__(self, where: Where, *, is_edn: bool, skims: bool) -> None:
+    def __init__(self, where: Where, form: str, ignored: frozenset[str], *, skims: bool) -> None:
         super().__init__(where)
-        self.scanner = Scanner(self.table, is_edn, skims)
+        self.lexer = _lexer(self.table, form)
+        self.scanner = Scanner(self.lexer, skims)
         self.scan = self._scan
         self._filled = 0
-        #: The paths of the annotations on the events of clients.
+        self._ignored = ignored
+        #: The paths of the annotations and ignored fields on the events of clients.
         self.annotations: dict[str, None] = {}
 
     def _scan(self, data: bytes, start: int) -> int:
@@ -142,6 +212,9 @@ class _MapReader(_Reader):
             self.note_skimmed()
         return end
 
+    def _is_ignored(self, path: str) -> bool:
+        return not self._ignored.isdisjoint((path, path.partition(".")[0]))
+
     def note_skimmed(self) -> None:
         """Add the skimmed fields to `annotations`, or raise `_ValuesNeededError`."""
         pairs = iter(self.scanner.paths.column().tolist())
@@ -149,8 +222,13 @@ class _MapReader(_Reader):
         for number, (parent, code) in enumerate(zip(pairs, pairs, strict=True)):
             name = field_of(self.table.decode_value(code))
             path = name if parent < 0 else f"{paths[parent]}.{name}"
-            is_filled = self.scanner.filled >> number & 1
-            if path in paths or is_known(path) or (is_filled and not is_annotation(path)):
+            # An exception counts even if it is a map without values.
+            is_filled = self.scanner.filled >> number & 1 or path == "exception"
+            if (
+                path in paths
+                or is_known(path)
+                or (is_filled and not (is_annotation(path) or self._is_ignored(path)))
+            ):
                 raise _ValuesNeededError
             paths.append(path)
             if is_filled:
@@ -162,12 +240,12 @@ class _MapReader(_Reader):
         self.scanner.indexed += has_index
         self.scanner.timed += has_time
         if not self.table.encode(op):
-            raise _UnusualError
+            raise UnusualError
 
     def events(self) -> Events:
         count = self.table.label.size
         if not count or self.scanner.indexed not in {0, count}:
-            raise _UnusualError
+            raise UnusualError
         return Events(self.table, self.encoded)
 
     def regular(self, reading: Reading, events: Events) -> Reading | None:
@@ -181,28 +259,20 @@ class _MapReader(_Reader):
             not is_ordered
             or any(type(op.process) is not int and (is_client(op) or may_be_client(op)) for op in samples)
             or not any(op.type == "invoke" and is_client(op) for op in samples)
-            or needs_interpretation(samples)
         ):
-            return None
-        split = keyed_values.by_key(samples)
-        if list(named_txn(split or samples)) != (split or samples):
             return None
         if self.scanner.paths.size:
             self.note_skimmed()
-            unused = tuple(Unused(f'the field "{path}"') for path in self.annotations)
+            unused = tuple(
+                Unused(f'the field "{path}"') for path in self.annotations if not self._is_ignored(path)
+            )
             reading = replace(reading, unused=unused, is_skimmed=True)
-        if split is None:
-            return replace(reading, regular=True)
-        table.split_keys()
-        encoded = {
-            place: keyed_values.apart(op) if is_client(op) else op for place, op in self.encoded.items()
-        }
-        return replace(reading, lines=Events(table, encoded), regular=True, notes=(keyed_values.KEYED,))
+        return self.finish(reading, samples)
 
 
 class _JsonReader(_MapReader):
-    def __init__(self, where: Where, *, skims: bool) -> None:
-        super().__init__(where, is_edn=False, skims=skims)
+    def __init__(self, where: Where, ignored: frozenset[str], *, skims: bool) -> None:
+        super().__init__(where, "jsonl", ignored, skims=skims)
         self.header = jsonl.Header("history")
 
     def read(self, file: IO[bytes]) -> Reading:
@@ -212,7 +282,7 @@ class _JsonReader(_MapReader):
         if first_line == 1:
             file.seek(start)
         elif not first.endswith(b"\n"):
-            raise _UnusualError
+            raise UnusualError
         return super().read(file)
 
     def read_record(self, data: bytes, at: int) -> int:
@@ -221,7 +291,7 @@ class _JsonReader(_MapReader):
             return -1
         found = jsonl.decode_usual_line(data[at:end], self.table.label.size, self.annotations.keys())
         if found is None or len(self.encoded) > max(_UNSCANNED_MAX, self.table.label.size // 4):
-            raise _UnusualError
+            raise UnusualError
         op, has_index, has_time = found
         self.add(op, has_index=has_index, has_time=has_time)
         return end
@@ -232,13 +302,13 @@ class _JsonReader(_MapReader):
         is_timed = count_of(self.table.time.column(), 0) < len(events)
         reading = self.regular(Reading(events, "jsonl", where=self.where, timed=is_timed), events)
         if reading is None or self.scanner.timed not in {0, len(events)}:
-            raise _UnusualError
+            raise UnusualError
         return jsonl.with_header(reading, self.header)
 
 
 class _EdnReader(_MapReader):
-    def __init__(self, where: Where, *, skims: bool) -> None:
-        super().__init__(where, is_edn=True, skims=skims)
+    def __init__(self, where: Where, ignored: frozenset[str], *, skims: bool) -> None:
+        super().__init__(where, "edn", ignored, skims=skims)
         self.closer = b""  # of the list or vector around the maps
         self.extras: dict[int, dict[str, Any]] = {}
 
@@ -251,9 +321,9 @@ class _EdnReader(_MapReader):
             return at + 1
         if not _EDN_MAP.match(data, at):
             if len(data) - at > 100:  # else the buffer may have cut off a tag
-                raise _UnusualError
+                raise UnusualError
             return -1
-        end = self.scanner.map_end(at)
+        end = self.lexer.map_end(at)
         if end >= 0:
             (record,) = read_forms(data[at:end].decode())
             self._add_record(record)
@@ -261,10 +331,10 @@ class _EdnReader(_MapReader):
 
     def _add_record(self, record: Any) -> None:
         if not isinstance(record, dict):
-            raise _UnusualError
+            raise UnusualError
         place, fields = self.table.label.size, plain(record)
         if "time_ns" in fields or any(type(fields.get(name, 0)) is not int for name in ("index", "time")):
-            raise _UnusualError
+            raise UnusualError
         self.add(operation(fields, place, ""), has_index="index" in fields, has_time="time" in fields)
         if not has_only(fields, FIELDS, self.annotations.keys()):
             self.extras[place] = fields
@@ -277,7 +347,7 @@ class _EdnReader(_MapReader):
         for place, name, value in zip(triples, triples, triples, strict=True):
             field = names.get(name) or names.setdefault(name, field_of(decode(name)))
             if field in FIELDS or field == "result" or field in self.extras.setdefault(place, {}):
-                raise _UnusualError
+                raise UnusualError
             self.extras[place][field] = decode(value)
 
     def reading(self) -> Reading:
@@ -285,7 +355,7 @@ class _EdnReader(_MapReader):
         self._collect_extras()
         names = set().union(*self.extras.values()) - FIELDS
         if self.closer or any(map(column_of, names)) or is_span(dict.fromkeys(names | {"time"})):
-            raise _UnusualError
+            raise UnusualError
         reading = Reading(events, "edn", where=self.where, bare_mismatch=True)
         is_of_notes = all(place in self.encoded and not is_client(events[place]) for place in self.extras)
         regular = self.regular(reading, events) if is_of_notes else None
@@ -294,7 +364,7 @@ class _EdnReader(_MapReader):
         if self.scanner.paths.size:
             raise _ValuesNeededError
         if self.scanner.timed not in {0, len(events)}:
-            raise _UnusualError
+            raise UnusualError
         extras: dict[str, list[Any]] = {}
         for place in sorted(self.extras):
             add_extras(extras, self.extras[place], place, len(events))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from splitbrain.checkers.formats.records import field_of
@@ -49,22 +49,31 @@ def name_field(row: Mapping[str, Any]) -> tuple[str, Any]:
     return ("f", row["f"]) if row.get("f") is not None else find(row, REQUESTS, NAMES)
 
 
-def expect_usual_codes(rows: Sequence[Mapping[str, Any]], source: str) -> None:
+def expect_usual_codes(
+    rows: Sequence[Mapping[str, Any]],
+    source: str,
+    values_of: Callable[[int, Any], list[Any]] = lambda _, value: [value],
+) -> None:
     """Check that the records use their codes as `CODES` has them. Programs number their operations in many ways.
+
+    If a row stands for many records, `values_of` takes its place and one of its values, and returns those of them all.
 
     Raises:
         HistoryError: they may not.
     """
     arguments: dict[int, list[Any]] = {}
-    results, path = [], ""
-    for row in rows:
+    results: list[Any] = []
+    path = ""
+    for place, row in enumerate(rows):
         field, code = name_field(row)
         if type(code) is int:
             path = field
             argument_path, argument = find(row, REQUESTS, ARGUMENTS)
             result_path, result = find(row, RESPONSES, ANSWERS) if code == 0 else ("", None)
-            arguments.setdefault(code, []).append(None if argument_path == result_path else argument)
-            results += [result] if result else []
+            arguments.setdefault(code, []).extend(
+                values_of(place, None if argument_path == result_path else argument)
+            )
+            results += filter(None, values_of(place, result))
     if reason := _unlike_usual_codes(arguments, results, is_porcupine=path == "input.op"):
         listed = ",".join(f"{code}=NAME" for code in sorted(arguments)[:8])
         raise HistoryError(

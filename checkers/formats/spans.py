@@ -5,7 +5,7 @@ Rules of this module
        what was asked and answered: ``f``, ``key``, ``value``, ``result``, or Porcupine's ``Input`` and ``Output``.
     2. Equal times are concurrent, as in Porcupine. An operation that has no return, or whose output is an error, may
        have happened or not.
-    3. A client is a process, unless its operations overlap (`checkers.formats.span_order`).
+    3. A client is a process, unless its operations overlap (`checkers.compiled.span_order`).
     4. A numeric ``Input.Op`` has a meaning only in records like those of Porcupine's key-value model.
     5. Fields that say nothing of the above are left for `checkers.formats.extras`.
     6. Evidence names an operation by its place in the file, from 0.
@@ -13,9 +13,18 @@ Rules of this module
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from array import array
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from splitbrain.checkers.compiled.arrays import Column
+from splitbrain.checkers.compiled.span_order import (
+    NAMED_CLIENT,
+    NAMELESS_CLIENT,
+    NO_RETURN,
+    NUMBERED_CLIENT,
+    Schedule,
+)
 from splitbrain.checkers.formats import etcd, recorded
 from splitbrain.checkers.formats.extras import column_for
 from splitbrain.checkers.formats.field_table import RESULT_NAMES, Columns
@@ -37,7 +46,6 @@ from splitbrain.checkers.formats.span_fields import (
     expect_usual_codes,
     usual_name,
 )
-from splitbrain.checkers.formats.span_order import Interval, schedule
 from splitbrain.checkers.formats.times import NoTimeError, column_of, end_of, moments
 from splitbrain.checkers.formats.vocabulary import ACKNOWLEDGED, leaf, outcome_of
 from splitbrain.checkers.history import READS, HistoryError, ModelTerms, Op, OpType
@@ -60,9 +68,11 @@ _WRITTEN_PATHS = _paths(REQUESTS, ARGUMENTS)
 _OLD_PATHS, _NEW_PATHS = _paths(REQUESTS, OLD), _paths(REQUESTS, NEW)
 _ANSWER_PATHS = _paths(RESPONSES, ANSWERS)
 _ERROR_PATHS = _paths(RESPONSES, ERRORS)
+#: The fields whose values are only copied into events, unless `is_outcome` holds.
+DATA_PATHS = frozenset(
+    (*_CLIENTS, "revision", *_KEY_PATHS, *_WRITTEN_PATHS, *_OLD_PATHS, *_NEW_PATHS, *_ANSWER_PATHS)
+)
 _ENDS = (True, False)  # whether it is the call
-#: A return from that time on (the largest number of 64 bits) never came.
-_NEVER = (1 << 63) - 1
 
 
 class Span(NamedTuple):
@@ -86,6 +96,16 @@ class Span(NamedTuple):
     error: str | None = None
     revision: int | None = None
 
+    def invocation(self, index: int, time_ns: int, process: int) -> Op:
+        """Return the operation's first event."""
+        return Op(index, time_ns, process, "invoke", self.f, self.key, self.argument)
+
+    def completion(self, index: int, time_ns: int, process: int) -> Op:
+        """Return the operation's second event."""
+        return Op(
+            index, time_ns, process, self.kind, self.f, self.key, self.result, self.error, None, self.revision
+        )
+
 
 def is_span(record: Record) -> bool:
     """Whether the record is a whole operation, rather than its begin or its end."""
@@ -97,6 +117,11 @@ def is_span(record: Record) -> bool:
 def is_known(name: str) -> bool:
     """Whether a field of that name says anything, of an operation or of its begin or end."""
     return name in _KNOWN or column_of(name) is not None or end_of(name) is not None
+
+
+def may_hold_fields(name: str) -> bool:
+    """Whether a map under this name may be a group of further fields, rather than one value."""
+    return name in _GROUPS or not is_known(name)
 
 
 def _first(fields: Mapping[str, Any], names: Sequence[str]) -> Any:
@@ -118,11 +143,11 @@ def read_spans(
     if terms is None and etcd.is_request(rows[0].get("input")):
         located = (etcd.Located(record, where(place)) for place, record in enumerate(records))
         return etcd.read_report(located, (), source)
-    calls, returns = _times(rows, source, where)
+    calls, returns = decode_times(recorded_times(rows), source, where)
     notes: dict[str, None] = {}
-    clients = [freeze(_client(row)) for row in rows]
+    clients = [client_of(recorded_client(row)) for row in rows]
     values = None if terms is None else recorded.take_from_spans(rows, terms, form, source, notes)
-    rests = [_flattened(row) for row in rows]
+    rests = [flatten(row) for row in rows]
     written = {
         value
         for rest in rests
@@ -132,7 +157,7 @@ def read_spans(
     spans = [
         _recorded_span(values[place], rest, Position(source, where, place))
         if values
-        else _span(rest, written, Position(source, where, place), notes)
+        else take_span(rest, written, Position(source, where, place), notes)
         for place, rest in enumerate(rests)
     ]
     if NUMBERED in notes:
@@ -144,13 +169,13 @@ def read_spans(
         where=lambda place: where(lines[place].index),
         timed=True,
         notes=tuple(notes),
-        extras=_extras(rests, lines),
+        extras=extra_columns(rests, lines),
         is_whole=True,
         names_processes=any(client is not None for client in clients),
     )
 
 
-def _flattened(row: Mapping[str, Any]) -> dict[str, Any]:
+def flatten(row: Mapping[str, Any]) -> dict[str, Any]:
     """The fields of a record, except its client and times, with those of its request and response by their paths."""
     fields: dict[str, Any] = {}
     client = next((name for name in _CLIENTS if row.get(name) is not None), None)
@@ -172,8 +197,8 @@ def _flattened(row: Mapping[str, Any]) -> dict[str, Any]:
     return fields
 
 
-def _extras(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Columns:
-    """The fields that `_span` left: those of a request on the invocation, those of a response on the completion."""
+def extra_columns(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Columns:
+    """The fields that `take_span` left: those of a request on the invocation, those of a response on the completion."""
     columns: dict[str, list[Any]] = {}
     for place, op in enumerate(lines if any(rests) else ()):
         others = RESPONSES if op.type == "invoke" else REQUESTS
@@ -200,14 +225,27 @@ def _is_read(fields: Mapping[str, Any]) -> bool:
     return f == 0 or field_of(f) in READS
 
 
-def _times(
-    rows: Sequence[Mapping[str, Any]], source: str, where: Callable[[int], str]
-) -> tuple[list[int], list[int | None]]:
-    """When each was called, and when it returned, None where it did not."""
+class RecordedTimes(NamedTuple):
+    """The times of operations as they were written, and the nanoseconds of their units; 0 if no name has a unit."""
+
+    calls: list[Any]
+    returns: list[Any]
+    call_unit: int
+    return_unit: int
+
+
+def recorded_times(rows: Sequence[Mapping[str, Any]]) -> RecordedTimes:
+    """Pick the fields that hold the times."""
     names = dict.fromkeys(name for row in rows for name in row)
     (call_names, call_unit), (return_names, return_unit) = (_columns(names, is_call=one) for one in _ENDS)
     called = [_first(row, call_names) for row in rows]
     returned = [_first(row, return_names) for row in rows]
+    return RecordedTimes(called, returned, call_unit, return_unit)
+
+
+def decode_times(written: RecordedTimes, source: str, where: Where) -> tuple[list[int], list[int | None]]:
+    """Return the nanoseconds of the calls and of the returns; None if an operation did not return."""
+    called, returned, call_unit, return_unit = written
     times = [*called, *(call if ret is None else ret for call, ret in zip(called, returned, strict=True))]
     try:
         if call_unit == return_unit:
@@ -217,19 +255,21 @@ def _times(
             both = [*begun, *(begun[n] if ret is None else ended[n] for n, ret in enumerate(returned))]
     except NoTimeError as error:
         raise HistoryError(
-            f"{source}: {where(error.place % len(rows))} {error}: write times as numbers or like "
+            f"{source}: {where(error.place % len(called))} {error}: write times as numbers or like "
             "2026-12-20T10:00:00.010"
         ) from None
     known = [time for time in both if time is not None]
     if len(known) < len(both):
         place = both.index(None)
-        what, told = "call" if place < len(rows) else "return", show(freeze(times[place]), 40)
+        what, told = "call" if place < len(called) else "return", show(freeze(times[place]), 40)
         raise HistoryError(
-            f"{source}: {where(place % len(rows))} has no {what} time (it has {told}); give each "
+            f"{source}: {where(place % len(called))} has no {what} time (it has {told}); give each "
             "operation a call time, and leave its return time empty only if it never returned"
         )
-    calls, ends = known[: len(rows)], known[len(rows) :]
-    rets = [None if told is None or end >= _NEVER else end for told, end in zip(returned, ends, strict=True)]
+    calls, ends = known[: len(called)], known[len(called) :]
+    rets = [
+        None if told is None or end >= NO_RETURN else end for told, end in zip(returned, ends, strict=True)
+    ]
     for place, (call, ret) in enumerate(zip(calls, rets, strict=True)):
         if ret is not None and ret < call:
             if ret > 0:
@@ -248,7 +288,7 @@ def _columns(names: Iterable[str], *, is_call: bool) -> tuple[list[str], int]:
     return [name for end, name in found if end.unit == unit], unit
 
 
-def _span(fields: dict[str, Any], written: set[str], where: Position, notes: dict[str, None]) -> Span:
+def take_span(fields: dict[str, Any], written: set[str], where: Position, notes: dict[str, None]) -> Span:
     """An operation of Porcupine, or one that is written plainly. The fields that it uses are removed."""
     f = _operation(fields, where, notes)
     key, revision = (
@@ -259,7 +299,7 @@ def _span(fields: dict[str, Any], written: set[str], where: Position, notes: dic
     kind, error = _ending(fields, where)
     if f in READS:
         answers = [
-            path for path in _ANSWER_PATHS if path in fields and not _is_outcome(path, fields[path], written)
+            path for path in _ANSWER_PATHS if path in fields and not is_outcome(path, fields[path], written)
         ]
         result = _take(fields, answers)
         if outcome_of(error) == "absent":
@@ -311,7 +351,7 @@ def _operation(fields: dict[str, Any], where: Position, notes: dict[str, None]) 
     return usual_name(f)
 
 
-def _is_outcome(path: str, value: Any, written: set[str]) -> bool:
+def is_outcome(path: str, value: Any, written: set[str]) -> bool:
     """Whether a field such as ``result`` holds a word for how the read ended, rather than its answer."""
     return leaf(path) in RESULT_NAMES and outcome_of(value) is not None and value not in written
 
@@ -371,27 +411,48 @@ def _lines(
     returns: Sequence[int | None],
 ) -> list[Op]:
     """Invocations and completions in the order of their times."""
-    intervals = [
-        Interval(place, client, call, None if span.kind == "info" else ret)
-        for place, (client, span, call, ret) in enumerate(zip(clients, spans, calls, returns, strict=True))
-    ]
-    events: list[tuple[int, int, Op]] = []
-    for place, process, next_call in schedule(intervals):
-        span, call, ret = spans[place], calls[place], returns[place]
-        kind = span.kind if ret is not None else "info"
-        if next_call is not None:  # the client gave up an indeterminate operation by then
-            ret = next_call if ret is None else min(ret, next_call)
-        events.append(
-            (call, len(events), Op(place, call, process, "invoke", span.f, span.key, span.argument))
-        )
-        if ret is not None:
-            ended = Op(
-                place, ret, process, kind, span.f, span.key, span.result, span.error, None, span.revision
-            )
-            events.append((ret, len(events), ended))
-    return [event[-1] for event in sorted(events, key=lambda event: event[:2])]
+    # The kernel gets ranks and indexes, since times and clients need not fit into 64 bits.
+    times = sorted({*calls, *(ret for ret in returns if ret is not None)})
+    ranks: dict[int | None, int] = {time: rank for rank, time in enumerate(times)}
+    schedule = Schedule(
+        array("q", map(ranks.__getitem__, calls)),
+        array("q", (ranks.get(ret, NO_RETURN) for ret in returns)),
+        array("q", (span.kind == "info" for span in spans)),
+    )
+    indexes, distinct = index_clients(clients)
+    processes = assign_processes(schedule, indexes, distinct)
+    lines = []
+    for event, rank in zip(schedule.events, schedule.times, strict=True):
+        place, is_completion = divmod(event, 2)
+        span = spans[place] if returns[place] is not None else spans[place]._replace(kind="info")
+        make = span.completion if is_completion else span.invocation
+        lines.append(make(place, times[rank], processes[schedule.process[place]]))
+    return lines
 
 
-def _client(row: Mapping[str, Any]) -> Any:
-    client = _first(row, _CLIENTS)
-    return process_of(client) if isinstance(client, float | str) else client
+def index_clients(clients: Iterable[Hashable]) -> tuple[Column, list[Hashable]]:
+    """Return the index of each client among the distinct ones, and those."""
+    indexes: dict[Hashable, int] = {}
+    return array("q", (indexes.setdefault(client, len(indexes)) for client in clients)), list(indexes)
+
+
+def assign_processes(schedule: Schedule, indexes: Column, clients: Sequence[Any]) -> list[int]:
+    """Run the schedule, and return the number that each of its processes has in the history."""
+    numbers = [client if type(client) is int else -1 for client in clients]
+    kinds = (
+        NAMELESS_CLIENT if client is None else NUMBERED_CLIENT if number >= 0 else NAMED_CLIENT
+        for client, number in zip(clients, numbers, strict=True)
+    )
+    schedule.assign(indexes, array("q", kinds))
+    unused = max(-1, *numbers) + 1
+    return [*numbers, *range(unused, unused + schedule.process_count - len(clients))]
+
+
+def recorded_client(row: Mapping[str, Any]) -> Any:
+    """Return the value of the field that names the client."""
+    return _first(row, _CLIENTS)
+
+
+def client_of(value: Any) -> Hashable:
+    """Return the canonical form of a client's name."""
+    return process_of(value) if isinstance(value, float | str) else freeze(value)

@@ -20,17 +20,18 @@ Rules of this module
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
 from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, OverBudget, guarded
 from splitbrain.checkers.etcd import schema as etcd
+from splitbrain.checkers.events import part_with_keys
 from splitbrain.checkers.history import History, HistoryError, Op, collector_paused, why_empty
 from splitbrain.checkers.linear import transactions
 from splitbrain.checkers.linear.check import Check
-from splitbrain.checkers.models import Model, MultiRegister, Register, StringKv, model_by_name
+from splitbrain.checkers.models import Model, MultiRegister, Register, StringKv, by_key, model_by_name
 from splitbrain.checkers.models.objects import Counter
 from splitbrain.checkers.models.validation import (
     ModelError,
@@ -53,6 +54,8 @@ __all__ = ["ALGORITHMS", "Budget", "check_linearizable"]
 
 #: What ``algorithm`` may be, beside ``auto``: which of them may decide.
 ALGORITHMS = ("auto", "zones", "containers", "revisions", "search", "wgl-dfs", "jit-bfs", "graph")
+#: Up to this share of the keys, cutting them out is faster than checking all keys again.
+_SUSPECTS_SHARE = 0.05
 
 
 def check_linearizable(
@@ -145,13 +148,27 @@ def _decide(history: History, model: Model, budget: Budget, algorithm: str, *, e
         strict = by_intervals(in_line_order(history), budget=share, explain=False)
         if strict.valid == "valid":
             return strict
-        from splitbrain.checkers.linear import tied  # noqa: PLC0415 - few histories need it
+        verdict = _refute_suspects(history, strict, by_intervals) if by_key(model) else None
+        if verdict is None:
+            from splitbrain.checkers.linear import tied  # noqa: PLC0415 - few histories need it
 
-        verdict = tied.decide(history, model, budget, by_intervals, explain=explain)
+            verdict = tied.decide(history, model, budget, by_intervals, explain=explain)
     if verdict.valid == "valid":
         return verdict
     unproved = dict.fromkeys((*verdict.unknown_keys, *strict.unknown_keys, *strict.failing_keys))
     return replace(verdict, unknown_keys=tuple(key for key in unproved if key not in verdict.failing_keys))
+
+
+def _refute_suspects(
+    history: History, strict: Verdict, by_intervals: Callable[[History], Verdict]
+) -> Verdict | None:
+    """Check only the few keys that fail in the order of the lines; None unless they fail without that order too."""
+    if strict.unknown_keys or len(strict.failing_keys) > _SUSPECTS_SHARE * strict.keys:
+        return None
+    part = part_with_keys(history, strict.failing_keys)
+    if part is history or (verdict := by_intervals(part)).valid != "invalid":
+        return None
+    return replace(verdict, operations=strict.operations, keys=strict.keys)
 
 
 def _by_intervals(

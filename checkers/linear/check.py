@@ -11,6 +11,7 @@ from __future__ import annotations
 from array import array
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from splitbrain.checkers.budget import Budget, OverBudget, guarded, now_s, overtime
@@ -345,20 +346,20 @@ class Check:
         """Return the configurations and the search of a key's first attempt."""
         count = len(self.operations(key))
         if isinstance(self.model, UserModel) or reaches_of(self.model):  # a table would be slow, or infinite
-            return _PLAIN_SHARE + 4 * EASY_PER_OPERATION * count, self._plain
+            return _PLAIN_SHARE + 4 * EASY_PER_OPERATION * count, partial(self.compiled, wants_table=False)
         return (_PLAIN_SHARE, self._plain) if count < _PLAIN_SHARE else (2 * count, self.compiled)
 
     def _plain(self, problem: Problem, meter: Meter) -> Outcome:
         return search(problem, meter, self.orders)
 
-    def compiled(self, problem: Problem, meter: Meter) -> Outcome:
+    def compiled(self, problem: Problem, meter: Meter, *, wants_table: bool = True) -> Outcome:
         """Use the compiled search, or the plain one without compiled kernels and for what does not fit into it."""
         if not IS_COMPILED or reaches_of(self.model) is not None:
             return search(problem, meter, self.orders)
         from splitbrain.checkers.linear import compiled_search  # noqa: PLC0415 - only for hard keys
 
         try:
-            return compiled_search.search(problem, meter, self.orders)
+            return compiled_search.search(problem, meter, self.orders, wants_table=wants_table)
         except compiled_search.TooLarge:
             return search(problem, meter, self.orders)
 

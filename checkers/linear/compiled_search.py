@@ -2,8 +2,8 @@
 
 Rules of this module
     1. A register needs no table, whatever the number of its values. Any other model is explored once into a table of
-       states by kinds, up to `CELLS_MAX` cells; an object with more states is for the search that asks the model as it
-       goes.
+       states by kinds, up to `CELLS_MAX` cells; with more states, or if the caller wants no table, the search calls
+       the model for each transition that it meets.
     2. Depth first and breadth first take turns with growing shares, and each goes on where it was.
     3. Where depth first is stuck, the *window* of the last levels is searched breadth first from all possible states.
        If the window is not linearizable, neither is the history.
@@ -31,7 +31,7 @@ from splitbrain.checkers.compiled.configurations import BY_TABLE, COUNT_MAX, Sea
 from splitbrain.checkers.compiled.level_search import LevelSearch
 from splitbrain.checkers.compiled.quick_search import LINEARIZABLE, NOT_LINEARIZABLE
 from splitbrain.checkers.linear.problem import GENERAL, NEVER, OVERWRITE, PURE, Meter, Problem
-from splitbrain.checkers.linear.search import Outcome, Trail
+from splitbrain.checkers.linear.search import EASY_PER_OPERATION, Outcome, Trail
 
 CELLS_MAX = 1_000_000
 #: The part of the remaining time that may go into the table.
@@ -80,8 +80,8 @@ def settle_effects(problem: Problem, table: Sequence[Sequence[int]]) -> None:
             problem.effect[kind] = OVERWRITE
 
 
-def _transitions(problem: Problem, until_s: float) -> tuple[Column, Column]:
-    """Return the codes of the kinds, and the table."""
+def _transitions(problem: Problem, until_s: float) -> tuple[Column, Column] | None:
+    """Return the codes of the kinds, and the table; None if that is too large, or not done in time."""
     codes, cells = array("q"), array("q")
     if problem.forms:
         for form in problem.forms:
@@ -91,7 +91,7 @@ def _transitions(problem: Problem, until_s: float) -> tuple[Column, Column]:
         return codes, cells
     table = explore(problem, until_s=until_s)
     if table is None:
-        raise TooLarge(f"more than {CELLS_MAX} cells, or too slow a model")
+        return None
     settle_effects(problem, table)
     for row in table:
         cells.extend(row)
@@ -99,7 +99,7 @@ def _transitions(problem: Problem, until_s: float) -> tuple[Column, Column]:
 
 
 def _task_of(problem: Problem, until_s: float) -> SearchTask:
-    codes, table = _transitions(problem, until_s)
+    transitions = _transitions(problem, until_s)
     ret = array("q", problem.ret)
     indeterminate: dict[int, list[int]] = {}
     for place in indexes_of(ret, NEVER):
@@ -107,7 +107,10 @@ def _task_of(problem: Problem, until_s: float) -> SearchTask:
     if any(len(places) > COUNT_MAX for places in indeterminate.values()):
         raise TooLarge(f"more than {COUNT_MAX} equal info operations")
     task = SearchTask(array("q", problem.call), ret, array("q", problem.kind), array("q", problem.effect))
-    task.set_transitions(codes, table, len(problem.states))
+    if transitions is None:
+        task.set_model(problem.next)
+    else:
+        task.set_transitions(*transitions, len(problem.states))
     task.set_indeterminate(
         array("q", indeterminate),
         array("q", accumulate(map(len, indeterminate.values()), initial=0)),
@@ -124,7 +127,7 @@ class CompiledSearcher:
         until_s: the `now_s` until which its states may be explored.
 
     Raises:
-        TooLarge: the model has too many states here, or too many info operations are equal.
+        TooLarge: too many info operations are equal.
     """
 
     def __init__(self, problem: Problem, until_s: float = math.inf) -> None:
@@ -141,6 +144,8 @@ class CompiledSearcher:
     def search(self, meter: Meter, orders: Sequence[str] = ("dfs", "bfs")) -> Outcome:
         """Give turns to the orders until one decides, or the meter runs out."""
         share, stuck, going = _FIRST_SHARE, -1, list(orders)
+        if self.task.calls_model:  # steps are slow, so an easy search should not be done in both orders
+            share = max(share, EASY_PER_OPERATION * len(self.problem.operations))
         farthest = Outcome(None, 0, 0, _NAMES[orders[0]])
         while True:
             for order in tuple(going):
@@ -175,6 +180,8 @@ class CompiledSearcher:
         self, search: LevelSearch, name: str, meter: Meter, configurations: int, levels: int
     ) -> Outcome:
         before = search.configurations
+        if self.task.calls_model:  # one level may then take very long
+            search.cutoff = before + max(1, meter.left)
         answer = search.run(before + min(configurations, meter.left), levels)
         meter.count(search.configurations - before)
         if answer == LINEARIZABLE:
@@ -194,12 +201,14 @@ class CompiledSearcher:
         return {level: tuple(states) for level, states in found.items()}
 
 
-def search(problem: Problem, meter: Meter, orders: Sequence[str] = ("dfs", "bfs")) -> Outcome:
+def search(
+    problem: Problem, meter: Meter, orders: Sequence[str] = ("dfs", "bfs"), *, wants_table: bool = True
+) -> Outcome:
     """Search depth first and breadth first in turns, like `checkers.linear.search.search`.
 
     Raises:
         TooLarge: see `CompiledSearcher`.
     """
     began_s = now_s()
-    until_s = began_s + _EXPLORE_PART * (meter.deadline_s - began_s)
+    until_s = began_s + _EXPLORE_PART * (meter.deadline_s - began_s) if wants_table else -math.inf
     return CompiledSearcher(problem, until_s).search(meter, orders)

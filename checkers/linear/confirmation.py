@@ -142,9 +142,8 @@ def _decide(
                 continue
             own += extra
         # One hard key leaves half of the shared steps to the keys after it.
-        result = search(
-            Window.whole(operations, model), model, steps_max=own + shared // 2, bytes_max=BYTES_MAX
-        )
+        steps = min(own + shared // 2, cap)
+        result = search(Window.whole(operations, model), model, steps_max=steps, bytes_max=BYTES_MAX)
         shared -= max(0, result.steps - own)
         results[key] = result.is_linearizable
     return results

@@ -41,8 +41,8 @@ from splitbrain.checkers.models.validation import UserModel
 
 Limit = Literal["configurations", "bytes", "seconds"]
 
-#: Estimated memory of a node with its edge, and of one element of a state.
-_NODE_BYTES, _ELEMENT_BYTES = 1_000, 16
+#: Estimated memory of a node with its edge, of a cached step, and of one element of a state.
+_NODE_BYTES, _TRANSITION_BYTES, _ELEMENT_BYTES = 1_000, 130, 16
 #: A new node is compared with at most so many nodes that differ from it only in their optional operations.
 _SUBSETS_MAX = 64
 _STEPS_BETWEEN_CLOCK_READS = 256
@@ -172,6 +172,7 @@ class _Graph:
         self._bytes_left = bytes_max
         self._deadline_s = deadline_s
         self._state_indexes: dict[State, int] = {window.start: 0}
+        self._targets: dict[tuple[int, int], int | None] = {}
         self._is_pure = [effect_of(model, operation) is Effect.PURE for operation in self.required]
         self._interchangeable = _interchangeable(self.optional, model)
         self._optional_sets: dict[tuple[int, int, int], list[int]] = {(0, 0, 0): [0]}
@@ -233,7 +234,13 @@ class _Graph:
         if self.steps % _STEPS_BETWEEN_CLOCK_READS == 0 and time.process_time() > self._deadline_s:
             raise _LimitReached("seconds")
         self.steps += 1
-        state = self.model.step(self.states[node.state], operation)
+        transition = node.state, id(operation)
+        if transition not in self._targets:
+            self._allocate(_TRANSITION_BYTES)
+            self._targets[transition] = self._index_of(self.model.step(self.states[node.state], operation))
+        return self._targets[transition]
+
+    def _index_of(self, state: State | Inconsistent) -> int | None:
         if isinstance(state, Inconsistent):
             return None
         index = self._state_indexes.setdefault(state, len(self.states))

@@ -135,8 +135,8 @@ class Problem:
 def compile_problem(operations: Sequence[Operation], model: Model) -> Problem:
     """The problem whether the operations (of one object, in the order of calls) are linearizable."""
     kept, effects = _without_pure_infos(operations, model)
-    codes = [register_code(model, operation) for operation in kept]
-    if kept and None not in codes:
+    codes = [register_code(model, operation) for operation in kept] if hasattr(model, "register_code") else []
+    if codes and None not in codes:
         return _compile_register(kept, codes, effects, model)  # type: ignore[arg-type]
     problem = _compile_any(kept, effects, model)
     reaches = reaches_of(model)

@@ -7,7 +7,7 @@ Rules of this module
 from __future__ import annotations
 
 import enum
-from collections.abc import Hashable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass
 
 State = Hashable
@@ -22,6 +22,29 @@ class Inconsistent:
     """
 
     reason: str
+
+
+class Deferred(Inconsistent):
+    """An `Inconsistent` whose reason is formatted on demand. A search rejects many steps, and reads few reasons."""
+
+    __slots__ = ("_format",)
+    _format: Callable[[], str]
+
+    def __init__(self, format_reason: Callable[[], str]) -> None:
+        object.__setattr__(self, "_format", format_reason)
+
+    @property
+    def reason(self) -> str:
+        """See `Inconsistent`."""
+        return self._format()
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Inconsistent) and self.reason == other.reason
+
+    __hash__ = Inconsistent.__hash__
+
+    def __reduce__(self) -> tuple[type[Inconsistent], tuple[str]]:
+        return Inconsistent, (self.reason,)
 
 
 @dataclass(frozen=True, slots=True, init=False)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from splitbrain.checkers.history import READS, WRITES, Operation
-from splitbrain.checkers.models.effects import Effect, Inconsistent, State
+from splitbrain.checkers.models.effects import Deferred, Effect, Inconsistent, State
 from splitbrain.checkers.models.protocol import Model, RegisterCode
 from splitbrain.checkers.usage import Use
 from splitbrain.checkers.values import Map, freeze, show, show_apart
@@ -160,12 +161,7 @@ class StringKv:
         f, argument = operation.f, operation.argument
         if f in READS:
             result = "" if operation.result is None else operation.result
-            if result == state:
-                return state
-            got, held = show_apart(result, state)
-            if operation.result is None:
-                got = "null (an absent key)"
-            return Inconsistent(f"returned {got} while the value was {held}")
+            return state if result == state else Deferred(partial(_wrong_string, operation.result, state))
         if not isinstance(argument, str):
             return _MISFIT
         return argument if f in WRITES else state + argument
@@ -299,3 +295,8 @@ def strict_multi_register(initial: Any) -> Model:
     start = multi_register(initial).start if isinstance(initial, Mapping) else _NO_VALUES
     default = None if isinstance(initial, Mapping) else freeze(initial)
     return MultiRegister(start, default, "strict-multi-register", strict_nil=True)
+
+
+def _wrong_string(result: Hashable, state: str) -> str:
+    got, held = show_apart("" if result is None else result, state)
+    return f"returned {'null (an absent key)' if result is None else got} while the value was {held}"

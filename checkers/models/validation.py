@@ -169,6 +169,10 @@ class UserModel:
         self._read: set[str] = set()
         self._watched = _watching(_DETAILS, self._read)
         self._has_effects = hasattr(model, "effect")
+        # These are looked up for every operation, and `__getattr__` is slow to fail.
+        for name in ("effect", "misfit"):
+            if not hasattr(model, name):
+                setattr(self, name, None)
         self._steps: dict[str, int] = {}
         self._written: dict[Any, State] = {}
         self._first: list[State] = []

@@ -62,7 +62,7 @@ def random_fields(rng, form):
 
 def outcome(text, form):
     try:
-        history = parse_history(text, form)
+        history = parse_history(text, form, fields=["ignore=meta", "ignore=ok"] if len(text) % 3 == 0 else [])
     except HistoryError as error:
         return str(error)
     return list(history.lines), history.notes, sorted(map(repr, history.unused))
@@ -74,6 +74,20 @@ def test_annotations_are_scanned_and_reported(form):
     history = parse_history(text_of(form, [fields] * 4), form)
     assert isinstance(history.lines, Events)
     assert [one.subject for one in history.unused] == ['the field "latency_ms"', 'the field "meta.server"']
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_ignored_fields_are_scanned_and_not_reported(form):
+    history = parse_history(text_of(form, [[("region", '"eu"')]] * 4), form, fields=["ignore=region"])
+    assert isinstance(history.lines, Events)
+    assert history.unused == ()
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_an_exception_without_values_is_reported(form):
+    exception = "exception", as_map(form, [("cause", "null")])
+    (unused,) = parse_history(text_of(form, [[], [], [], [exception]]), form).unused
+    assert unused.mappings == ("error=exception",)
 
 
 @pytest.mark.parametrize("form", FORMS)

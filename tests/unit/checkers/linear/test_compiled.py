@@ -6,7 +6,7 @@ import time
 import pytest
 
 from splitbrain.checkers import Budget, History, Op, check_linearizable, linear, model_by_name
-from splitbrain.checkers.linear.compiled_search import CompiledSearcher, TooLarge, explore
+from splitbrain.checkers.linear.compiled_search import CompiledSearcher, explore
 from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.problem import compile_problem
 from splitbrain.checkers.linear.search import Levels, Meter, Searcher
@@ -123,7 +123,7 @@ def test_budgets_of_the_compiled_search(monkeypatch):
 
 
 def test_a_slow_model_is_not_explored_for_ever():
-    """An object of endless states is given up by size or by time, and left to the search that asks as it goes."""
+    """An object of endless states is given up by size or by time, and the search calls the model instead."""
     lines = [
         Op(n, 0, n // 2, kind, "append", None, value)
         for n, (kind, value) in enumerate((kind, value) for value in "ab" for kind in ("invoke", "ok"))
@@ -131,5 +131,4 @@ def test_a_slow_model_is_not_explored_for_ever():
     problem = compile_problem(History.of(lines).operations, model_by_name("append-list"))
     assert explore(problem, cells_max=50) is None
     assert explore(problem, until_s=0) is None
-    with pytest.raises(TooLarge):
-        CompiledSearcher(problem, until_s=0)
+    assert CompiledSearcher(problem, until_s=0).search(Meter(100, 1 << 20, float("inf"))).valid is True

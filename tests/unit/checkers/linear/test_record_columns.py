@@ -38,3 +38,14 @@ def test_two_invocations_with_one_index_are_rejected():
     lines = [Op(0, n + 1, 0, kind, "put", "k", "a") for n, kind in enumerate(("invoke", "ok") * 2)]
     with pytest.raises(HistoryError, match="index 0 appears on two lines"):
         check_linearizable(lines, "string-kv")
+
+
+@pytest.mark.parametrize(("call", "expected"), [(2, "valid"), (3, "invalid")])
+def test_one_suspect_key_among_many_with_ties(call, expected):
+    """The get misses a put. That is a violation unless it is invoked at the time at which the put returns."""
+    events = [(1, 0, "invoke", "put", "k", "a"), (2, 0, "ok", "put", "k", "a")]
+    events += [(call, 1, "invoke", "get", "k", None), (4, 1, "ok", "get", "k", "")]
+    for n in range(1_000):
+        events += [(5 + n, 0, "invoke", "put", n % 50, "a"), (6 + n, 0, "ok", "put", n % 50, "a")]
+    verdict = check_linearizable([Op(index, *event) for index, event in enumerate(events)], "string-kv")
+    assert (verdict.valid, verdict.operations, verdict.keys) == (expected, 1_002, 51)

@@ -1,0 +1,275 @@
+"""The names and values of JSON and EDN, read from a buffer as the codes of `checkers.compiled.events`.
+
+It reads only the common case: values made of integers, strings, keywords, constants, lists and small maps. A buffer
+ends with a zero byte, which no rule accepts.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from splitbrain.checkers.compiled import use_compiled
+from splitbrain.checkers.compiled.arrays import Bytes, Vector
+from splitbrain.checkers.compiled.events import (
+    DEPTH_MAX,
+    FALSE,
+    INTEGER,
+    INTEGER_MAX,
+    LIST,
+    NIL,
+    OPAQUE,
+    TEXT,
+    TRUE,
+    EventTable,
+)
+
+_TAB, NEWLINE, _RETURN, SPACE, QUOTE, HASH, COMMA, _MINUS = b'\t\n\r "#,-'
+_ZERO, _NINE, COLON, _SEMICOLON, _BACKSLASH, _LETTER_A, _LETTER_Z = b"09:;\\az"
+_OPEN_LIST, _CLOSE_LIST, _OPEN_VECTOR, CLOSE_VECTOR, OPEN_MAP, CLOSE_MAP = b"()[]{}"
+_POINT = ord(".")
+
+_NULL, _NIL, _TRUE, _FALSE = map(int.from_bytes, b"null nil true false".split())
+
+#: Classes of bytes, as bits.
+_IN_STRING, _IN_KEYWORD, _ENDS_ATOM, _BLANK = 1, 2, 4, 8
+NO_INTEGER = -((1 << 63) - 1)
+_LAST_BEFORE_OVERFLOW = 9 * 10**17
+_DIGITS_MAX = 30
+
+
+def _byte_classes(is_edn: bool, is_multiline: bool) -> Any:
+    classes: Any = bytearray(256)
+    for byte in range(SPACE, 127):
+        classes[byte] = 0 if byte in (QUOTE, _BACKSLASH) else _IN_STRING
+        if chr(byte).isalnum() or chr(byte) in "_-.?!*+/<>=":
+            classes[byte] |= _IN_KEYWORD
+    for byte in b" \t\r\n,]})":
+        classes[byte] |= _ENDS_ATOM
+    blanks: Bytes = b" \t\r\n," if is_edn else b" \t\r\n" if is_multiline else b" \t\r"
+    for n in range(len(blanks)):
+        classes[blanks[n]] |= _BLANK
+    return classes
+
+
+class Lexer:
+    """A position in a buffer.
+
+    Args:
+        table: receives the texts, lists and maps.
+        is_edn: else the text is JSON.
+        is_multiline: whether a newline is a blank.
+        parse_string: decodes the literal of a string that has escapes or is not ASCII.
+    """
+
+    data: Bytes
+    at: int
+    table: EventTable
+    is_edn: bool
+    _classes: Bytes
+    _parse_string: Any
+    _stack: Vector  # the elements of the lists and maps that are open
+
+    def __init__(self, table: EventTable, is_edn: bool, is_multiline: bool, parse_string: Any) -> None:
+        self.table = table
+        self.is_edn = is_edn
+        self._classes = _byte_classes(is_edn, is_multiline)
+        self._parse_string = parse_string
+        self._stack = Vector()
+
+    def start(self, data: Bytes, at: int) -> None:
+        """Move to an offset of a buffer."""
+        self.data, self.at, self._stack.size = data, at, 0
+
+    def next_record(self) -> int:
+        """Skip blanks and newlines, and return the offset after them."""
+        while self.next_byte() == NEWLINE:
+            self.at += 1
+        return self.at
+
+    def pass_comma(self) -> bool:
+        """Pass the comma that JSON needs between two elements, and the blanks after it."""
+        if not self.is_edn:
+            if self.data[self.at] != COMMA:
+                return False
+            self.at += 1
+            self.next_byte()
+        return True
+
+    def is_at_number(self) -> bool:
+        """Whether a number begins here."""
+        return _ZERO <= self.data[self.at] <= _NINE or self.data[self.at] == _MINUS
+
+    def map_end(self, start: int) -> int:
+        """Return the offset after the EDN map that begins at or after `start`, or -1 if the buffer ends first."""
+        depth, at, end = 0, start, len(self.data) - 1
+        while at < end:
+            byte = self.data[at]
+            at += 2 if byte == _BACKSLASH else 1
+            if byte == QUOTE:
+                while at < end and self.data[at] != QUOTE:
+                    at += 2 if self.data[at] == _BACKSLASH else 1
+                at += 1
+            elif byte == _SEMICOLON:
+                while at < end and self.data[at] != NEWLINE:
+                    at += 1
+            elif byte == OPEN_MAP:
+                depth += 1
+            elif byte == CLOSE_MAP:
+                depth -= 1
+                if depth <= 0:
+                    return at
+        return -1
+
+    def next_byte(self) -> int:
+        """Skip blanks, and return the byte after them."""
+        at = self.at
+        while self._classes[self.data[at]] & _BLANK != 0:
+            at += 1
+        self.at = at
+        return self.data[at]
+
+    def to_value(self) -> bool:
+        """Move from the end of a name to its value."""
+        if not self.is_edn:
+            if self.next_byte() != COLON:
+                return False
+            self.at += 1
+        self.next_byte()
+        return True
+
+    def skim_number(self) -> bool:
+        """Pass an integer or a decimal without an exponent."""
+        if self.data[self.at] == _MINUS:
+            self.at += 1
+        if self.data[self.at] == _ZERO:
+            self.at += 1
+        elif not self._skim_digits():
+            return False
+        if self.data[self.at] == _POINT:
+            self.at += 1
+            if not self._skim_digits():
+                return False
+        return self._classes[self.data[self.at]] & _ENDS_ATOM != 0
+
+    def _skim_digits(self) -> bool:
+        start = self.at
+        while _ZERO <= self.data[self.at] <= _NINE:
+            self.at += 1
+        return start < self.at <= start + _DIGITS_MAX
+
+    def name(self) -> int:
+        """Read a keyword of EDN or a string of JSON as an integer: 0 if it is too long for that, -1 if it is none."""
+        at = self.at
+        if self.data[at] != (COLON if self.is_edn else QUOTE):
+            return -1
+        at += 1
+        start, name = at, 0
+        while self._classes[self.data[at]] & _IN_KEYWORD != 0:
+            name = ((name & ((1 << 55) - 1)) << 8) | self.data[at]
+            at += 1
+        is_closed = self._classes[self.data[at]] & _ENDS_ATOM != 0 if self.is_edn else self.data[at] == QUOTE
+        if not is_closed or at == start:
+            return -1
+        self.at = at if self.is_edn else at + 1
+        return name if at - start <= 8 else 0
+
+    def text_end(self) -> int:
+        """Read a string or a keyword, and return the end of its text, or -1."""
+        at = self.at + 1
+        if self.data[self.at] == QUOTE:
+            while self._classes[self.data[at]] & _IN_STRING != 0:
+                at += 1
+            self.at = at + 1
+            return at if self.data[at] == QUOTE else -1
+        return self.at if self.is_edn and self.name() >= 0 else -1
+
+    def integer(self) -> int:
+        """Read an integer in its canonical spelling, or return `NO_INTEGER`."""
+        at = self.at
+        is_negative = self.data[at] == _MINUS
+        if is_negative:
+            at += 1
+        start, value, byte = at, 0, self.data[at]
+        while _ZERO <= byte <= _NINE and value <= _LAST_BEFORE_OVERFLOW:
+            value = 10 * value + byte - _ZERO
+            at += 1
+            byte = self.data[at]
+        if at == start or self._classes[byte] & _ENDS_ATOM == 0:
+            return NO_INTEGER
+        if self.data[start] == _ZERO and (is_negative or at > start + 1):
+            return NO_INTEGER
+        self.at = at
+        return -value if is_negative else value
+
+    def constant(self) -> int:
+        """Read null or a boolean, and return its code, or `OPAQUE`."""
+        at, name = self.at, 0
+        while _LETTER_A <= self.data[at] <= _LETTER_Z and at < self.at + 6:
+            name = (name << 8) | self.data[at]
+            at += 1
+        self.at = at
+        if self._classes[self.data[at]] & _ENDS_ATOM == 0:
+            return OPAQUE
+        if name == (_NIL if self.is_edn else _NULL):
+            return NIL
+        return TRUE if name == _TRUE else FALSE if name == _FALSE else OPAQUE
+
+    def code(self, depth: int) -> int:
+        """Read a value, and return its code, or `OPAQUE`."""
+        byte = self.data[self.at]
+        if _ZERO <= byte <= _NINE or byte == _MINUS:
+            value = self.integer()
+            return 4 * value + INTEGER if -INTEGER_MAX <= value <= INTEGER_MAX else OPAQUE
+        if byte in (QUOTE, COLON):
+            start = self.at + (1 if byte == QUOTE else 0)  # a keyword keeps its colon
+            end = self.text_end()
+            if end < 0:
+                return self._unusual_string(start) if byte == QUOTE else OPAQUE
+            return 4 * self.table.texts.number(self.data, start, end) + TEXT
+        if byte == OPEN_MAP and depth < DEPTH_MAX:
+            cells = self.table.cells.size
+            value = self._list(CLOSE_MAP, depth + 1)
+            value = OPAQUE if value == OPAQUE else self.table.map_code(value)
+            self.table.release_cells(cells)
+            return value
+        if byte == _OPEN_VECTOR or (byte == _OPEN_LIST and self.is_edn):
+            closer = CLOSE_VECTOR if byte == _OPEN_VECTOR else _CLOSE_LIST
+            return self._list(closer, depth + 1) if depth < DEPTH_MAX else OPAQUE
+        return self.constant()
+
+    def _unusual_string(self, start: int) -> int:
+        at = start
+        while at < len(self.data) and self.data[at] != QUOTE:
+            at += 2 if self.data[at] == _BACKSLASH else 1
+        if at >= len(self.data):
+            return OPAQUE
+        self.at = at + 1
+        return 4 * self.table.texts.number_of(self._parse_string(bytes(self.data[start - 1 : at + 1]))) + TEXT
+
+    def _list(self, closer: int, depth: int) -> int:
+        """Read a list, or the keys and values of a map as one."""
+        first = self._stack.size
+        self.at += 1
+        while self.next_byte() != closer:
+            count = self._stack.size - first
+            if closer == CLOSE_MAP and count & 1 == 1:
+                if (
+                    not (self.is_edn or self._stack.items[first + count - 1] & 3 == TEXT)
+                    or not self.to_value()
+                ):
+                    return OPAQUE
+            elif count > 0 and not self.pass_comma():
+                return OPAQUE
+            element = self.code(depth)
+            if element == OPAQUE:
+                return OPAQUE
+            self._stack.append(element)
+        self.at += 1
+        offset = self.table.new_list(self._stack.size - first)
+        for n in range(self._stack.size - first):
+            self.table.cells.items[offset + 1 + n] = self._stack.items[first + n]
+        self._stack.size = first
+        return 4 * offset + LIST
+
+
+use_compiled(globals())

@@ -1,0 +1,181 @@
+"""The processes and the order of operations that are recorded with a client, a call time and a return time.
+
+A process promises that each of its operations precedes the next, even at equal times (`checkers.ties`). A client gets
+that promise only as far as the file supports it:
+
+1. If its operations overlap, or it has no name, it stands for several threads. Each operation then goes to a process
+   that became free at an earlier time.
+2. An operation that outlasts every call of the file, and several of its client's, is a timeout as Porcupine's users
+   record it. It gets a process of its own, and does not count as an overlap.
+3. Operations that begin and end at one time are in the order of the file, or in its reverse if it lists the newest
+   first. If the file lists the client's operations in neither order, they get processes of their own.
+"""
+
+from __future__ import annotations
+
+from heapq import heappop, heappush
+from typing import Any
+
+from splitbrain.checkers.compiled import use_compiled
+from splitbrain.checkers.compiled.arrays import (
+    Column,
+    Ints,
+    Vector,
+    full,
+    group_order,
+    group_starts,
+    sort_order,
+    take,
+)
+
+#: The return time of an operation that never returned. It is later than all other times.
+NO_RETURN = (1 << 63) - 1
+#: The kinds of clients. Only the first has a name that can be the number of its process.
+NUMBERED_CLIENT, NAMED_CLIENT, NAMELESS_CLIENT = 0, 1, 2
+
+
+class Schedule:
+    """The events of operations, which are given as columns in the order of the file.
+
+    Attributes:
+        events: in the order of time, twice the place of the operation, plus 1 for its completion.
+        times: of each of `events`.
+        process: of each operation. A `NUMBERED_CLIENT` keeps its index, and further processes follow the last client.
+        process_count: a bound on those numbers.
+    """
+
+    events: Column
+    times: Column
+    process: Column
+    process_count: int
+    _call: Ints
+    _ret: Ints
+    _end: Ints  # the return, or the call if the outcome is unknown
+    _is_open: Ints  # whether the outcome is unknown
+    _process: Ints
+    _last_call: int
+    _assigned: Vector  # the operations that have a process, client by client
+    _others: Vector  # the operations of the current client that go to threads
+
+    def __init__(self, call: Ints, ret: Ints, is_indeterminate: Ints) -> None:
+        self._call, self._ret, self._last_call = call, ret, call[0]
+        self._end, self._is_open, self.process = full(len(call), 0), full(len(call), 0), full(len(call), 0)
+        self._process = self.process
+        self._assigned, self._others = Vector(), Vector()
+        for place in range(len(call)):
+            self._is_open[place] = 1 if is_indeterminate[place] or ret[place] == NO_RETURN else 0
+            self._end[place] = call[place] if self._is_open[place] else ret[place]
+            self._last_call = max(self._last_call, call[place])
+
+    def assign(self, client: Column, kinds: Ints) -> None:
+        """Fill the attributes, from the index of each operation's client and the kind of each client."""
+        bounds: Column = group_starts(client, len(kinds))
+        starts: Ints = bounds
+        listed: Column = group_order(client, bounds)
+        if not self._is_each_sorted(listed, client) and self._is_each_sorted(listed[::-1], client):
+            listed = _grouped(listed[::-1], client, bounds)
+        in_file: Ints = listed
+        in_time: Ints = _grouped(self._by_times(listed), client, bounds)
+        self.process_count = len(kinds)
+        for n in range(len(kinds)):
+            process = n if kinds[n] == NUMBERED_CLIENT else self._new_process()
+            first, end, before = starts[n], starts[n + 1], self._assigned.size
+            is_in_order: bool = self._is_listed_in_order(in_file, first, end)
+            if kinds[n] == NAMELESS_CLIENT or not self._add_sequence(
+                in_time, first, end, process, is_in_order
+            ):
+                self._assigned.size, self._others.size = before, 0
+                for at in range(first, end):
+                    self._others.append(in_time[at])
+            self._add_threads(process if self._assigned.size == before else -1)
+        self._order_events(self._by_times(self._assigned.column()))
+
+    def _new_process(self) -> int:
+        self.process_count += 1
+        return self.process_count - 1
+
+    def _is_earlier(self, one: int, other: int) -> bool:
+        if self._call[one] == self._call[other]:
+            return self._end[one] < self._end[other]
+        return self._call[one] < self._call[other]
+
+    def _by_times(self, places: Column) -> Column:
+        """Sort operations stably by their calls, and then by their ends."""
+        places = take(places, sort_order(take(self._end, places)))
+        return take(places, sort_order(take(self._call, places)))
+
+    def _is_each_sorted(self, places: Ints, client: Ints) -> bool:
+        for n in range(1, len(places)):
+            if client[places[n]] == client[places[n - 1]] and self._is_earlier(places[n], places[n - 1]):
+                return False
+        return True
+
+    def _is_listed_in_order(self, places: Ints, first: int, end: int) -> bool:
+        previous = -1
+        for at in range(first, end):
+            place = places[at]
+            if not self._is_open[place] and self._end[place] <= self._last_call:
+                if previous >= 0 and self._is_earlier(place, previous):
+                    return False
+                previous = place
+        return True
+
+    def _add_sequence(self, places: Ints, first: int, end: int, process: int, is_in_order: bool) -> bool:
+        """Assign the operations that a client performed one after another; False if some overlap."""
+        previous = -1
+        for at in range(first, end):
+            place = places[at]
+            if self._end[place] > self._last_call and end - at > 2:
+                self._others.append(place)
+                continue
+            if previous >= 0 and self._call[place] < self._end[previous]:
+                return False
+            if is_in_order or previous < 0 or self._is_earlier(previous, place):
+                self._process[place] = process
+                self._assigned.append(place)
+            else:
+                self._others.append(place)
+            previous = place
+        return True
+
+    def _add_threads(self, spare: int) -> None:
+        """Assign the client's other operations; `spare` is its process if that is still unused, else -1."""
+        busy: Any = []  # a heap of the time at which a process becomes free, and its number
+        for n in range(self._others.size):
+            place = self._others.items[n]
+            if busy and busy[0][0] < self._call[place]:
+                process = heappop(busy)[1]
+            else:
+                process = spare if n == 0 and spare >= 0 else self._new_process()
+            if not self._is_open[place]:
+                heappush(busy, (self._end[place], process))
+            self._process[place] = process
+            self._assigned.append(place)
+        self._others.size = 0
+
+    def _order_events(self, places: Ints) -> None:
+        next_call: Ints = full(self.process_count, NO_RETURN)
+        completion: Ints = full(len(places), 0)
+        for n in range(len(places) - 1, -1, -1):
+            place = places[n]
+            # The client gave up an indeterminate operation by its next call.
+            completion[n] = min(self._ret[place], next_call[self._process[place]])
+            next_call[self._process[place]] = self._call[place]
+        events: Vector = Vector()
+        times: Vector = Vector()
+        for n in range(len(places)):
+            events.append(2 * places[n])
+            times.append(self._call[places[n]])
+            if completion[n] != NO_RETURN:
+                events.append(2 * places[n] + 1)
+                times.append(completion[n])
+        order: Column = sort_order(times.column())
+        self.events, self.times = take(events.column(), order), take(times.column(), order)
+
+
+def _grouped(places: Column, client: Column, starts: Column) -> Column:
+    """Sort operations stably by their clients."""
+    return take(places, group_order(take(client, places), starts))
+
+
+use_compiled(globals())
