@@ -2,7 +2,7 @@
 
 Both calls make the kernel write back the dirty pages of the mount. So a child process keeps one page of an unlisted
 file dirty, and a write of that page stands for a sync of the whole disk. The kernel also writes the page on its own,
-about every 30 s and under memory pressure, as it would write unsynced data to a real disk.
+when it expires and under memory pressure, as it would write unsynced data to a real disk.
 
 The page is dirtied again before the journal is committed, so the commit also covers the calls that found it clean.
 The mapping needs its own process: a page fault in the server would wait for the server.
