@@ -1,4 +1,4 @@
-"""What the TCP and UDP sockets of a traced program share: their address and their options."""
+"""The addresses and options of the TCP and UDP sockets of a traced program."""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ class Reply(NamedTuple):
 
 
 class Operation(enum.IntEnum):
-    """What a program does with a simulated socket. `ACCEPTED` and `RECEIVED` follow the kernel's part of the call."""
+    """An operation on a simulated socket. `ACCEPTED` and `RECEIVED` follow the kernel's part of the call."""
 
     BIND = 0
     LISTEN = 1
@@ -50,7 +50,7 @@ class Operation(enum.IntEnum):
 
 
 class SocketKind(enum.IntEnum):
-    """What a program asked for when it got a Unix socket instead."""
+    """The type of socket that a Unix socket replaces."""
 
     TCP4 = 1
     TCP6 = 2
