@@ -29,12 +29,11 @@ def test_how_many_there_are():
 
 
 def test_the_headline_figures_are_those_of_the_measurements():
-    """A million operations, in the table of the first page; a simulated minute, on the second."""
     checked, run = re.search(
         r"million reads and writes takes ([\d.]+) CPU s.*? takes ([\d.]+) s", README
     ).groups()
-    table = (ROOT / "docs" / "measurements.md").read_text().partition("| values written once |")[2]
-    assert f"{float(re.search(r'1,000,000 . ([0-9.]+)', table)[1]):.1f}" == checked
+    page = (ROOT / "docs" / "measurements.md").read_text()
+    assert re.search(r"million reads and writes of unique values takes ([\d.]+) s", page)[1] == checked
     measured = (ROOT / "docs" / "measurements.md").read_text().partition("benchmarks/run_speed.py")[2]
     assert re.search(r"It takes\s([\d.]+) s", measured)[1] == run
 
