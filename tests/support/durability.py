@@ -79,7 +79,7 @@ class OSync(NoSync):
 
 class RwfDsync(NoSync):
     def write(self, record, at):
-        if os.pwritev(self.log, [record], at, os.RWF_DSYNC) < len(record):
+        if os.pwritev(self.log, [record], at, getattr(os, "RWF_DSYNC", 2)) < len(record):
             raise OSError("the disk is full")
 
 

@@ -27,8 +27,10 @@ FILES_MAX = 10_000  # open at once in one process
 DIRECTORY = getattr(os, "O_DIRECTORY", 0)
 UNNAMED = getattr(os, "O_TMPFILE", 0) & ~DIRECTORY
 SYNCED = getattr(os, "O_SYNC", 0) | getattr(os, "O_DSYNC", 0)
-SYNCED_WRITE = getattr(os, "RWF_SYNC", 0) | getattr(os, "RWF_DSYNC", 0)
-APPENDED_WRITE = getattr(os, "RWF_APPEND", 0)
+SYNCED_WRITE = getattr(os, "RWF_SYNC", 4) | getattr(
+    os, "RWF_DSYNC", 2
+)  # some builds of Python lack the names
+APPENDED_WRITE = getattr(os, "RWF_APPEND", 16)
 _open_real, _open_fd, _readlink = open, os.open, os.readlink
 # Every disk reports 256 GiB, half of it free.
 DISK_USAGE = os.statvfs_result(
