@@ -55,8 +55,12 @@ def performed(plan: Plan, run_dir: Path) -> Plan:
         return replace(plan, is_replay=True)
     records = {record.id: record for record in results.fault_events}
     has_roles = not results.facts.get("is_leaderless")
-    stopped_ms = read_performance(run_dir).stopped_ms
+    performance = read_performance(run_dir)
+    stopped_ms = performance.stopped_ms
     if stopped_ms is not None:
+        # An operation may have begun within the millisecond of the stop.
+        begun = plan.ops[: max(performance.positions.values(), default=-1) + 1]
+        stopped_ms = max([stopped_ms, *(op.at_us // 1000 + 1 for op in begun[-1:])])
         plan = _prefix(plan, stopped_ms)
     faults = []
     for event in plan.faults:
