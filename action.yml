@@ -37,16 +37,31 @@ inputs:
   token:
     description: The token used to open the pull request.
     default: ${{ github.token }}
+  name:
+    description: >-
+      The name of the uploaded artifact, and of the cache of earlier results; by default made of the job and its index in
+      a matrix. Give distinct names if one job uses this action twice.
+    default: ""
   user-namespaces:
     description: Whether to lift AppArmor's restriction of user namespaces, as the cluster `local` requires on Ubuntu 24.04.
     default: "true"
 runs:
   using: composite
   steps:
+    - id: names
+      shell: bash
+      env: { NAME: "${{ inputs.name }}", INDEX: "${{ strategy.job-index }}" }
+      run: echo "unique=${NAME:-nightly-$GITHUB_JOB-${INDEX:-0}}" >> "$GITHUB_OUTPUT"
     - uses: actions/setup-python@v7
       with: { python-version: "${{ inputs.python-version }}" }
     - uses: actions/cache/restore@v5 # results of earlier nightly runs, for `splitbrain serve`
-      with: { path: "${{ inputs.directory }}/nightly/nights", key: "splitbrain-nights-${{ strategy.job-index }}-${{ github.run_id }}", restore-keys: "splitbrain-nights-${{ strategy.job-index }}-" }
+      with:
+        path: "${{ inputs.directory }}/nightly/nights"
+        key: "splitbrain-${{ steps.names.outputs.unique }}/${{ github.run_id }}"
+        # The second prefix finds the cache of version 0.3.0.
+        restore-keys: |
+          splitbrain-${{ steps.names.outputs.unique }}/
+          splitbrain-nights-${{ strategy.job-index }}-
     - shell: bash
       env: { INSTALL: "${{ inputs.install }}", EXTRAS: "${{ inputs.extras }}" }
       run: |
@@ -68,13 +83,14 @@ runs:
     - shell: bash
       working-directory: "${{ inputs.directory }}"
       env: { BUDGET: "${{ inputs.budget }}", CONFIG: "${{ inputs.config }}", SUITE: "${{ inputs.suite }}", SHARD: "${{ inputs.shard }}" }
-      run: splitbrain nightly ${CONFIG:+"$CONFIG"} ${BUDGET:+--budget "$BUDGET"} ${SUITE:+--suite "$SUITE"} ${SHARD:+--shard "$SHARD"}
+      # A cancelled job signals only the step's first process.
+      run: exec splitbrain nightly ${CONFIG:+"$CONFIG"} ${BUDGET:+--budget "$BUDGET"} ${SUITE:+--suite "$SUITE"} ${SHARD:+--shard "$SHARD"}
     - if: always()
       uses: actions/upload-artifact@v7
-      with: { name: "nightly${{ strategy.job-total > 1 && format('-{0}', strategy.job-index) || '' }}", path: "${{ inputs.directory }}/nightly\n${{ inputs.directory }}/${{ inputs.failures }}" }
+      with: { name: "${{ steps.names.outputs.unique }}", path: "${{ inputs.directory }}/nightly\n${{ inputs.directory }}/${{ inputs.failures }}" }
     - if: always()
       uses: actions/cache/save@v5
-      with: { path: "${{ inputs.directory }}/nightly/nights", key: "splitbrain-nights-${{ strategy.job-index }}-${{ github.run_id }}" }
+      with: { path: "${{ inputs.directory }}/nightly/nights", key: "splitbrain-${{ steps.names.outputs.unique }}/${{ github.run_id }}" }
     - if: always() && steps.restore.outcome == 'success'
       shell: bash
       working-directory: "${{ inputs.directory }}"

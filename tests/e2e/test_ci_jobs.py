@@ -155,6 +155,25 @@ def steps_of(source, project):
     return job["steps"], {}
 
 
+@pytest.mark.parametrize("source", ["action", "init", "manual"])
+def test_the_process_that_a_cancelled_job_signals_is_the_nightly_run(project, source):
+    (script,) = (step["run"] for step in steps_of(source, project)[0] if "splitbrain nightly" in step.get("run", ""))
+    (project.folder / "bin/splitbrain").write_text("#!/bin/sh\necho $$\n")
+    (project.folder / "step.sh").write_text(script)  # a runner uses a file; `bash -c` would exec by itself
+    with subprocess.Popen(["bash", "-e", project.folder / "step.sh"], stdout=subprocess.PIPE) as step:
+        assert int(step.communicate()[0]) == step.pid
+
+
+def test_each_job_has_its_own_artifact(project):
+    steps, output = steps_of("action", project)[0], project.folder / "output"
+    for job, index, name in (("a", "0", ""), ("b", "0", ""), ("b", "1", ""), ("b", "1", "second")):
+        env = {"GITHUB_JOB": job, "INDEX": index, "NAME": name, "GITHUB_OUTPUT": output}
+        subprocess.run(["bash", "-c", steps[0]["run"]], env=env, check=True)
+    assert len(set(output.read_text().split())) == 4
+    (upload,) = (step for step in steps if "upload-artifact" in step.get("uses", ""))
+    assert upload["with"]["name"] == "${{ steps.names.outputs.unique }}"
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("source", ["action", "init", "manual"])
 def test_a_failure_is_rechecked_the_next_night_on_a_protected_branch(project, source):
@@ -166,7 +185,7 @@ def test_a_failure_is_rechecked_the_next_night_on_a_protected_branch(project, so
             env = {
                 name: values.get(text.strip("${} "), "token") for name, text in step.get("env", {}).items()
             }
-            env |= {"GITHUB_ACTION_PATH": str(ROOT)}
+            env |= {"GITHUB_ACTION_PATH": str(ROOT), "GITHUB_OUTPUT": os.devnull}
             argv = ["bash", "-eo", "pipefail", "-c", step["run"]]
             done = subprocess.run(argv, cwd=clone, env=os.environ | env, capture_output=True, check=False)
             failed += [(done.returncode, "splitbrain nightly" in step["run"])] * bool(done.returncode)
