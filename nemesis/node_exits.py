@@ -24,6 +24,7 @@ Exposure = Literal[
     "disk-error",  # one of its writes or syncs failed
     "damaged-data",  # synced data of the node was changed or lost, also before this incarnation
     "shutdown",  # an upgrade or a user-defined fault asked it to stop
+    "clock-skew",  # the clock of some node was wrong during its life
     "network",  # a fault was active during its life, which can delay or break its connections
     "hang-up",  # a peer closed a connection, and only a task ended of it; that needs no fault
     "declared",  # the test expects this exception
@@ -33,6 +34,7 @@ Cause = Literal[
     "panic",  # a line of its log matches the system's patterns
     "crash-point",
     "disk-error",  # an injected error that it did not handle
+    "clock-skew",  # it logged that it exits because clocks disagree
     "network-error",  # a timeout, or an error that traces back to a connection
     "mistake",  # an exception that only wrong code raises, such as `TypeError`
     "exception",  # any other
@@ -45,6 +47,7 @@ EXCUSES: Mapping[Cause, tuple[Exposure, ...]] = {
     "crash-point": ("crash-point",),
     "disk-error": ("declared", *_DISK),
     "network-error": ("declared", "hang-up", "network", *_DISK),
+    "clock-skew": ("clock-skew", "crash-point", "shutdown", *_DISK),
     "mistake": ("declared",),
     "exception": ("declared", *_DISK),
 }

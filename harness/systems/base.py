@@ -158,6 +158,7 @@ class Service(ABC):
         membership: the requests that change the membership.
         faults: the faults that the system defines, by name.
         log_patterns: regular expressions for panics and failed assertions.
+        clock_exit_message: what a node logs when it exits because clocks disagree.
         ready_timeout_s, look_timeout_s: the time limits for a new cluster, and for a node to report its status.
         roles: of the nodes, in their order.
         keep: the files of a node's directory that are stored with the run; None leaves the directory as it is.
@@ -178,6 +179,7 @@ class Service(ABC):
     membership: MemberService | None = None
     faults: Mapping[str, FaultMethod] = {}
     log_patterns: tuple[str, ...] = ()
+    clock_exit_message = ""
     ready_timeout_s, look_timeout_s = 30.0, 0.25
     roles: tuple[str, ...] = ()
     keep: tuple[str, ...] | None = None

@@ -166,6 +166,8 @@ class System:
             counts its own terms, or if a new leader may report the previous term.
         keep: patterns of files in a node's directory to store with the run, in addition to the node's output.
         log_patterns: regular expressions. The run is invalid if a line of a node's output matches one.
+        clock_exit_message: text that a node logs when it exits on purpose because clocks disagree. After a clock
+            fault such an exit is no finding, and the node is restarted once the clocks are right.
         unfelt: faults that cannot affect the system, as a mapping from the `--fault` name to the reason.
         calls_kernel: whether the programs bypass the C library for clock and file access, as Go programs do. Clock
             faults then need ptrace and disk faults need FUSE; they are rejected where that is unavailable.
@@ -190,6 +192,7 @@ class System:
     look_timeout_s: float = 1.0
     keep: Sequence[str] = ()
     log_patterns: Sequence[str] = PANICS
+    clock_exit_message: str = ""
     unfelt: Mapping[str, str] = {}
     calls_kernel: bool = False
     has_unique_terms: bool = True

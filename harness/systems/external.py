@@ -61,6 +61,7 @@ class ExternalService(Service):
         self.calls_kernel = system.calls_kernel
         self.has_unique_terms = system.has_unique_terms
         self.reports_version = type(system).server_version is not System.server_version
+        self.clock_exit_message = system.clock_exit_message
         self.faults = faults_of(system)
         self.log_patterns = _checked_patterns(system)
 

@@ -157,7 +157,9 @@ def steps_of(source, project):
 
 @pytest.mark.parametrize("source", ["action", "init", "manual"])
 def test_the_process_that_a_cancelled_job_signals_is_the_nightly_run(project, source):
-    (script,) = (step["run"] for step in steps_of(source, project)[0] if "splitbrain nightly" in step.get("run", ""))
+    (script,) = (
+        step["run"] for step in steps_of(source, project)[0] if "splitbrain nightly" in step.get("run", "")
+    )
     (project.folder / "bin/splitbrain").write_text("#!/bin/sh\necho $$\n")
     (project.folder / "step.sh").write_text(script)  # a runner uses a file; `bash -c` would exec by itself
     with subprocess.Popen(["bash", "-e", project.folder / "step.sh"], stdout=subprocess.PIPE) as step:

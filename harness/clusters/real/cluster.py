@@ -109,6 +109,7 @@ class RealCluster(RealTarget):
                 await self.machines.network.heal()
 
     async def recover(self) -> Recovery:
+        await self.supervisor.restart_after_skew()
         unready = await self.monitor.wait_for_recovery()
         damaged = [name for name, node in self.machines.nodes.items() if "damaged-data" in node.faults_at()]
         return Recovery(self.machines.service.ready_timeout_s, unready, tuple(damaged))

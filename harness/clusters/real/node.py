@@ -12,6 +12,7 @@ from splitbrain.nemesis.node_exits import Exposure
 
 TAIL_BYTES = 4096
 TAIL_LINES = 3
+EXIT_BYTES_MAX = 4 << 20  # the reason for an exit may be followed by the stacks of all threads
 
 
 @dataclass(slots=True)
@@ -66,6 +67,11 @@ class RealNode:
         """Return the end of the log, in one line."""
         lines = read_tail(self.log, TAIL_BYTES)
         return " / ".join(line.strip() for line in lines[-TAIL_LINES:]) or "nothing"
+
+    def has_logged(self, text: str) -> bool:
+        """Return whether the text is near the end of the latest incarnation's output."""
+        size = min(self.log_size() - self.incarnations[-1].log_offset, EXIT_BYTES_MAX)
+        return bool(text) and any(text in line for line in read_tail(self.log, size))
 
     def begin_incarnation(self) -> None:
         """Note that a new process is about to start."""

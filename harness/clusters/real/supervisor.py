@@ -10,7 +10,7 @@ from splitbrain.harness.clusters.real.disks import Disk
 from splitbrain.harness.clusters.real.events import EventStream
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.slowness import SlowProcesses
-from splitbrain.nemesis.node_exits import NodeExit
+from splitbrain.nemesis.node_exits import Cause, NodeExit
 from splitbrain.nemesis.target import DiskRule
 
 SHUTDOWN_TIMEOUT_S, SHUTDOWN_POLL_S = 3.0, 0.01
@@ -28,6 +28,8 @@ class Supervisor:
         self.disks = {name: Disk(machines, node, now_ns) for name, node in machines.nodes.items()}
         self.slowness = SlowProcesses(self._may_run, machines.send_signal)
         self._machines, self._nodes, self._events, self._now_ns = machines, machines.nodes, events, now_ns
+        self._skewed: set[str] = set()  # the nodes whose clocks are wrong
+        self._stopped_by_skew: set[str] = set()
 
     async def is_up(self, name: str) -> bool:
         """Return whether a node's process runs; an exit is recorded once."""
@@ -41,10 +43,30 @@ class Supervisor:
             self.disks[name].process_ended()
             output = node.log_tail() + self._machines.limits.told()
             message = f"{name} ended with {status}, last output: {output}"
-            self.exits.append(
-                NodeExit(name, incarnation, "status", message, node.faults_at(), self._now_ns(), error=output)
+            cause: Cause = (
+                "clock-skew" if node.has_logged(self._machines.service.clock_exit_message) else "status"
             )
+            self.exits.append(
+                NodeExit(name, incarnation, cause, message, node.faults_at(), self._now_ns(), error=output)
+            )
+            if self.exits[-1].excuse == "clock-skew":
+                self._stopped_by_skew.add(name)
         return node.is_up
+
+    async def note_clock(self, name: str, *, is_skewed: bool) -> None:
+        """Record a change of a node's clock. Any node may exit over it, since none can know whose clock is wrong."""
+        if not self._machines.service.clock_exit_message:
+            return
+        (self._skewed.add if is_skewed else self._skewed.discard)(name)
+        for node in self._nodes.values() if is_skewed else ():
+            node.expose("clock-skew")
+        await self.restart_after_skew()
+
+    async def restart_after_skew(self) -> None:
+        """Start the nodes that exited over clock skew, if all clocks are right again."""
+        for name in () if self._skewed else self._nodes:
+            if not await self.is_up(name) and name in self._stopped_by_skew:
+                await self.launch(name)
 
     async def _may_run(self, name: str) -> bool:
         return not self._nodes[name].is_paused and await self.is_up(name)
@@ -52,8 +74,11 @@ class Supervisor:
     async def launch(self, name: str) -> None:
         """Start a node that is down."""
         node, disk = self._nodes[name], self.disks[name]
+        self._stopped_by_skew.discard(name)
         await disk.note_exposure()
         node.begin_incarnation()
+        if self._skewed:
+            node.expose("clock-skew")
         await disk.before_start()
         self._events.starting(name)
         await self._machines.start(name)
@@ -69,6 +94,7 @@ class Supervisor:
             await self._machines.kill(name)
             self._events.record(name, "killed")
             disk.process_ended()
+        self._stopped_by_skew.discard(name)
         await disk.lose_if_due()
 
     async def set_disk(self, name: str, rule: DiskRule) -> None:

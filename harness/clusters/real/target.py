@@ -24,6 +24,7 @@ from splitbrain.harness.systems.base import (
 from splitbrain.nemesis.linux import clock
 from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.target import (
+    RIGHT_CLOCK,
     ClockRule,
     CrashPoint,
     CustomStep,
@@ -122,6 +123,7 @@ class RealTarget:
     async def set_clock(self, node: str, rule: ClockRule) -> None:
         if self.machines.shims is not None:
             await self.machines.shims.set_clock(node, rule)
+        await self.supervisor.note_clock(node, is_skewed=rule != RIGHT_CLOCK)
 
     async def probe_clock(self, node: str) -> float:
         if not self.machines.service.is_bundled:

@@ -5,8 +5,18 @@ from __future__ import annotations
 from splitbrain.harness.systems.adapters.sql import TABLE, Db, Sql, opened
 from splitbrain.harness.systems.contract import Node, System
 
-# Once, beside the first node; a cluster that is there already refuses it.
-INIT = 'for try in $(seq 60); do cockroach init --insecure --host="$0" && break; sleep 1; done; exec sleep infinity'
+#: Runs beside the first node until the cluster is initialized; a file records that for later starts.
+INIT = """
+for try in $(seq 60); do
+  [ ! -e initialized ] || break
+  output=$(cockroach init --insecure --host="$0" 2>&1) && touch initialized
+  echo "$output"
+  case $output in *"already been initialized"*) touch initialized; esac
+  [ -e initialized ] || sleep 1
+done
+exec sleep infinity
+"""
+STORE = "--store=path=data,ballast-size=0"  # by default, each node reserves up to 1 GiB
 
 
 class CockroachDB(Sql, System):
@@ -14,6 +24,7 @@ class CockroachDB(Sql, System):
 
     port = 26257
     calls_kernel = True
+    clock_exit_message = "clock synchronization error"
     environment = {  # noqa: RUF012 - a constant
         "COCKROACH_SKIP_ENABLING_DIAGNOSTIC_REPORTING": "true",
         "COCKROACH_SKIP_UPDATE_CHECK": "true",
@@ -24,7 +35,7 @@ class CockroachDB(Sql, System):
 
     def start(self, node: Node) -> list[list[str]]:
         joins = ",".join(f"{address}:26257" for address in node.nodes.values())
-        own = [f"--listen-addr={node.address}:26257", f"--http-addr={node.address}:8080", "--store=data"]
+        own = [f"--listen-addr={node.address}:26257", f"--http-addr={node.address}:8080", STORE]
         server = ["cockroach", "start", "--insecure", f"--join={joins}", *own]
         return [server, ["sh", "-c", INIT, node.address]] if node.address == node.first else [server]
 

@@ -1,6 +1,8 @@
 """The adapters of `harness.systems.adapters`: what is there, and what is said where something is missing."""
 
 import importlib
+import os
+import subprocess
 import sys
 from unittest import mock
 
@@ -210,3 +212,15 @@ def test_a_mongodb_transaction_leaves_a_deposed_primary(monkeypatch):
     system, db, _ = mongodb_with(monkeypatch, [], errors.NotPrimaryError("x", {"errorLabels": [TRANSIENT]}))
     with pytest.raises(Refused):
         system.txn(db, None, [("append", "k", 1)])
+
+
+@pytest.mark.parametrize("response", ["true", "echo ERROR: cluster has already been initialized; false"])
+def test_cockroachdb_is_initialized_once_and_reserves_no_ballast(tmp_path, response):
+    for name, script in (("cockroach", f"echo $1 >> calls; {response}"), ("sleep", "")):
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    server, init = adapters.system_at("cockroachdb").start(Node("n1", "a", "", {"n1": "a"}))
+    for _ in range(2):
+        subprocess.run(init, cwd=tmp_path, env={"PATH": f"{tmp_path}:{os.defpath}"}, check=True)
+    assert (tmp_path / "calls").read_text() == "init\n"
+    assert "--store=path=data,ballast-size=0" in server
