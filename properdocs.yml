@@ -34,6 +34,7 @@ nav:
       - secrets.md
       - sweeps.md
       - shrinking.md
+      - own-client.md
       - own-workload.md
       - own-model.md
       - docker.md

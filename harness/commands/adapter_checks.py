@@ -147,6 +147,10 @@ class Verifier:
     def _key(self) -> str:
         return f"verify{next(self._numbers)}"
 
+    def _remedy(self, error: str) -> str:
+        """Return the remedy for a definite failure that should be an unknown outcome."""
+        return 'respond with "info"' if self._system.client_command else f"remove {error} from `refusals`"
+
     # -- the checks -----------------------------------------------------------------------------------------------
 
     async def _answers(self, probe: Probe) -> Finding:
@@ -252,10 +256,13 @@ class Verifier:
         answer = await self._do(client, *_of(probe.write(2), key))
         if not (await self._clients.ask("seen"))["cut"]:
             return Finding(what, "unknown", "the proxy saw no response to drop")
+        if answer.type != "fail" and self._system.retries_safely:
+            why = "the adapter sets `retries_safely`, so only runs can show that a repeated write takes effect once"
+            return Finding("a lost response is not reported as a failure", "ok", why)
         if answer.type == "ok":
             why = (
                 "a write whose response was lost succeeded: it was sent twice; turn off the retries of the "
-                "driver"
+                "driver, or set `retries_safely` if the server recognizes duplicates"
             )
             return Finding(what, "wrong", why)
         if answer.type == "fail":
@@ -263,9 +270,7 @@ class Verifier:
                 "a write that took effect but whose response was lost is reported as a definite failure "
                 f"({answer.error}); a broken "
             )
-            return Finding(
-                what, "wrong", f"{why}connection has an unknown outcome: remove it from `refusals`"
-            )
+            return Finding(what, "wrong", f"{why}connection has an unknown outcome: {self._remedy('it')}")
         return await self._retries_after_delay(client, key, probe, what)
 
     async def _retries_after_delay(self, client: str, key: str, probe: Probe, what: str) -> Finding:
@@ -303,7 +308,7 @@ class Verifier:
         if answer.type != "info":
             why = (
                 f"a write to paused nodes ended with {_told(answer)}, but may still take effect; "
-                "remove that exception from `refusals`"
+                f"{self._remedy('that exception')}"
             )
             return Finding(what, "wrong", why)
         if hanging:

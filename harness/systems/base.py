@@ -215,6 +215,10 @@ class Service(ABC):
         """Return the command line of the clients' process, if the access is through an adapter."""
         raise NotImplementedError
 
+    def client_files(self) -> list[Path]:
+        """Return the files that clients need besides Python modules; raise `ConfigError` if one is missing."""
+        return []
+
     def program_digests(self) -> str:
         """Return a stand-in for the version of a system that reports none."""
         return ""

@@ -171,6 +171,11 @@ class System:
         unfelt: faults that cannot affect the system, as a mapping from the `--fault` name to the reason.
         calls_kernel: whether the programs bypass the C library for clock and file access, as Go programs do. Clock
             faults then need ptrace and disk faults need FUSE; they are rejected where that is unavailable.
+        client_command: the command line of a client in any language, which replaces `connect` and the operation
+            methods, and also `leads` if that is not defined; see docs/own-client.md.
+        client_operations: the operation methods which that program implements.
+        client_files: files and directories that clients need if they run in a container, such as certificates.
+        retries_safely: whether the client may repeat a write, because the server recognizes duplicates.
     """
 
     name: ClassVar[str] = ""
@@ -196,6 +201,10 @@ class System:
     unfelt: Mapping[str, str] = {}
     calls_kernel: bool = False
     has_unique_terms: bool = True
+    client_command: Sequence[str | Path] = ()
+    client_operations: Sequence[str] = ("read", "write", "cas")
+    client_files: Sequence[str | Path] = ()
+    retries_safely: bool = False
 
     def __init_subclass__(cls, **keywords: Any) -> None:
         super().__init_subclass__(**keywords)
@@ -401,4 +410,11 @@ def missing(system: type[System] | System, workload: str) -> list[str]:
     wanted = dict.fromkeys(
         operation.method for operation in OPERATIONS[workload].values() if not operation.is_optional
     )
-    return [method for method in wanted if not callable(getattr(system, method, None))]
+    return [method for method in wanted if not has_operation(system, method)]
+
+
+def has_operation(system: type[System] | System, method: str) -> bool:
+    """Return whether the adapter, or its client program, implements an operation method."""
+    if system.client_command:
+        return method in system.client_operations
+    return callable(getattr(system, method, None))

@@ -25,7 +25,16 @@ from typing import Any
 from splitbrain.harness.config.credentials.masking import known, mask
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.systems.base import ClientOptions, Driver, Outcome, Service
-from splitbrain.harness.systems.contract import OPERATIONS, Node, System, missing, operation_of, serves
+from splitbrain.harness.systems.client_paths import client_command_of, locate
+from splitbrain.harness.systems.contract import (
+    OPERATIONS,
+    Node,
+    System,
+    has_operation,
+    missing,
+    operation_of,
+    serves,
+)
 from splitbrain.harness.systems.custom_faults import faults_of
 from splitbrain.harness.systems.options import options_of, register_secrets_of, with_options
 from splitbrain.harness.systems.transport import Transport
@@ -124,6 +133,17 @@ class ExternalService(Service):
         """Return the command line of the clients' process."""
         return [sys.executable, "-m", "splitbrain.harness.systems.serving", self.place]
 
+    def client_files(self) -> list[Path]:
+        """Return the files that the adapter declares or that its client's command line names."""
+        named = [Path(word) for word in client_command_of(self.system, self.place) if os.path.isfile(word)]  # noqa: PTH113 - a long word must not raise
+        declared = [locate(str(file), self.place) for file in self.system.client_files]
+        for file in declared:
+            if not file.exists():
+                raise ConfigError(
+                    f"the clients of {self.name} need {file}, which does not exist; fix `client_files`"
+                )
+        return [*named, *declared]
+
     def leader_term(self, status: Any) -> int | None:
         """Return the result of `System.leads`."""
         term: int | None = status["term"]
@@ -217,7 +237,7 @@ class ExternalDriver(Driver):
     def why_not(self, workload: str, operations: Iterable[str]) -> str:
         """Say why the system cannot serve a workload with these operations; return "" if it can."""
         wanted = dict.fromkeys(operation_of(workload, f).method for f in operations)
-        lacking = [method for method in wanted if not callable(getattr(self.system, method, None))]
+        lacking = [method for method in wanted if not has_operation(self.system, method)]
         if not lacking:
             return ""
         return (
@@ -257,6 +277,7 @@ class ExternalDriver(Driver):
         named = [path for path in named if path.suffix in SCRIPT_SUFFIXES]
         if code := getattr(self.system.connect, "__code__", None):
             named.append(Path(code.co_filename))
+        named += self.service.client_files()
         files = dict.fromkeys((*self.installed_programs(nodes), *self.service.programs, *named))
         return [file for file in files if os.access(file, os.R_OK) and file.is_file()]
 

@@ -51,10 +51,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TextIO
+from typing import TYPE_CHECKING, Any, NoReturn, TextIO
 
 from splitbrain.harness.config.credentials.masking import mask, register
+from splitbrain.harness.errors import SplitbrainError
 from splitbrain.harness.systems.adapters import system_at
+from splitbrain.harness.systems.client_paths import client_command_of
+from splitbrain.harness.systems.client_program import ClientProgramError, Mismatch, ProgramAdapter
 from splitbrain.harness.systems.contract import (
     Aborted,
     ClientContext,
@@ -191,6 +194,8 @@ class Client:
             if not _takes(method, self._connection, own_key, *arguments):
                 arguments = ()
             returned = await call(self.threads, method, self._connection, own_key, *arguments)
+        except Mismatch:
+            return {"type": "fail", "error": "mismatch"}
         except Exception as error:  # noqa: BLE001 - the table
             short = errors.short(error)
             if isinstance(error, (Aborted, *self._system.aborts)):
@@ -253,8 +258,12 @@ def _is_txn(value: Any) -> bool:
 class Server:
     """Answers the requests; see the module."""
 
-    def __init__(self, system: System, answers: TextIO, keys: str = "") -> None:
+    def __init__(
+        self, system: System, answers: TextIO, keys: str = "", program: ProgramAdapter | None = None
+    ) -> None:
         self._keys = keys
+        self._program = self._unchecked_program = program
+        self._leads = program.leads if program and type(system).leads is System.leads else system.leads
         self._system = system
         self._answers = answers
         self._errors = Errors()
@@ -276,7 +285,13 @@ class Server:
             name, nodes, timeout_s, workload, settings, *returns = rest
             places = [Node(*node) for node in nodes]
             self._clients[name] = Client(
-                self._system, places, timeout_s, workload, settings, self._keys, returns=all(returns)
+                self._program or self._system,
+                places,
+                timeout_s,
+                workload,
+                settings,
+                self._keys,
+                returns=all(returns),
             )
             return
         if what == "close":
@@ -314,12 +329,10 @@ class Server:
     async def _close(self, client: Client) -> None:
         self._closing += 1
         if self._closing > HANGING_MAX:
-            sys.stderr.write(
+            _exit_with(
                 f"{HANGING_MAX} operations are still blocked long after their timeout; give your driver the "
-                "`timeout_s` of `connect`\n"
+                "`timeout_s` of `connect`"
             )
-            sys.stderr.flush()
-            os._exit(1)
         async with client.turn:
             await client.close()
         client.threads.shutdown(wait=False)
@@ -333,15 +346,25 @@ class Server:
     async def _look_now(self, node: Node) -> dict[str, Any]:
         try:
             async with self._forming:
+                await self._check_program(node)
                 if not self._is_formed:
                     await call(self._looks, self._system.form, first_of(node))
                     self._is_formed = True
-            leads = await call(self._looks, self._system.leads, node)
+            leads = await call(self._looks, self._leads, node)
         except Exception as error:  # noqa: BLE001 - it is not ready
             return {"error": self._errors.short(error)}
         if leads is False or leads is None:
             return {"term": None}
         return {"term": leads is True or int(leads)}
+
+    async def _check_program(self, node: Node) -> None:
+        """End the run before it starts if the client program does not follow the protocol."""
+        program, self._unchecked_program = self._unchecked_program, None
+        if program is not None:
+            try:
+                await call(self._looks, program.check, node)
+            except ClientProgramError as error:
+                _exit_with(f"the client program failed: {error}; see docs/own-client.md")
 
     async def _digests(self, node: Node) -> dict[str, Any]:
         if self._wiretap.is_open:  # as for a look
@@ -396,8 +419,15 @@ class Server:
             "cut": self._wiretap.cut,
             "hanging": self._closing,
             "connections": {name: client.identity for name, client in self._clients.items()},
-            "sockets": sockets_to(self._system.port),
+            "sockets": 0 if self._program else sockets_to(self._system.port),
         }
+
+
+def _exit_with(message: str) -> NoReturn:
+    """End this process; the harness reports the last line of its log."""
+    sys.stderr.write(mask(message) + "\n")
+    sys.stderr.flush()
+    os._exit(1)
 
 
 def _by_position(held: Any) -> dict[str, Digest]:
@@ -494,9 +524,11 @@ def first_of(node: Node) -> Node:
     return node._replace(name=name, address=address)
 
 
-async def serve(system: System, answers: TextIO, keys: str = "") -> None:
+async def serve(
+    system: System, answers: TextIO, keys: str = "", program: ProgramAdapter | None = None
+) -> None:
     """Answer until standard input ends."""
-    server, loop = Server(system, answers, keys), asyncio.get_running_loop()
+    server, loop = Server(system, answers, keys, program), asyncio.get_running_loop()
     ended = asyncio.Event()
 
     def read() -> None:
@@ -506,6 +538,8 @@ async def serve(system: System, answers: TextIO, keys: str = "") -> None:
 
     threading.Thread(target=read, daemon=True).start()
     await ended.wait()
+    if program is not None:
+        program.kill_all()
 
 
 def main() -> None:
@@ -526,7 +560,10 @@ async def _main(place: str, answers: TextIO, keys: str = "") -> None:
         # On a virtual cluster, the times of later collections must not depend on which imports were cached.
         gc.freeze()
         gc.collect()
-        await serve(system, answers, keys)
+        command = client_command_of(system, place)
+        await serve(system, answers, keys, ProgramAdapter(system, command) if command else None)
+    except SplitbrainError as error:
+        _exit_with(str(error))
     finally:
         sys.stderr.flush()
         os._exit(0)  # whatever still hangs

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import os
 import signal
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -21,7 +19,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.base import (
     Service,
 )
-from splitbrain.nemesis.linux import children, power
+from splitbrain.nemesis.linux import children, power, tree
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.network import Network
 from splitbrain.nemesis.target import (
@@ -132,9 +130,8 @@ class Machines(ABC):
             )  # fmt: skip
 
     def kill_clients(self, process: PipedProcess) -> None:
-        """Kill that process; this needs no event loop."""
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(process.pid, signal.SIGKILL)
+        """Kill that process and the programs that it has started; this needs no event loop."""
+        tree.send(process.pid, signal.SIGKILL)
 
     @abstractmethod
     async def dial(self, node: str) -> Connection:

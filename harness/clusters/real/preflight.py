@@ -63,6 +63,7 @@ def check(plan: Plan, system: Driver) -> None:
                 f"the system {system.name} needs the program {program}, which is not an executable file; build "
                 "it, or fix `programs`"
             )
+    service.client_files()
     _check_source(plan, system)
     is_direct = _bypasses_libc(plan, system)
     for event in plan.faults:
