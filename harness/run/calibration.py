@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -235,9 +235,20 @@ class _Calibration:
         return None
 
     async def _is_serving(self, nodes: tuple[str, ...], unserved: list[PlannedOp]) -> bool:
-        """Try the probes of the `unserved` keys, and remove those that succeed; then try the workload."""
+        """Try the workload and the probes of the `unserved` keys, and remove those probes that succeed.
+
+        The probes run at once: one after another, their latencies would add up to seconds on a slow system.
+        """
         if not self._uses_clients:
             return True
+        if not await self._are_answered(nodes, itertools.islice(self._ops, ANSWERS_IN_A_ROW)):
+            return False
+        answered = await asyncio.gather(*(self._are_answered(nodes, [op]) for op in unserved))
+        unserved[:] = [op for op, is_answered in zip(unserved, answered, strict=True) if not is_answered]
+        return not unserved
+
+    async def _are_answered(self, nodes: tuple[str, ...], ops: Iterable[PlannedOp]) -> bool:
+        """Perform operations with a new client, until one is not answered."""
         components = self._components
         options = ClientOptions(
             op_timeout_ms=self._plan.config.op_timeout_ms,
@@ -247,10 +258,9 @@ class _Calibration:
         process = next(self._clients)
         client = components.system.client(self._cluster.transport(), nodes, nodes[0], f"c{process}", options)
         try:
-            for op in itertools.chain(tuple(unserved), itertools.islice(self._ops, ANSWERS_IN_A_ROW)):
+            for op in ops:
                 if not await self._is_answered(client, process, op):
                     return False
-                del unserved[:1]
             return True
         finally:
             await client.close()

@@ -1,7 +1,9 @@
 """Defaults that are fitted to the system, the choice of its version, and its options; no server is started."""
 
+import asyncio
 import itertools
 import shlex
+from unittest import mock
 
 import pytest
 from msgspec.structs import replace
@@ -96,6 +98,32 @@ def test_times_are_measured_once_and_again_when_the_server_changes(of, tmp_path,
     fitted(of("Measured", binaries=str(program(tmp_path / "new").parent)), (), log=lambda _: None)
     fitted(of("Measured", faults=()), (), log=lambda _: None)
     assert measurements == [1, 1]
+
+
+def test_calibration_does_not_add_up_the_latencies_of_its_keys():
+    pending, peak = set(), []
+
+    async def answer(_client, process, op):
+        pending.add(process)
+        peak.append(len(pending))
+        await asyncio.sleep(0)
+        pending.discard(process)
+        return op != "unserved"
+
+    measuring = object.__new__(calibration._Calibration)
+    measuring._uses_clients, measuring._is_answered = True, answer
+    measuring._ops, measuring._clients = itertools.count(), itertools.count()
+    measuring._plan = measuring._cluster = measuring._components = mock.Mock()
+    measuring._components.system.client.return_value = mock.AsyncMock()
+    probes = ["a", "unserved", "b"]
+    assert not asyncio.run(measuring._is_serving(("n1",), probes))
+    assert (probes, max(peak)) == (["unserved"], 3)
+
+
+def test_half_of_the_seeds_let_leases_expire():
+    config = Config(cluster="local", workload="lock-set", restart_s=1.0)
+    mixes = [profiled(config, seed, ()).faults for seed in range(6)]
+    assert (mixes.count(("pause", "latency")), len(set(mixes))) == (3, 4)
 
 
 def test_the_printed_command_draws_the_same_plan(of):
