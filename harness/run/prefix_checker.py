@@ -31,7 +31,7 @@ PREFIX_CHECKERS = frozenset(
 INTERVAL_S = 0.5
 PAUSE_FACTOR = 2  # a pause is at least this many times the CPU time of the check before it
 CHECK_S_MAX = 10.0
-NICENESS = 10
+NICENESS = 15
 MESSAGE_CHARS = 500  # fits into a pipe, so the process can exit before it is read
 
 
@@ -69,7 +69,7 @@ class PrefixChecker:
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
                     stderr=subprocess.DEVNULL,
-                    start_new_session=True,
+                    process_group=0,  # no Ctrl-C; Linux gives a new session a full share of CPU, however nice it is
                 )
 
     def poll(self) -> str:

@@ -13,6 +13,8 @@ from splitbrain.harness.clusters.real.events import EventStream
 from splitbrain.harness.clusters.real.node import RealNode
 
 INTERVAL_S = 0.1
+#: For a system without failover. A poll may cost the server a new connection, which takes CPU time from the load.
+FIXED_LEADER_INTERVAL_S = 0.5
 
 
 class Claims:

@@ -113,6 +113,9 @@ class Monitor:
         """Poll one node by itself, so that a silent node does not delay the events of the others."""
         node = self._nodes[name]
         recorder = leaders.ClaimRecorder(node, self._events)
+        plan = self._machines.plan
+        is_fixed = plan.config.failover_s == 0 and not any(event.when for event in plan.faults)
+        interval_s = leaders.FIXED_LEADER_INTERVAL_S if is_fixed else leaders.INTERVAL_S
         while True:
             status = await self._status(name)
             self._polled[name] = status if node.is_up else None
@@ -120,7 +123,7 @@ class Monitor:
                 term = self._service.leader_term(status)
                 recorder.take(None if term is True and self.claims.is_leaderless else term)
                 self._publish_leader()
-            await asyncio.sleep(max(leaders.INTERVAL_S, self._machines.poll_s_min))
+            await asyncio.sleep(max(interval_s, self._machines.poll_s_min))
 
     def _publish_leader(self) -> None:
         known = self._polled_claims.nodes()

@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import os
 import time
 
 import pytest
@@ -42,6 +43,9 @@ def test_the_process_reports_a_violation_in_a_growing_file(tmp_path, model, chec
     recorder = Recorder(tmp_path / "history.jsonl", model=model, now_ns=int)
     checker = PrefixChecker(tmp_path / "history.jsonl", model, checkers)
     with contextlib.closing(recorder), contextlib.closing(checker):
+        assert os.getsid(checker._process.pid) == os.getsid(0), (
+            "Linux compares niceness only within a session"
+        )
         for kind, name, value in (
             ("invoke", f, 1),
             ("ok", f, 1),
