@@ -11,6 +11,9 @@ Rules of this module
     5. `heal` removes all that `apply` may have set up, also what an earlier process left, and only that.
     6. One change at a time: a node that is started while a fault is written gets what is wanted last.
     7. The programs on nodes hear from us every few seconds: where that ends, so do they, and their rules.
+    8. Nodes that others have deployed may reach each other by several paths. For them, rules cover every device,
+       every address and every published port. The receiver then drops blocked traffic too, which stops multicast
+       and broadcast, and what a restarted node sends before it has its own rules.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ import asyncio
 import sys
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Protocol, runtime_checkable
 
 import msgspec
@@ -72,17 +75,29 @@ class _Written:
 
 
 class Network:
-    """The network of some nodes, broken and healed through a backend."""
+    """The network of some nodes, broken and healed through a backend.
+
+    `published_ports` returns the ports of the host that lead to a node. With it, faults cover every path (rule 8).
+    """
 
     def __init__(
-        self, reach: Reach, addresses: Mapping[str, str], backend: Backend, *, python: str = sys.executable
+        self,
+        reach: Reach,
+        addresses: Mapping[str, str],
+        backend: Backend,
+        *,
+        python: str = sys.executable,
+        published_ports: Callable[[str], Sequence[int]] | None = None,
     ) -> None:
         self._reach = reach
         self._addresses = dict(addresses)
         self._backend = backend
         self._python = python
         self._rules = HEALTHY
-        self._devices: dict[str, str] = {}
+        self._published_ports = published_ports
+        self._devices: dict[str, list[str]] = {}
+        #: The addresses and published ports that lead to each node.
+        self._paths: dict[str, list[str | int]] = {node: [address] for node, address in addresses.items()}
         self._written: dict[str, _Written] = {}
         self._daemons: dict[str, Conversation] = {}
         self._probers = Probers(lambda node: self._talk(node, "splitbrain.nemesis.linux.prober"))
@@ -123,10 +138,11 @@ class Network:
         async with self._lock:
             await self._leave(node)
             self._is_gone[node] = False
-            if address and address != self._addresses[node]:
-                self._addresses[node] = address
-                # The filters of the others name the old address.
-                await _all(self._heal(other) for other in self._present())
+            self._addresses[node] = address or self._addresses[node]
+            before = self._paths[node]
+            await self._devices_of(node)
+            if self._paths[node] != before:  # the filters of the others name the old addresses
+                await _all(self._remove_tree(other) for other in self._present() if self._has_tree[other])
             await self._write_all()
 
     async def evidence(self) -> dict[Link, int]:
@@ -152,26 +168,34 @@ class Network:
         if self._has_tree[node] and (written is None or written.counts_by_tc):
             rules = written.rules if written and written.rules else HEALTHY
             counts += await self._met_by_tc(node, tc.rated(rules, node))
-        name_of = {address: name for name, address in self._addresses.items()}
         if written is not None and written.state.peers:
             script = "".join(
                 f"{tool} -w -t mangle -nvxL {nfqueue.CHAIN} 2>/dev/null || true\n"
                 for tool in nfqueue.tools(written.state.peers)
             )
-            for address, count in nfqueue.met(await self._reach.run(node, ["sh"], script)).items():
-                if address in name_of:
-                    counts.append(((name_of[address], node), f"queue {self._told[node]}", count))
+            met = nfqueue.met(await self._reach.run(node, ["sh"], script))
+            for peer, paths in self._paths.items():
+                if found := [count for address, count in met.items() if address in paths]:
+                    counts.append(((peer, node), f"queue {self._told[node]}", sum(found)))
         return counts
 
     async def _met_by_tc(self, node: str, rated: frozenset[str]) -> list[tuple[Link, str, int]]:
-        device = await self._device(node)
-        said = await self._reach.run(node, ["tc", "-s", "-j", "qdisc", "show", "dev", device])
-        leaves = tc.met(said, node, self._addresses, rated)
-        return [((node, peer), f"leaf {leaf.handle}", leaf.packets) for peer, leaf in leaves.items()]
+        counts = []
+        for device in await self._devices_of(node):
+            output = await self._reach.run(node, ["tc", "-s", "-j", "qdisc", "show", "dev", device])
+            leaves = tc.met(output, node, self._addresses, rated)
+            counts += [
+                ((node, peer), f"leaf {device} {leaf.handle}", leaf.packets) for peer, leaf in leaves.items()
+            ]
+        return counts
 
     async def probe(self, src: str, dst: str, port: int, count: int, timeout_ms: float) -> list[float | None]:
         """How long connections from one node to a port of another took to be answered; None for those that were not."""
-        question = prober.Question(self._addresses[dst], port, count, timeout_ms)
+        if self._is_gone[src] or self._is_gone[dst]:
+            raise NetworkError(f"the machine of {src if self._is_gone[src] else dst} is down")
+        is_cut = any(self._rules.links.get(link, LinkRule()).blocked for link in ((src, dst), (dst, src)))
+        aliases = self._aliases(dst) if is_cut else ()
+        question = prober.Question(self._addresses[dst], port, count, timeout_ms, aliases)
         answer = await self._probers.ask(src, msgspec.json.encode(question).decode())
         try:
             return msgspec.json.decode(answer, type=list[float | None])
@@ -197,13 +221,15 @@ class Network:
                     await self._reach.leave_all()
 
     async def _write_all(self) -> None:
+        if self._published_ports is not None:  # the rules of each node name the paths of all
+            await _all(map(self._devices_of, self._present()))
         await _all(self._write(node) for node in self._present())
 
     def _present(self) -> list[str]:
         return [node for node in self._addresses if not self._is_gone[node]]
 
     async def _open(self, node: str) -> None:
-        await self._device(node)
+        await self._devices_of(node)
         if self._uses_daemons and node not in self._written:
             await self._tell(node, NOBODY)
             self._written[node] = _Written(None, NOBODY)
@@ -218,7 +244,12 @@ class Network:
     @property
     def _uses_daemons(self) -> bool:
         """Whether the usual faults need them; only for resets they are started when the first comes."""
-        return self._backend.shapes == "nfqueue" or self._backend.blocked == "iptables"
+        return self._backend.shapes == "nfqueue" or self._backend.blocked == "iptables" or self._blocks_twice
+
+    @property
+    def _blocks_twice(self) -> bool:
+        """Whether the receiver drops blocked traffic as well as the sender; see rule 8."""
+        return self._published_ports is not None and self._backend.resets == "nfqueue"
 
     async def _write(self, node: str) -> None:
         wanted = self._wanted(node)
@@ -232,9 +263,9 @@ class Network:
         if (wanted.state.peers or node in self._daemons) and not is_idle:
             await self._tell(node, wanted.state)
         if wanted.rules is not None and (before is None or before.rules != wanted.rules):
-            device = await self._device(node)
             write = tc.change_script if self._has_tree[node] else tc.script
-            await self._run_script(node, write(wanted.rules, node, self._addresses, device))
+            for device in await self._devices_of(node):
+                await self._run_script(node, write(wanted.rules, node, self._paths, device))
             self._has_tree[node] = True
             await self._begin_counting(node, wanted.rules, before.rules if before is not None else None)
         self._written[node] = wanted
@@ -253,16 +284,37 @@ class Network:
         rules = only(
             self._rules, lambda link: [n for n in backends.NETWORK_FIELDS if n not in by_queue[link]]
         )
-        state = nfqueue.state(self._rules, node, self._addresses, lambda link: by_queue[link])
+        state = self._queue_state(node, by_queue)
         mine = Ruleset({link: rule for link, rule in rules.links.items() if link[0] == node})
         if not self._has_tree[node] and not mine.links:
             return _Written(None, state)
         return _Written(mine, state, counts_by_tc=tc.is_sick(mine, node))
 
+    def _queue_state(self, node: str, fields: Mapping[Link, tuple[str, ...]]) -> nfqueue.State:
+        """Return what the queue of a node does to the packets from each address of its peers."""
+        also = ("blocked",) if self._blocks_twice else ()
+        names = {peer: peer for peer in self._addresses}
+        by_address = {}
+        for peer, rule in nfqueue.state(
+            self._rules, node, names, lambda link: fields[link] + also
+        ).peers.items():
+            for address in self._paths[peer]:
+                if isinstance(address, str):
+                    is_ipv6_alias = (
+                        ":" in address and address != self._addresses[peer]
+                    )  # see `nemesis.linux.packet`
+                    by_address[address] = replace(rule, duplicate=0.0, reset=0.0) if is_ipv6_alias else rule
+        return nfqueue.State(by_address)
+
+    async def _remove_tree(self, node: str) -> None:
+        self._written.pop(node, None)
+        await self._run_script(node, "".join(map(tc.heal_script, await self._devices_of(node))))
+        self._has_tree[node] = False
+
     async def _heal(self, node: str) -> None:
         self._written.pop(node, None)
         await self._close_daemon(node)
-        script = tc.heal_script(await self._device(node)) if self._backend.rate else ""
+        script = "".join(map(tc.heal_script, await self._devices_of(node))) if self._backend.rate else ""
         if self._uses_daemons or self._backend.resets:
             script += nfqueue.heal_script()
         await self._run_script(node, script)
@@ -294,15 +346,30 @@ class Network:
         if daemon:
             await daemon.close()
 
-    async def _device(self, node: str) -> str:
+    async def _devices_of(self, node: str) -> list[str]:
+        """Return the devices that get rules; the first call after a node's start also finds its paths."""
         if node not in self._devices:
             address = self._addresses[node]
-            said = await self._reach.run(node, ["ip", "-o", "addr", "show", "to", address])
-            fields = said.split()
-            if len(fields) < 2:
+            chosen = ["to", address] if self._published_ports is None else []
+            output = await self._reach.run(node, ["ip", "-o", "addr", "show", *chosen])
+            rows = [line.split() for line in output.splitlines() if len(line.split()) > 1]
+            if not rows:
                 raise NetworkError(f"{node} has no device with the address {address}")
-            self._devices[node] = fields[1].partition("@")[0]
+            paths: list[str | int] = [address]
+            if self._published_ports is not None:
+                rows = [row for row in rows if row[1] != "lo"]
+                paths += [
+                    *sorted({row[3].partition("/")[0] for row in rows} - {address}),
+                    *self._published_ports(node),
+                ]
+            for other, old in self._paths.items():  # it may have the former address of a node that is down
+                self._paths[other] = paths if other == node else [path for path in old if path not in paths]
+            self._devices[node] = list(dict.fromkeys(row[1].partition("@")[0] for row in rows))
         return self._devices[node]
+
+    def _aliases(self, node: str) -> tuple[str, ...]:
+        """Return the further addresses of a node."""
+        return tuple(path for path in self._paths[node][1:] if isinstance(path, str))
 
     async def _run_script(self, node: str, script: str) -> None:
         await self._reach.run(node, ["sh"], script)
@@ -387,7 +454,7 @@ class _ProcessConversation:
                 await finish(self._process)
 
 
-async def _all(steps: Iterable[Awaitable[None]]) -> None:
+async def _all(steps: Iterable[Awaitable[object]]) -> None:
     """Runs all coroutines to their end, whatever becomes of the others, then raises what went wrong."""
     results = await asyncio.gather(*steps, return_exceptions=True)
     errors = [result for result in results if isinstance(result, BaseException)]

@@ -50,6 +50,7 @@ from splitbrain.nemesis.linux import nfnetlink
 from splitbrain.nemesis.linux.nfnetlink import payload, verdict
 from splitbrain.nemesis.linux.packet import as_reset, with_bit_flipped, with_checksum
 from splitbrain.nemesis.linux.prober import SILENCE_S
+from splitbrain.nemesis.linux.tc import NEIGHBOR_DISCOVERY
 from splitbrain.nemesis.target import Link, LinkRule, Ruleset
 
 CHAIN = "SPLITBRAIN"
@@ -108,7 +109,9 @@ def chain(verdicts: Mapping[str, int | None]) -> str:
     -A SPLITBRAIN ! -i lo -s 10.0.0.2 -j DROP
     COMMIT
     """
-    lines = [
+    exempt = NEIGHBOR_DISCOVERY if "ip6tables" in tools(verdicts) else ()
+    lines = [f"-A {CHAIN} -p ipv6-icmp --icmpv6-type {kind} -j RETURN" for kind in exempt]
+    lines += [
         f"-A {CHAIN} ! -i lo -s {address} -j "
         + ("DROP" if number is None else f"NFQUEUE --queue-num {number} --queue-bypass")
         for address, number in verdicts.items()

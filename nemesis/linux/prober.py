@@ -17,6 +17,7 @@ Theory of operation
 from __future__ import annotations
 
 import errno
+import itertools
 import os
 import select
 import socket
@@ -33,31 +34,31 @@ _ANSWERED = (0, errno.ECONNREFUSED, errno.ECONNRESET)
 
 
 class Question(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Whom to probe, how often, and how long to wait."""
+    """Whom to probe, how often, and how long to wait. Each probe also goes to the `aliases`; any answer counts."""
 
     address: str
     port: int
     count: int = 1
     timeout_ms: float = 400.0
+    aliases: tuple[str, ...] = ()
 
 
 def probe(question: Question) -> list[float | None]:
     """How many milliseconds each connection took; None where nobody answered in time."""
-    family = socket.AF_INET6 if ":" in question.address else socket.AF_INET
-    took_ms: list[float | None] = []
+    took_ms: list[float | None] = [None] * min(question.count, COUNT_MAX)
     waiting: dict[int, tuple[socket.socket, float, int]] = {}
     poll = select.poll()
-    for number in range(min(question.count, COUNT_MAX)):
-        end = socket.socket(family, socket.SOCK_STREAM)
+    for number, address in itertools.product(range(len(took_ms)), (question.address, *question.aliases)):
+        end = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
         end.setblocking(False)
         start_s = time.monotonic()
-        took_ms.append(None)
-        error = end.connect_ex((question.address, question.port))
+        error = end.connect_ex((address, question.port))
         if error == errno.EINPROGRESS:
             waiting[end.fileno()] = (end, start_s, number)
             poll.register(end, select.POLLOUT)
         else:
-            took_ms[number] = (time.monotonic() - start_s) * 1000 if error in _ANSWERED else None
+            if error in _ANSWERED:
+                took_ms[number] = (time.monotonic() - start_s) * 1000
             end.close()
     deadline_s = time.monotonic() + question.timeout_ms / 1000
     while waiting and (left_s := deadline_s - time.monotonic()) > 0:

@@ -33,7 +33,7 @@ qdisc replace dev eth0 parent 5b:11 handle 1011: netem limit 100000 delay 50ms 0
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple, get_args
 
 import msgspec
@@ -52,8 +52,10 @@ RATE_BIT_MIN = 8  # htb counts bytes; a rate below one is refused
 # netem drops what it cannot hold; at 300 ms and 300 MB/s of full frames this many are under way.
 NETEM_LIMIT_PACKETS = 100_000
 
-Peers = Mapping[str, str]
-"""Address of each node that the rules may name; the node itself may be among them."""
+NEIGHBOR_DISCOVERY = (135, 136)  # ICMPv6 types; like ARP they pass, or a one-way fault would cut both ways
+
+Peers = Mapping[str, str | Sequence[str | int]]
+"""The address of each node, or all of its addresses and published ports; the node itself may be among them."""
 
 
 def needs_netem(rule: LinkRule) -> bool:
@@ -64,10 +66,18 @@ def needs_netem(rule: LinkRule) -> bool:
 def skeleton(node: str, peers: Peers, device: str) -> str:
     """The batch that sets up root, classes and filters on a device without our root queue; all is healthy."""
     lines = [f"qdisc add dev {device} root handle {HANDLE} htb default 0"]
-    for classid, _, address in _classes(node, peers):
+    if any(":" in str(target) for _, _, targets in _classes(node, peers) for target in targets):
         lines += [
-            f"class add dev {device} parent {HANDLE} classid {classid} {_class_options(LinkRule())}",
-            f"filter add dev {device} parent {HANDLE} {_match(address)} flowid {classid}",
+            f"filter add dev {device} parent {HANDLE} protocol ipv6 prio 2 u32 match ip6 protocol 58 0xff "
+            f"match u8 {kind} 0xff at 40 flowid {HANDLE}"
+            for kind in NEIGHBOR_DISCOVERY
+        ]
+    for classid, _, targets in _classes(node, peers):
+        lines.append(f"class add dev {device} parent {HANDLE} classid {classid} {_class_options(LinkRule())}")
+        lines += [
+            f"filter add dev {device} parent {HANDLE} {match} flowid {classid}"
+            for target in targets
+            for match in _matches(target)
         ]
     return "".join(f"{line}\n" for line in lines)
 
@@ -161,18 +171,24 @@ class _Counted(msgspec.Struct):
     drops: int = 0
 
 
-def _classes(node: str, peers: Peers) -> Iterator[tuple[str, str, str]]:
-    """Class, name and address of every peer but the node itself. tc reads class numbers as hexadecimal."""
+def _classes(node: str, peers: Peers) -> Iterator[tuple[str, str, Sequence[str | int]]]:
+    """Class, name and addresses of every peer but the node itself. tc reads class numbers as hexadecimal."""
     others = [(peer, address) for peer, address in peers.items() if peer != node]
     for number, (peer, address) in enumerate(others, FIRST_CLASS):
-        yield f"{HANDLE}{number:x}", peer, address
+        yield f"{HANDLE}{number:x}", peer, [address] if isinstance(address, str) else address
 
 
-def _match(address: str) -> str:
-    ip = ipaddress.ip_address(address)
+def _matches(target: str | int) -> list[str]:
+    """Return the filters for an address, or for a port on any address that no other filter names."""
+    if isinstance(target, int):
+        return [
+            f"protocol ip prio 3 u32 match ip dport {target} 0xffff",
+            f"protocol ipv6 prio 4 u32 match ip6 dport {target} 0xffff",
+        ]
+    ip = ipaddress.ip_address(target)
     if ip.version == 6:
-        return f"protocol ipv6 prio 2 u32 match ip6 dst {ip}/128"
-    return f"protocol ip prio 1 u32 match ip dst {ip}/32"
+        return [f"protocol ipv6 prio 2 u32 match ip6 dst {ip}/128"]
+    return [f"protocol ip prio 1 u32 match ip dst {ip}/32"]
 
 
 def _class_options(rule: LinkRule) -> str:

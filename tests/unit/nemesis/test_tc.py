@@ -62,8 +62,11 @@ def test_rules_of_others_and_what_arrives_here_are_not_this_nodes_business():
 
 
 def test_the_skeleton_matches_each_peer_and_nothing_else():
+    icmp = "filter add dev veth7 parent 5b: protocol ipv6 prio 2 u32 match ip6 protocol 58 0xff"
     assert tc.skeleton("n2", {**PEERS, "n4": "fd00::4"}, "veth7") == (
         "qdisc add dev veth7 root handle 5b: htb default 0\n"
+        f"{icmp} match u8 135 0xff at 40 flowid 5b:\n"
+        f"{icmp} match u8 136 0xff at 40 flowid 5b:\n"
         "class add dev veth7 parent 5b: classid 5b:10 htb rate 10gbit quantum 60000\n"
         "filter add dev veth7 parent 5b: protocol ip prio 1 u32 match ip dst 10.0.0.1/32 flowid 5b:10\n"
         "class add dev veth7 parent 5b: classid 5b:11 htb rate 10gbit quantum 60000\n"
