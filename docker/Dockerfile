@@ -1,5 +1,5 @@
-# A node of the reference system. `splitbrain images build` brings all that it is made of; nothing is fetched from a
-# package index here.
+# A node of the reference system, and the helper container of any other image. `splitbrain images build` brings all
+# that it is made of; nothing is fetched from a package index here.
 ARG BASE=python:3.11-slim
 FROM ${BASE}
 # For faults: tc and iptables, where the base image does not have them yet.
@@ -12,6 +12,7 @@ ENV PYTHONPATH=/opt/splitbrain PYTHONUNBUFFERED=1
 RUN python3 -m compileall -q /opt/splitbrain && python3 -c "import splitbrain.raft.server, splitbrain.nemesis.linux.nfqueue" \
  && for library in /opt/splitbrain/shims/*.so; do [ ! -e "$library" ] || python3 -c \
     "import ctypes, sys; ctypes.CDLL(sys.argv[1])" "$library" || exit 1; done \
+ && python3 -S -m splitbrain.nemesis.linux.launcher_files \
  && mkdir /data /run/splitbrain-control && chown 10001:10001 /data /run/splitbrain-control
 VOLUME /data
 EXPOSE 7000 8000

@@ -38,7 +38,7 @@ DOCKER: Mapping[str, str] = _REAL | {abilities.BEFORE_SYNC: "FUSE"}
 SSH: Mapping[str, str] = _REAL
 LOCAL: Mapping[str, str] = DOCKER
 # The user's containers, left as they are.
-COMPOSE: Mapping[str, str] = dict.fromkeys(SIGNALS, "signals") | {"custom": "requests"}
+COMPOSE: Mapping[str, str] = dict.fromkeys(SIGNALS, "Docker") | {"custom": "requests"}
 VIRTUAL: Mapping[str, str] = {
     name: how for name, how in _REAL.items() if "library" not in how
 } | dict.fromkeys((*abilities.NETWORK, *abilities.CLOCK, *SIGNALS), "simulation")

@@ -28,8 +28,9 @@ GIVE_UP_S = 600.0
 
 def sweep() -> list[str]:
     """Remove all of it; returns sentences on what was done."""
+    # Our containers keep the networks of a compose project in use.
     # Logs are masked after their writers have ended, and before the scratch directories go.
-    parts = (netns, compose, log_masking, scratch, cgroups, containers)
+    parts = (netns, containers, compose, log_masking, scratch, cgroups)
     return [line for part in parts for line in part.sweep()]
 
 

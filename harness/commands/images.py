@@ -20,7 +20,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--base",
         metavar="IMAGE",
         help=(
-            f"the base image, which must have Python {images.IMAGE_PYTHON} (default: {images.BASE} if it "
+            f"the base image, which must have Python 3.11 or newer (default: {images.BASE} if it "
             f"exists, else {images.REGISTRY_BASE}, else an image made by the script docker/make-base)"
         ),
     )

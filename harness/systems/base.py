@@ -166,6 +166,7 @@ class Service(ABC):
         calls_kernel: whether its programs make system calls without the C library.
         programs: the files of this machine that nodes run.
         install: the shell command that installs the system into an image.
+        user: the user to run as, for programs that refuse to run as root.
         binaries, image: the directory or the image from which the user takes the programs, if any.
     """
 
@@ -184,7 +185,7 @@ class Service(ABC):
     roles: tuple[str, ...] = ()
     keep: tuple[str, ...] | None = None
     programs: tuple[Path, ...] = ()
-    install = ""
+    install = user = ""
     binaries: str | None = None
     image: str | None = None
 

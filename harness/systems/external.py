@@ -39,7 +39,7 @@ from splitbrain.harness.systems.custom_faults import faults_of
 from splitbrain.harness.systems.options import options_of, register_secrets_of, with_options
 from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.abilities import MEMBERSHIP
-from splitbrain.nemesis.linux.programs import Order
+from splitbrain.nemesis.linux.programs import ENTRY_POINT, Order
 
 PROGRAMS = "programs"  # beside the directory of a node on another machine
 SCRIPT_SUFFIXES = (".py", ".sh", ".js", ".rb", ".jar")
@@ -60,7 +60,7 @@ class ExternalService(Service):
         self.binaries, self.image = binaries, image
         steps = () if binaries or image else (_apt(system.packages), system.install)
         self.install = " && ".join(filter(None, steps))
-        self.client_port = system.port
+        self.client_port, self.user = system.port, system.user
         self.keep = tuple(system.keep)
         self.programs = tuple(_located(Path(program), binaries) for program in system.programs if not image)
         self.ready_timeout_s = system.ready_timeout_s
@@ -116,7 +116,11 @@ class ExternalService(Service):
         path.append(str(Path(node.data).parent / PROGRAMS))
         try:
             start = system.start_empty if is_wiped else system.start
-            commands, prepare = _lines(start(node), "start"), _lines(system.prepare(node))
+            is_default = self.image and type(system).start is System.start
+            commands = [[ENTRY_POINT]] if is_default else _lines(start(node), "start")
+            if self.image and commands[0][0].startswith("-"):
+                commands[0].insert(0, ENTRY_POINT)
+            prepare = _lines(system.prepare(node))
             files, environment = dict(system.files(node)), dict(system.environment)
             return Order(
                 node.data, commands, prepare, files, environment, system.user, list(dict.fromkeys(path)),

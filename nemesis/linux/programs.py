@@ -34,6 +34,7 @@ CLOCK_VARIABLE = "SPLITBRAIN_CLOCK_FILE"  # likewise; set if the run has clock f
 GO_MARK = b"\xff Go buildinf:"
 ELF_HEAD_BYTES = 4096  # they name the dynamic loader
 DISK_VARIABLE = "SPLITBRAIN_DISK_DIR"  # as `disk` has it; set if the run has disk faults
+ENTRY_POINT = "<entry point>"  # in place of a program; `nemesis.linux.launcher` replaces it
 PREPARED = ".splitbrain-prepared"
 PREPARE_TIMEOUT_S = 120.0
 RETRY_PAUSE_S = 0.3
@@ -56,6 +57,7 @@ class Order:
         path: directories in which programs are looked for first.
         last_path: those in which they are looked for after the PATH.
         calls_kernel: some program bypasses the C library, even if the commands do not show it.
+        working_directory: of the commands, if it is not `directory`.
     """
 
     directory: str
@@ -67,6 +69,7 @@ class Order:
     path: list[str] = field(default_factory=list)
     last_path: list[str] = field(default_factory=list)
     calls_kernel: bool = False
+    working_directory: str = "."
 
     def search_path(self) -> str:
         """Return the PATH of the programs on this machine."""
@@ -94,6 +97,7 @@ def run(order: Order) -> int:
         _become(order.user)
     if not Path(PREPARED).exists():
         _prepare(order)
+    os.chdir(order.working_directory)
     os.environ[FELT_VARIABLE] = "1"
     if CLOCK_VARIABLE in os.environ:
         _trace_clock(order)

@@ -1,27 +1,30 @@
-"""Containers that somebody else made: looked at and broken from outside, with nothing installed in them.
+"""The user's containers, controlled through the Docker API alone, with nothing installed in them.
 
 Rules of this module
-    1. Only a container whose processes run on this machine, in a network of their own, is ever touched: a rule in any
-       other place would break the machine itself.
-    2. Addresses are asked for again after each start: Docker may give another one.
+    1. Only a container with a network namespace of its own is ever touched: a rule in any other place would break the
+       machine, or another container.
+    2. Addresses are read again after each start: Docker may assign others.
+    3. A pause uses the freezer, since the first process of a container ignores SIGSTOP from inside.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
-import signal
+import socket
+import threading
 import time
 from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.clusters.docker.containers import short
+from splitbrain.harness.clusters.docker import images
+from splitbrain.harness.clusters.docker.containers import Box, short
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.nemesis.linux import tree
 from splitbrain.nemesis.linux.backend import Backend
-from splitbrain.nemesis.linux.network import CommandReach, Network
+from splitbrain.nemesis.linux.network import Network
+from splitbrain.nemesis.target import ProcessState
 
 GONE_S = 10.0
 POLL_S = 0.005
@@ -34,32 +37,27 @@ class Deployed:
     Args:
         client: of the Docker engine.
         containers: the container of each node.
+        box: for their helper containers.
 
     Attributes:
-        network: the one that all of them share.
+        network: one that all of them share.
         addresses: of each node in it.
 
     Raises:
-        ConfigError: some cannot be tested from here.
+        ConfigError: some cannot be tested.
     """
 
-    def __init__(self, client: Any, containers: Mapping[str, Any]) -> None:
-        self._client = client
+    def __init__(self, client: Any, containers: Mapping[str, Any], box: Box) -> None:
+        self._client, self._box = client, box
         self._containers = dict(containers)
-        self._pids: dict[str, int] = {}
         self._since = int(time.time())
         for node, container in containers.items():
-            self._pids[node] = _pid_of(node, container)
-        spaces = {node: _network_of(pid) for node, pid in self._pids.items()}
-        for node, space in spaces.items():
-            others = [other for other, one in spaces.items() if one == space and other != node]
-            if space == _network_of(os.getpid()):
-                raise ConfigError(
-                    f"container {node} uses the network of this machine, which faults would affect too; remove "
-                    "network_mode: host"
-                )
-            if others:
-                raise ConfigError(f"{node} and {others[0]} share one network stack; name only one of them")
+            _check(node, container)
+        self._started = {
+            node: container.attrs["State"]["StartedAt"] for node, container in containers.items()
+        }
+        self._freezing = {node: threading.Lock() for node in containers}
+        self._can_pause = can_pause(client)
         self.network = self._shared()
         self.addresses = {node: self._address(node) for node in containers}
 
@@ -79,30 +77,71 @@ class Deployed:
     def _address(self, node: str) -> str:
         return str(self._networks(node)[self.network]["IPAddress"])
 
-    def pid(self, node: str) -> int:
-        """The first process of a container, as this machine numbers it."""
-        return self._pids[node]
+    @property
+    def networks(self) -> list[str]:
+        """The networks of all nodes, the shared one first."""
+        return list(
+            dict.fromkeys(
+                [self.network, *(name for node in self._containers for name in self._networks(node))]
+            )
+        )
 
-    def is_running(self, node: str) -> bool:
-        """Whether that process is there."""
-        return Path(f"/proc/{self._pids[node]}").exists()
+    def is_near(self) -> bool:
+        """Return whether the shared network's bridge is on this machine; else its addresses mean other hosts here."""
+        network = self._client.networks.get(self.network)
+        bridge = (network.attrs["Options"] or {}).get(
+            "com.docker.network.bridge.name", f"br-{network.id[:12]}"
+        )
+        container = next(iter(self._containers.values()))
+        try:  # another engine's bridge may have the same name, so a container must be one of our processes too
+            mounts = Path(f"/proc/{container.attrs['State']['Pid']}/mountinfo").read_text(encoding="utf-8")
+            return container.id in mounts and socket.if_nametoindex(bridge) > 0
+        except OSError:
+            return False
+
+    def state(self, node: str) -> ProcessState:
+        """Return the state of the incarnation that the run knows; one that Docker has restarted is down."""
+        state = self._state(node)
+        if not state["Running"] or state.get("Restarting") or state["StartedAt"] != self._started[node]:
+            return "down"
+        return "paused" if state["Paused"] else "running"
+
+    def set_paused(self, node: str, *, is_paused: bool) -> None:
+        """Freeze or thaw a container that runs."""
+        with self._freezing[node]:
+            if self._can_pause and self.state(node) == ("running" if is_paused else "paused"):
+                (self._containers[node].pause if is_paused else self._containers[node].unpause)()
 
     def kill(self, node: str) -> None:
         """SIGKILL to all of it, after which Docker does not start it by itself."""
-        if self.is_running(node):
+        if self._state(node)["Running"]:
             self._containers[node].kill()
         deadline = time.monotonic() + GONE_S
-        while self.is_running(node) or self._state(node)["Running"]:
+        while self._state(node)["Running"]:
             if time.monotonic() > deadline:
                 raise SetupError(f"container {node} did not end")
             time.sleep(POLL_S)
+        self._box.stop_helper(node)
 
-    def start(self, node: str) -> None:
-        """Start it, if it does not run; its address may be another one then."""
-        self._containers[node].start()
-        self._containers[node].reload()
-        self._pids[node] = _pid_of(node, self._containers[node])
+    def start_paused(self, node: str) -> None:
+        """Start a container and its helper. Its network has no rules yet, so it is paused at once."""
+        container = self._containers[node]
+        container.start()
+        self._started[node] = self._state(node)["StartedAt"]
+        _check(node, container)
+        self.set_paused(node, is_paused=True)
         self.addresses[node] = self._address(node)
+        self._start_helper(node)
+
+    def start_helpers(self) -> None:
+        """Give each node a helper container, and resume those that a killed run has left paused."""
+        with ThreadPoolExecutor(8) as threads:
+            list(threads.map(self._start_helper, self._containers))
+        for node in self._containers:
+            self.set_paused(node, is_paused=False)
+
+    def _start_helper(self, node: str) -> None:
+        self._box.start_helper(node, images.node_image(), self._containers[node])
 
     def _state(self, node: str) -> Mapping[str, Any]:
         self._containers[node].reload()
@@ -127,11 +166,22 @@ class Deployed:
         return said
 
     def network_by(self, backend: Backend) -> Network:
-        """Their network, broken with the tools of this machine."""
-        reach = CommandReach(
-            lambda node, argv: ["nsenter", f"--target={self._pids[node]}", "--net", "--", *argv]
+        """Return their network, whose rules the helpers write."""
+        return Network(
+            self._box.reach(),
+            self.addresses,
+            backend,
+            python=self._box.python,
+            published_ports=self._published_ports,
         )
-        return Network(reach, self.addresses, backend)
+
+    def _published_ports(self, node: str) -> list[int]:
+        """Return the ports of the Docker host through which other containers can reach a node."""
+        ports = self._containers[node].attrs["NetworkSettings"]["Ports"] or {}
+        bindings = (binding for listed in ports.values() for binding in listed or ())
+        return sorted(
+            {int(one["HostPort"]) for one in bindings if not one["HostIp"].startswith(("127.", "::1"))}
+        )
 
     def names(self) -> str:
         """The names by which containers of the network know each other, as lines of /etc/hosts."""
@@ -163,43 +213,44 @@ def named(client: Any, names: Sequence[str]) -> dict[str, Any]:
     return found
 
 
+def can_pause(client: Any) -> bool:
+    """Return whether the engine has a freezer, which a rootless one has only with control groups v2."""
+    return bool(client.info().get("CgroupDriver") != "none")
+
+
 def leave_whole(client: Any, ids: Sequence[str], backend: Backend) -> None:
     """Let containers be as they were before a run: all go on, and no rule of ours is left."""
     found = {}
     for one in ids:
-        with contextlib.suppress(Exception):  # the SDK's own kinds: somebody has removed it
+        with contextlib.suppress(Exception):  # the SDK's own kinds: it has been removed
             container = client.containers.get(one)
-            container.start()  # nothing happens where it runs
+            (
+                container.unpause if container.status == "paused" else container.start
+            )()  # nothing happens if it runs
             container.reload()
-            found[container.name] = container
+            if container.status == "running":
+                found[container.name] = container
     if found:
-        deployed = Deployed(client, found)
-        for node in found:
-            tree.send(deployed.pid(node), signal.SIGCONT)
-        asyncio.run(deployed.network_by(backend).heal())
+        box = Box(client)
+        try:
+            deployed = Deployed(client, found, box)
+            deployed.start_helpers()
+            asyncio.run(deployed.network_by(backend).heal())
+        finally:
+            box.remove()
 
 
-def _pid_of(node: str, container: Any) -> int:
-    """Its first process.
-
-    Raises:
-        ConfigError: it does not run, or not on this machine.
-    """
-    state = container.attrs["State"]
-    if state["Status"] != "running":
+def _check(node: str, container: Any) -> None:
+    """Raise `ConfigError` unless the container runs, in a network namespace of its own."""
+    if container.status not in ("running", "paused"):
         raise ConfigError(
-            f"container {container.name} is {state['Status']}; start it with: docker start {container.name}"
+            f"container {container.name} is {container.status}; start it with: docker start {container.name}"
         )
-    pid = int(state["Pid"])
-    try:  # every container has its own /etc/hostname there, so that no stranger is taken for it
-        if container.id in Path(f"/proc/{pid}/mountinfo").read_text(encoding="utf-8"):
-            return pid
-    except OSError:
-        pass
-    raise SetupError(
-        f"cluster 'compose': {node} does not run on this machine; start splitbrain where the Docker engine is"
-    )
-
-
-def _network_of(pid: int) -> str:
-    return str(Path(f"/proc/{pid}/ns/net").readlink())
+    mode = container.attrs["HostConfig"]["NetworkMode"]
+    if mode == "host" or "host" in container.attrs["NetworkSettings"]["Networks"]:
+        raise ConfigError(
+            f"container {node} uses the network of this machine, which faults would affect too; remove "
+            "network_mode: host"
+        )
+    if mode.startswith("container:"):
+        raise ConfigError(f"{node} and another container share one network stack; name only that other one")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import shutil
 import signal
 import uuid
@@ -18,15 +19,14 @@ from splitbrain.harness.clusters.compose.project import (
     Project,
     last_words,
 )
-from splitbrain.harness.clusters.docker.containers import engine, short
+from splitbrain.harness.clusters.docker.client_container import ClientContainer, has_route
+from splitbrain.harness.clusters.docker.containers import Box, engine, in_thread
 from splitbrain.harness.clusters.real import scratch
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import Launch, Machines
-from splitbrain.harness.clusters.real.process import state_of
-from splitbrain.harness.errors import ConfigError, SetupError, SplitbrainError
+from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.base import Service
-from splitbrain.nemesis.linux import tree
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.target import LinkProbe, ProcessState
@@ -44,6 +44,8 @@ class ComposeMachines(Machines):
     def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:
         super().__init__(plan, service, directory, backend)
         self._client = engine()
+        self._box = Box(self._client)
+        self._clients: ClientContainer | None = None
         file = plan.config.compose_file
         self._project = Project(Path(file)) if file else None
         self._deployed: Deployed | None = None
@@ -63,18 +65,36 @@ class ComposeMachines(Machines):
             await self._compose(self._project, "up", "--no-start")
             await self._call("the volumes could not be inspected", self._refuse_shared_data)
             await self._compose(self._project, "up", "--detach")
-        self._deployed = await self._call("no containers", lambda: Deployed(self._client, self._found()))
+        self._deployed = await self._call(
+            "no containers", lambda: Deployed(self._client, self._found(), self._box)
+        )
         if self._project is None:
             (self._scratch / IDS).write_text("\n".join(self._deployed.ids), encoding="utf-8")
         self._write_hosts()
-        for node in self._names:
-            # Whatever a run has left that was killed.
-            tree.send(self._there.pid(node), signal.SIGCONT)
+        await self._call("a helper container was not started", self._there.start_helpers)
+        if not await self._can_run_clients_here():
+            self._clients = ClientContainer(self._client, self._box, self)
+            await self._clients.open(self._there.networks)
         self.network = self._there.network_by(self.backend)
         await self.network.heal()
         await self.network.open()
         for node in self._names:
             await launch(node)
+
+    async def _can_run_clients_here(self) -> bool:
+        """Clients need a route to the nodes, and root for an /etc/hosts with their names."""
+        return (
+            os.geteuid() == 0
+            and await self._call("the network could not be inspected", self._there.is_near)
+            and await has_route(self._there.addresses[self._names[0]], self.service.client_port)
+        )
+
+    async def close(self) -> None:
+        if self._clients is not None:
+            await self._clients.close()
+
+    def facts(self) -> dict[str, Any]:
+        return {"clients_dial": "from a container" if self._clients else "addresses"}
 
     async def _compose(self, project: Project, *words: str) -> None:
         process = await asyncio.create_subprocess_exec(
@@ -136,18 +156,11 @@ class ComposeMachines(Machines):
                 )
             if containers[0].attrs["State"]["Status"] != "running":
                 said = last_words(containers[0].logs(tail=3).decode(errors="replace"))
-                raise SetupError(
-                    f"cluster 'compose': the service {node} exited at startup, last output: {said}"
-                )
+                raise SetupError(f"the service {node} exited at startup, last output: {said}")
         return {node: containers[0] for node, containers in by_service.items()}
 
     async def _call(self, what: str, call: Callable[[], T]) -> T:
-        try:
-            return await asyncio.to_thread(call)
-        except SplitbrainError:
-            raise
-        except Exception as error:  # noqa: BLE001 - the SDK raises its own kinds, which we may not import
-            raise SetupError(f"cluster 'compose': {what}: {short(error)}") from None
+        return await in_thread("compose", what, call)
 
     def _write_hosts(self) -> None:
         """In place, since it is mounted."""
@@ -156,6 +169,8 @@ class ComposeMachines(Machines):
         )
 
     def client_command(self, argv: Sequence[str]) -> Sequence[str]:
+        if self._clients is not None:
+            return self._clients.command([*argv, self._keys])
         hosts = str(self._scratch / HOSTS.name)
         return ["unshare", "--mount", "sh", "-c", WITH_HOSTS, hosts, *argv, self._keys]
 
@@ -163,16 +178,17 @@ class ComposeMachines(Machines):
         return dict(self._there.addresses)
 
     def remove(self) -> None:
-        try:
-            if self._deployed is not None:
-                self._save_logs(self._deployed)
-            if self._project is not None:
-                self._project.down()
-            elif self._deployed is not None:
-                leave_whole(self._client, self._deployed.ids, self.backend)
-        finally:
-            self._client.close()
-            shutil.rmtree(self._scratch, ignore_errors=True)
+        with contextlib.closing(self._client):
+            try:
+                if self._deployed is not None:
+                    self._save_logs(self._deployed)
+                self._box.remove()
+            finally:
+                if self._project is not None:
+                    self._project.down()
+                elif self._deployed is not None:
+                    leave_whole(self._client, self._deployed.ids, self.backend)
+                shutil.rmtree(self._scratch, ignore_errors=True)  # until now, a sweep needs the ids in it
 
     def _save_logs(self, deployed: Deployed) -> None:
         for node in self._names:
@@ -180,6 +196,8 @@ class ComposeMachines(Machines):
                 self.log_file(node).write_bytes(deployed.logs(node))
 
     async def dial(self, node: str) -> Connection:
+        if self._clients is not None:
+            return await self._clients.dial(self._there.addresses[node], self.service.client_port)
         return Connection(
             *await asyncio.open_connection(self._there.addresses[node], self.service.client_port)
         )
@@ -187,7 +205,7 @@ class ComposeMachines(Machines):
     # -- processes ----------------------------------------------------------------------------------------------
 
     async def exit_status(self, node: str) -> str | None:
-        if self._there.is_running(node):
+        if await self.state(node) != "down":
             return None
         how = await self._call(f"{node} could not be inspected", lambda: self._there.how_it_ended(node))
         self.log_file(node).write_bytes(
@@ -205,13 +223,11 @@ class ComposeMachines(Machines):
         self._changes_done += 1
 
     async def start(self, node: str) -> None:
-        if self._there.is_running(node):
+        if await self.state(node) != "down":
             return
         before = self._there.addresses[node]
         self._changes_begun += 1
-        await self._call(f"{node} was not started", lambda: self._there.start(node))
-        # Its network is a new one: it does nothing until the rules are there again.
-        await self.send_signal(node, signal.SIGSTOP)
+        await self._call(f"{node} was not started", lambda: self._there.start_paused(node))
         after = self._there.addresses[node]
         if after != before:
             await asyncio.to_thread(self._write_hosts)
@@ -230,10 +246,11 @@ class ComposeMachines(Machines):
         return found
 
     async def send_signal(self, node: str, number: signal.Signals) -> None:
-        tree.send(self._there.pid(node), number)
+        assert number in (signal.SIGSTOP, signal.SIGCONT), "no other fault of this cluster sends signals"
+        await self._call(
+            f"{node} was not paused or resumed",
+            lambda: self._there.set_paused(node, is_paused=number == signal.SIGSTOP),
+        )
 
     async def state(self, node: str) -> ProcessState:
-        try:
-            return state_of(Path(f"/proc/{self._there.pid(node)}/stat").read_text(encoding="ascii"))  # noqa: ASYNC240 - no disk
-        except OSError:
-            return "down"
+        return await self._call(f"{node} could not be inspected", lambda: self._there.state(node))

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.clusters.docker.containers import this_host
+from splitbrain.harness.clusters.docker_context import context_name
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.nemesis.linux import owners
 
@@ -44,7 +45,9 @@ def tool() -> tuple[str, ...]:
             if not subprocess.run(  # noqa: S603 - fixed words
                 [*command, "version"], capture_output=True, check=False, timeout=ASK_TIMEOUT_S
             ).returncode:
-                return command
+                # docker-compose 1 ignores DOCKER_CONTEXT.
+                context = context_name()
+                return command if context == "default" else (command[0], "--context", context, *command[1:])
     raise SetupError(
         "cluster 'compose': neither docker compose nor docker-compose found; on Debian: apt-get install docker-compose"
     )

@@ -5,22 +5,24 @@ from __future__ import annotations
 import contextlib
 import importlib.util
 import os
-import shutil
-from collections.abc import Collection
+import sys
+from collections.abc import Collection, Mapping
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
 from splitbrain.harness.clusters import abilities
 from splitbrain.harness.clusters.abilities import Examination
-from splitbrain.harness.clusters.compose.deployed import Deployed, leave_whole, named
+from splitbrain.harness.clusters.compose.deployed import Deployed, can_pause, leave_whole, named
 from splitbrain.harness.clusters.compose.machines import IDS, ComposeMachines
 from splitbrain.harness.clusters.compose.project import (
     left,
     services,
 )
-from splitbrain.harness.clusters.docker.containers import engine, is_rootless, short
-from splitbrain.harness.clusters.local import provider as local
+from splitbrain.harness.clusters.docker import images
+from splitbrain.harness.clusters.docker import provider as docker
+from splitbrain.harness.clusters.docker.containers import Box, engine, short
 from splitbrain.harness.clusters.real import scratch
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.config import Config
@@ -31,6 +33,9 @@ from splitbrain.nemesis.abilities import NETWORK
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.plan.faults import FaultError
 
+NO_FREEZER = dict.fromkeys(
+    ("pause", "slow"), "this Docker engine has no control groups, so it cannot pause containers"
+)
 TAKEN = ("clients", "status", "events", "lb")  # files that a run has beside the logs of its nodes
 
 
@@ -63,45 +68,38 @@ def with_nodes(config: Config) -> Config:
     return msgspec.structs.replace(config, hosts=names, nodes=len(names))
 
 
-def require() -> None:
-    """Check that this machine can inject faults into the user's containers.
-
-    Raises:
-        SetupError: we are not root, or there is no engine, or one whose containers are not reached from here.
-    """
-    if os.geteuid() != 0 or shutil.which("nsenter") is None:
-        raise SetupError(
-            "cluster 'compose' injects faults from the host; run as root, with nsenter (util-linux)"
-        )
-    with contextlib.closing(engine()) as client:
-        if is_rootless(client):
-            raise SetupError(
-                "cluster 'compose' reaches containers by their addresses, and a rootless engine has a network of its "
-                "own; deploy them with an engine that runs as root"
-            )
+def _abilities(client: Any) -> Mapping[str, str]:
+    """Return the faults beyond the network that this engine can inject."""
+    has_freezer = can_pause(client)
+    return {name: how for name, how in abilities.COMPOSE.items() if has_freezer or name not in NO_FREEZER}
 
 
 def check(plan: Plan) -> None:
-    """Reject a plan that cannot be performed on these containers from here.
+    """Reject a plan that cannot be performed on these containers; builds the helpers' image if it is missing.
 
     Raises:
-        ConfigError: a container does not suit, or a fault has no means.
-        SetupError: there is no engine, or we are not root.
+        ConfigError: a container does not suit, or a fault has no backend.
+        SetupError: there is no engine, or the image cannot be built.
     """
-    require()
-    try:
-        faults = (event.fault for event in plan.faults)
-        backends.check_faults(faults, plan.nodes, backends.choose(local.probe()), abilities.COMPOSE)
-    except FaultError as error:
-        raise ConfigError(str(error)) from None
     with contextlib.closing(engine()) as client:
         if not plan.config.compose_file:
-            Deployed(client, named(client, plan.nodes))
+            Deployed(client, named(client, plan.nodes), Box(client))
+        images.ensure(client, _log)
+        others = _abilities(client)
+    try:
+        faults = (event.fault for event in plan.faults)
+        backends.check_faults(faults, plan.nodes, backends.choose(docker.cached_probe()), others, NO_FREEZER)
+    except FaultError as error:
+        raise ConfigError(str(error)) from None
+
+
+def _log(line: str) -> None:
+    sys.stderr.write(f"cluster 'compose': {line}\n")
 
 
 def sweep() -> list[str]:
     """Remove copies of runs that are gone, heal the containers that they broke; says what was done, and what not."""
-    if os.geteuid() != 0 or importlib.util.find_spec("docker") is None:
+    if importlib.util.find_spec("docker") is None:
         return []
     try:
         client = engine()
@@ -116,10 +114,10 @@ def sweep() -> list[str]:
             except Exception as error:  # noqa: BLE001 - the SDK raises its own kinds, which we may not import
                 found.append(f"could not remove {kind} {thing.name}: {short(error)}")
         for directory in scratch.left():
-            if (directory / IDS).exists():
+            if os.access(directory, os.W_OK) and (directory / IDS).exists():
                 ids = (directory / IDS).read_text(encoding="utf-8").split()
                 try:
-                    leave_whole(client, ids, backends.choose(local.probe()))
+                    leave_whole(client, ids, backends.choose(docker.cached_probe()))
                     found.append(f"healed {len(ids)} containers")
                 except Exception as error:  # noqa: BLE001 - likewise
                     found.append(f"could not heal containers: {short(error)}")
@@ -135,12 +133,12 @@ def abilities_for(plan: Plan) -> Collection[str]:
 def examine(config: Config) -> Examination:
     """Find out which faults work here, or raise `SetupError`."""
     del config
-    require()
-    return Examination(local.probe(), abilities.COMPOSE, {})
+    with contextlib.closing(engine()) as client:
+        return Examination(docker.probe(), _abilities(client), {})
 
 
 def create(plan: Plan, system: Driver, run_dir: Path | None) -> RealCluster:
     """Create the cluster of one run."""
     assert system.service is not None, "the registry has checked the driver"
     assert run_dir is not None, "real nodes need a directory"
-    return RealCluster(ComposeMachines(plan, system.service, run_dir, backends.choose(local.probe())))
+    return RealCluster(ComposeMachines(plan, system.service, run_dir, backends.choose(docker.cached_probe())))

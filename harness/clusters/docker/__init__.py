@@ -9,7 +9,7 @@ Rules of this module
 
 Theory of operation
     Each container has a fixed address in a subnet that Docker had free, so that members know each other by address
-    for the whole run. Clients come from the bridge's side, which no rule names; where the engine runs on another
-    machine (or in a virtual one) they take the ports on loopback instead. Rules are written by nsenter where we are
-    root, which takes milliseconds, and otherwise by `docker exec`.
+    for the whole run. Clients come from the bridge's side, which no rule names; if this machine has no route
+    there, they run in a container (`client_container`). Rules are written by `docker exec`, in a helper container if
+    the node has the user's image (`user_image`). Root enters nodes of our own image by nsenter, which starts faster.
 """

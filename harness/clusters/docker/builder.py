@@ -152,7 +152,7 @@ class _Steps:
         place = PurePosixPath(there) / (here.name if there.endswith("/") and here.is_file() else "")
         packed = io.BytesIO()
         with tarfile.open(fileobj=packed, mode="w") as tar:
-            tar.add(here, str(place.relative_to("/")), filter=_of_root)
+            tar.add(here, str(place.relative_to("/")), filter=owned_by_root)
         self._container.put_archive("/", packed.getvalue())
 
     def _env(self, pairs: str) -> None:
@@ -166,7 +166,8 @@ class _Steps:
         return self._container.commit(name, version or "latest", changes=changes)
 
 
-def _of_root(entry: tarfile.TarInfo) -> tarfile.TarInfo:
+def owned_by_root(entry: tarfile.TarInfo) -> tarfile.TarInfo:
+    """Give an entry of an archive to root, since the users of this machine mean nothing in a container."""
     entry.uid = entry.gid = 0
     entry.uname = entry.gname = "root"
     return entry

@@ -5,10 +5,13 @@ Rules of this module
        carries them is ever removed, and what belongs to another machine's processes is left alone.
     2. Containers get `NET_ADMIN` and are never privileged. Their first process is Docker's init.
     3. The SDK waits for answers, so these methods are called in threads; each ends within `CALL_TIMEOUT_S`.
+    4. Commands for a node run in our image, which has the tools. A node of any other image gets a helper container
+       for them, which shares its network namespace.
 """
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import functools
 import importlib
@@ -27,19 +30,20 @@ import uuid
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path, PurePosixPath
-from typing import Any
+from typing import Any, TypeVar
 
 from splitbrain._origin import install_command
 from splitbrain.harness.clusters.docker import addresses
+from splitbrain.harness.clusters.docker_context import DEFAULT_ENGINE, engine_address
 from splitbrain.harness.clusters.real.cgroups import Limits
-from splitbrain.harness.errors import SetupError
+from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.nemesis.linux import owners
 from splitbrain.nemesis.linux.shells import ShellReach
 
 RUN_LABEL, OWNER_LABEL, HOST_LABEL = "splitbrain.run", "splitbrain.owner", "splitbrain.host"
 CONTAINER_LABEL = "splitbrain.container"
+HELPER_LABEL = "splitbrain.helper"
 RUN_VARIABLE = "SPLITBRAIN_RUN"
-DEFAULT_ENGINE = "unix:///var/run/docker.sock"
 CAUSES_MAX = 10
 CALL_TIMEOUT_S = 60
 VISIBLE_TIMEOUT_S = 1.0
@@ -48,8 +52,10 @@ OUR_NUMBER = 253  # of our own container in the network of a run
 FOLLOW_PAUSE_S = 0.2
 CONNECTIONS_MAX = 64  # a log that is followed holds one
 LOG_LIMITS = {"max-size": "64m", "max-file": "2"}
-LOOPBACK = "127.0.0.1"
+IDLE = ("sleep", "infinity")
 UNLIMITED = Limits()
+
+T = TypeVar("T")
 
 
 def engine() -> Any:
@@ -79,10 +85,55 @@ def engine() -> Any:
                 "requests that is installed; pip install 'docker>=7.2'"
             ) from None
         raise SetupError(
-            f"cluster 'docker': no Docker engine answers at {os.environ.get('DOCKER_HOST') or DEFAULT_ENGINE} "
-            f"({said}); {_remedy()}"
+            f"cluster 'docker': no Docker engine answers at {engine_address()} ({said}); {_remedy()}"
         ) from None
+    try:
+        engine_address()
+    except SetupError:
+        client.close()
+        raise
     return client
+
+
+async def in_thread(cluster: str, what: str, call: Callable[[], T]) -> T:
+    """Make calls of the SDK; their errors become a `SetupError` that says `what` failed."""
+    try:
+        return await asyncio.to_thread(call)
+    except ConfigError:
+        raise
+    except Exception as error:  # noqa: BLE001 - the SDK raises its own kinds, which we may not import
+        raise SetupError(f"cluster {cluster!r}: {what}: {short(error)}") from None
+
+
+def archive_of(path: PurePosixPath, data: bytes) -> bytes:
+    """Return a tar archive of one file, to unpack at the root."""
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as tar:
+        entry = tarfile.TarInfo(str(path.relative_to("/")))
+        entry.size, entry.mode = len(data), 0o644
+        tar.addfile(entry, io.BytesIO(data))
+    return packed.getvalue()
+
+
+@contextlib.contextmanager
+def temporary(client: Any, image: str, argv: Sequence[str]) -> Iterator[Any]:
+    """Create a container without a network, and remove it afterwards."""
+    container = client.containers.create(
+        image, entrypoint=list(argv), network_mode="none", labels=owner_labels(client), environment={"LD_PRELOAD": ""},
+        log_config={"type": "json-file"},
+    )  # fmt: skip
+    try:
+        yield container
+    finally:
+        container.remove(force=True, v=True)
+
+
+def output_of(container: Any) -> str:
+    """Run a container to its end and return its standard output, or raise `SetupError` if it fails."""
+    container.start()
+    if container.wait(timeout=CALL_TIMEOUT_S)["StatusCode"]:
+        raise SetupError(container.logs(tail=1).decode(errors="replace").strip())
+    return str(container.logs(stderr=False).decode(errors="replace"))
 
 
 def _close_unconnected_socket(error: BaseException | None) -> None:
@@ -150,16 +201,11 @@ def this_container(client: Any) -> str | None:
         return None
 
 
-def is_rootless(client: Any) -> bool:
-    """Whether the engine runs as an ordinary user, in a network of its own."""
-    return any("rootless" in option for option in client.info().get("SecurityOptions") or ())
-
-
 def sees_our_files(client: Any, directory: Path) -> bool:
     """Whether the engine finds a directory of ours by its name; not that of a container, unless it is the machine's."""
     container = this_container(client)
     if container is None:
-        return True
+        return not engine_address().startswith("ssh:")
     mounts = client.containers.get(container).attrs.get("Mounts") or ()
     return any(
         mount.get("Source") == mount.get("Destination") and directory.is_relative_to(str(mount.get("Source")))
@@ -195,19 +241,26 @@ def sweep() -> list[str]:
 
 def _abandoned(client: Any) -> list[tuple[str, str, Callable[[], None]]]:
     """Containers first, which keep a network in use: what each is, its name, and how to remove it."""
-    running = {one.id for one in client.containers.list()}
+    running = {one.id for one in client.containers.list(ignore_removed=True)}
     of_ours = {"label": OWNER_LABEL}
     containers = client.containers.list(all=True, filters=of_ours, ignore_removed=True)
     networks = client.networks.list(filters=of_ours)
     return [
         ("container", one.name, functools.partial(one.remove, force=True, v=True))
-        for one in containers
+        for group in _helpers_first(containers)
+        for one in group
         if _is_abandoned(one.labels, running)
     ] + [
         ("network", one.name, functools.partial(_remove_network, one))
         for one in networks
         if _is_abandoned(one.attrs["Labels"], running)
     ]
+
+
+def _helpers_first(containers: Sequence[Any]) -> list[list[Any]]:
+    """Return the helpers, and the other containers: a volume goes with its container only if no other one uses it."""
+    helpers = [one for one in containers if HELPER_LABEL in one.labels]
+    return [helpers, [one for one in containers if one not in helpers]]
 
 
 def _is_abandoned(labels: Mapping[str, str], running: Collection[str]) -> bool:
@@ -244,6 +297,7 @@ class Box:
         self._client = client
         self._labels = {RUN_LABEL: self.name, **owner_labels(client)}
         self._containers: dict[str, Any] = {}
+        self._helpers: dict[str, Any] = {}
         self._pids: dict[str, int] = {}
         self._followers: list[threading.Thread] = []
         self._is_removed = threading.Event()
@@ -271,13 +325,17 @@ class Box:
     @property
     def python(self) -> str:
         """The Python that runs where `reach` leads."""
-        return sys.executable if self._has_tools_here else "python3"
+        return sys.executable if self.uses_nsenter else "python3"
 
     @property
-    def _has_tools_here(self) -> bool:
+    def uses_nsenter(self) -> bool:
         """Whether rules can be written from here; else the tools of the image write them, from inside."""
         path = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
-        return self.is_here and all(shutil.which(tool, path=path) for tool in ("tc", "iptables"))
+        return (
+            not self._helpers
+            and self.is_here
+            and all(shutil.which(tool, path=path) for tool in ("tc", "iptables"))
+        )
 
     @property
     def nodes(self) -> list[str]:
@@ -350,10 +408,10 @@ class Box:
         argv: Sequence[str],
         *,
         address: str | None = None,
-        port: int | None = None,
         environment: Mapping[str, str] | None = None,
-        mounts: Mapping[Path, PurePosixPath] | None = None,
+        directories: Mapping[Path, PurePosixPath] | None = None,
         limits: Limits = UNLIMITED,
+        **overrides: Any,
     ) -> None:
         """A container, not started yet: in our network with that address, or in none.
 
@@ -362,30 +420,52 @@ class Box:
             image: of what.
             argv: its command line.
             address: in the network of the run.
-            port: to be found on loopback too.
             environment: variables, beside the image's.
-            mounts: directories of this machine, and where they are seen.
+            directories: of this machine, and where they are seen.
             limits: of CPU and memory.
+            overrides: further options of the SDK's `containers.create`.
         """
         self._is_used = True
         options: dict[str, Any] = {"network_mode": "none"}
         if address is not None:
-            endpoint = self._client.api.create_endpoint_config(ipv4_address=address)
+            endpoint = self._client.api.create_endpoint_config(ipv4_address=address, aliases=[node])
             options = {"network": self.name, "networking_config": {self.name: endpoint}}
-        if port is not None:
-            options["ports"] = {f"{port}/tcp": (LOOPBACK, None)}
         if limits.cpus is not None:
             options["nano_cpus"] = round(limits.cpus * 1e9)
         if limits.memory_mb is not None:
             options["mem_limit"] = options["memswap_limit"] = limits.memory_mb << 20
         types = importlib.import_module("docker").types
-        binds = {str(here): {"bind": str(there), "mode": "rw"} for here, there in (mounts or {}).items()}
+        binds = {str(here): {"bind": str(there), "mode": "rw"} for here, there in (directories or {}).items()}
         binds |= {str(path): {"bind": str(path), "mode": "ro"} for path in self.shared}
+        options |= {"hostname": node, "cap_add": ["NET_ADMIN"], **overrides}
         self._containers[node] = self._client.containers.create(
-            image, list(argv), name=f"{self.name}-{node}", hostname=node, cap_add=["NET_ADMIN"], init=True,
+            image, entrypoint=list(argv), name=f"{self.name}-{node}", init=True,
             labels=self._labels, environment={**(environment or {}), RUN_VARIABLE: self.name}, volumes=binds,
             log_config=types.LogConfig(type="json-file", config=LOG_LIMITS), **options,
         )  # fmt: skip
+
+    def container(self, node: str) -> Any:
+        """Return the SDK's object for a container of this run."""
+        return self._containers[node]
+
+    def start_helper(self, node: str, image: str, target: Any, **options: Any) -> None:
+        """Start the helper of a node in the network namespace of the container `target`, after each of its starts."""
+        self._is_used = True
+        self.stop_helper(node)
+        if node not in self._helpers:
+            self._helpers[node] = self._client.containers.create(
+                image, entrypoint=list(IDLE), name=f"{self.name}-helper-{node}", cap_add=["NET_ADMIN"],
+                network_mode=f"container:{target.id}", labels={**self._labels, HELPER_LABEL: node}, **options,
+            )  # fmt: skip
+        self._helpers[node].start()
+
+    def stop_helper(self, node: str) -> None:
+        """Stop the helper of a node, which keeps the namespace of an ended container alive."""
+        if node in self._helpers:
+            self._helpers[node].stop(timeout=0)
+
+    def _tools(self, node: str) -> Any:
+        return self._helpers.get(node) or self._containers[node]
 
     def start(self, node: str) -> None:
         """Start it, the first time or again."""
@@ -393,11 +473,6 @@ class Box:
         container.start()
         container.reload()
         self._pids[node] = int(container.attrs["State"]["Pid"])
-
-    def port(self, node: str, port: int) -> int:
-        """Where on loopback the port of a container is found; another one after each start."""
-        found = self._containers[node].attrs["NetworkSettings"]["Ports"][f"{port}/tcp"]
-        return int(found[0]["HostPort"])
 
     def is_running(self, node: str) -> bool:
         """Whether the container runs, whatever the node in it does."""
@@ -427,7 +502,7 @@ class Box:
 
     def run(self, node: str, script: str) -> str:
         """Run a script of the shell in a container, as root, to its end."""
-        code, said = self._containers[node].exec_run(["sh", "-c", script], user="0")
+        code, said = self._tools(node).exec_run(["sh", "-c", script], user="0")
         text = said.decode(errors="replace").strip()
         if code:
             raise SetupError(f"{script[:80]!r} in {node} failed: {text}")
@@ -464,17 +539,12 @@ class Box:
 
     def put(self, node: str, path: PurePosixPath, data: bytes) -> None:
         """Write a file into a container, running or not."""
-        packed = io.BytesIO()
-        with tarfile.open(fileobj=packed, mode="w") as tar:
-            entry = tarfile.TarInfo(path.name)
-            entry.size, entry.mode = len(data), 0o644
-            tar.addfile(entry, io.BytesIO(data))
-        self._containers[node].put_archive(str(path.parent), packed.getvalue())
+        self._containers[node].put_archive("/", archive_of(path, data))
 
     def get(self, node: str, path: PurePosixPath, size_max_bytes: int = 64 << 20) -> bytes:
         """A file or a directory of a container, running or not, as a tar archive."""
         packed = bytearray()
-        for part in _parts(self._containers[node].get_archive(str(path))[0]):
+        for part in _parts(self._tools(node).get_archive(str(path))[0]):
             packed += part
             if len(packed) > size_max_bytes:
                 raise SetupError(
@@ -487,11 +557,16 @@ class Box:
         return ShellReach(self._command)
 
     def _command(self, node: str, argv: Sequence[str]) -> list[str]:
-        if self._has_tools_here:
+        if self.uses_nsenter:
             return ["nsenter", f"--target={self._pids[node]}", "--net", "--", *argv]
+        return self.exec_command(node, argv)
+
+    def exec_command(self, node: str, argv: Sequence[str]) -> list[str]:
+        """Return the command line that runs a command as root in a container, or in its helper."""
+        name = self._helpers[node].name if node in self._helpers else f"{self.name}-{node}"
         if shutil.which("docker") is None:
-            return [sys.executable, str(Path(__file__).with_name("inside.py")), f"{self.name}-{node}", *argv]
-        return ["docker", "exec", "-i", "-u", "0", f"{self.name}-{node}", *argv]
+            return [sys.executable, str(Path(__file__).with_name("inside.py")), name, *argv]
+        return ["docker", "exec", "-i", "-u", "0", name, *argv]
 
     def answers(self) -> bool:
         """Whether the engine does, and soon: one that has gone must not be waited for again and again."""
@@ -517,7 +592,9 @@ class Box:
         try:
             found = self._client.containers.list(all=True, filters=mine, ignore_removed=True)
             with ThreadPoolExecutor(8) as threads:
-                left = [name for name in threads.map(_removed, found) if name]
+                left = [
+                    name for group in _helpers_first(found) for name in threads.map(_removed, group) if name
+                ]
             left += [
                 name for network in self._client.networks.list(filters=mine) if (name := _removed(network))
             ]

@@ -25,7 +25,7 @@ from typing import Any
 
 import splitbrain
 from splitbrain.harness.clusters.docker import builder
-from splitbrain.harness.clusters.docker.containers import engine, short
+from splitbrain.harness.clusters.docker.containers import engine, output_of, short, temporary
 from splitbrain.harness.clusters.real import bundle, scratch
 from splitbrain.harness.clusters.real.shims import KINDS
 from splitbrain.harness.errors import SetupError
@@ -36,7 +36,10 @@ TAG_LENGTH = 12
 KEPT = 6
 BASE, REGISTRY_BASE = "splitbrain-base", "python:3.11-slim"
 ROOT = PurePosixPath("/opt/splitbrain")
-IMAGE_PYTHON = "3.11"
+PYTHON_LABEL = "splitbrain.python"
+_PRINT_VERSION = (
+    "import sys; assert sys.version_info >= (3, 11), sys.version; print(*sys.version_info[:2], sep='.')"
+)
 BASE_TIMEOUT_S = 900
 PROGRESS_INTERVAL_S = 10.0
 
@@ -152,6 +155,37 @@ def _make_base() -> None:
         raise SetupError(f"image {BASE}: {words[0]}")
 
 
+def pulled(client: Any, name: str, say: Say) -> Any:
+    """Return an image, after pulling it if the engine lacks it; or raise `SetupError`."""
+    try:
+        if problem(client, name) is not None:
+            with progress(say, f"pulling {name}"):
+                client.images.pull(name)
+        return client.images.get(name)
+    except Exception as error:  # noqa: BLE001 - as above
+        raise SetupError(
+            f"there is no image {name}, and it cannot be pulled ({short(error)}); build it first"
+        ) from None
+
+
+def _python_of(client: Any, base: str) -> str:
+    """Return the version of a base image's Python, for which compiled libraries must be built."""
+    try:
+        with temporary(client, base, ["python3", "-c", _PRINT_VERSION]) as container:
+            return output_of(container).strip()
+    except Exception as error:  # noqa: BLE001 - as above
+        raise SetupError(f"image {base}: {short(error)}; give a base with Python 3.11 or newer") from None
+
+
+def _architecture(client: Any) -> str:
+    return str(client.version().get("Arch") or platform.machine())
+
+
+def platform_of(client: Any) -> tuple[str, str]:
+    """Return the Python version and the architecture of the image of a node."""
+    return client.images.get(node_image()).labels[PYTHON_LABEL], _architecture(client)
+
+
 def build(client: Any, image: str, base: str) -> None:
     """Build an image on a base.
 
@@ -160,7 +194,9 @@ def build(client: Any, image: str, base: str) -> None:
     """
     name = image.partition(":")[0]
     labels = {NAME_LABEL: name}
-    with _context(image, labels, str(client.version().get("Arch") or platform.machine())) as context:
+    if image == node_image():
+        labels[PYTHON_LABEL] = _python_of(client, base)
+    with _context(image, labels, _architecture(client)) as context:
         try:
             built = builder.build(client, context, image, {"BASE": base}, labels)
         except builder.BuildError as error:
@@ -182,7 +218,7 @@ def _context(image: str, labels: dict[str, str], machine: str) -> Iterator[Path]
         context = Path(name)
         if image == node_image():
             shutil.copy(recipes() / "Dockerfile", context / "Dockerfile")
-            kinds = bundle.fill(context / "packages", IMAGE_PYTHON, machine, KINDS)
+            kinds = bundle.fill(context / "packages", labels[PYTHON_LABEL], machine, KINDS)
             labels[SHIMS_LABEL] = " ".join(kinds)
         else:
             shutil.copy(recipes() / "Dockerfile.lb", context / "Dockerfile")
@@ -194,6 +230,7 @@ def build_all(base: str | None, say: Say) -> list[str]:
     """Build both images; returns their names."""
     with contextlib.closing(engine()) as client:
         on = find_base(client, base, say)
+        pulled(client, on, say)
         for image in (node_image(), LB_IMAGE):
             with progress(say, f"building {image} on {on}"):
                 build(client, image, on)

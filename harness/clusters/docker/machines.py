@@ -14,9 +14,11 @@ from pathlib import Path, PurePosixPath
 from typing import Any, TypeVar
 
 from splitbrain.harness.clusters.base import LOAD_BALANCER
-from splitbrain.harness.clusters.docker import images, system_image
+from splitbrain.harness.clusters.docker import client_container, images, system_image
 from splitbrain.harness.clusters.docker import node as docker_node
-from splitbrain.harness.clusters.docker.containers import LOOPBACK, Box, engine, short
+from splitbrain.harness.clusters.docker.containers import Box, engine, in_thread
+from splitbrain.harness.clusters.docker.node import DATA, SHIM_FILES
+from splitbrain.harness.clusters.docker.user_image import UserImage
 from splitbrain.harness.clusters.real import (
     balancer,
     kept,
@@ -38,10 +40,7 @@ from splitbrain.nemesis.target import Damage, ProcessState
 
 T = TypeVar("T")
 
-DATA = Path("/data")
-KEPT = PurePosixPath("/run/kept.tar")  # what is to be kept of it
-SHIM_FILES = PurePosixPath("/run/splitbrain")
-DIRECT_TIMEOUT_S = 1.0
+KEPT = PurePosixPath("/run/kept.tar")  # what is to be kept of the data
 
 
 def installations(plan: Plan) -> tuple[Path, ...]:
@@ -61,7 +60,8 @@ class DockerMachines(Machines):
         self._box = Box(self._client)
         self._box.shared = installations(plan)
         self._scratch: Path | None = None
-        self._is_direct = False
+        self._image: UserImage | None = None
+        self._clients: client_container.ClientContainer | None = None
         self._first_argv: dict[str, list[str]] = {}
         self._options: dict[str, list[str]] = {}  # that follow it at the node's next start
         self._made: set[str] = set()  # nodes whose container was started once
@@ -70,9 +70,21 @@ class DockerMachines(Machines):
         box = self._box
         self._scratch = scratch.make(self.plan.config.cluster)
         self.shims = ShimFiles(self._scratch, self._names)
-        self._addresses = await asyncio.to_thread(box.make_network, (*self._names, LOAD_BALANCER))
+        self._addresses = await asyncio.to_thread(
+            box.make_network, (*self._names, LOAD_BALANCER, client_container.NAME)
+        )
         lb_address = self._addresses.pop(LOAD_BALANCER)
-        await asyncio.gather(*(self._call(f"{node} was not made", self._maker(node)) for node in self._names))
+        self._first_argv = {node: self._argv("python3", node, DATA) for node in self._names}
+        if self.service.image is not None:
+            self._image = await self._call(
+                "the image cannot be read", lambda: UserImage(self._client, self.service)
+            )
+        await asyncio.gather(
+            *(
+                self._call(f"{node} was not made", functools.partial(self._create, node))
+                for node in self._names
+            )
+        )
         await asyncio.gather(*(launch(node) for node in self._names))
         for node in self._names:
             box.follow(node, self.log_file(node))
@@ -80,67 +92,57 @@ class DockerMachines(Machines):
             await self._call("the load balancer was not started", lambda: self._start_balancer(lb_address))
             self._addresses[LOAD_BALANCER] = lb_address
         await asyncio.to_thread(lambda: box.is_here)  # may wait
-        self._is_direct = await self._can_dial_directly()
+        if not await self._can_dial_directly():
+            self._clients = client_container.ClientContainer(self._client, box, self)
+            await self._clients.open(address=self._addresses[client_container.NAME])
         nodes = {node: self._addresses[node] for node in self._names}
         self.network = Network(box.reach(), nodes, self.backend, python=box.python)
 
-    def _maker(self, node: str) -> Callable[[], None]:
-        assert self._scratch is not None, "the cluster is opening"
+    def _create(self, node: str) -> None:
+        argv = self._first_argv[node]
+        options: dict[str, Any] = {
+            "address": self._addresses[node],
+            "environment": self._environment(node),
+            "directories": {self._scratch: SHIM_FILES} if self.shim_kinds else {},
+            "limits": self.limits,
+        }
+        if self._image is not None:
+            self._image.create(self._box, node, argv, **options)
+        else:
+            command = docker_node.keeper(argv, waits=self.fuse.is_used)
+            self._box.create(node, system_image.image_of(self.service), command, **options)
+
+    def _environment(self, node: str) -> dict[str, str]:
         libraries = {kind: images.library(kind) for kind in self.shim_kinds}
-        return functools.partial(
-            self._box.create,
-            node,
-            system_image.image_of(self.service),
-            docker_node.keeper(
-                self._first_argv.setdefault(node, self._argv("python3", node, DATA)),
-                waits=self.fuse.is_used,
-            ),
-            address=self._addresses[node],
-            port=self.service.client_port,
-            environment=shims.environment(
-                self.shim_kinds, libraries, SHIM_FILES, node, DATA, notes_synced=self._notes_synced
-            )
-            | self.fuse.environment(DATA),
-            mounts={self._scratch: SHIM_FILES} if self.shim_kinds else {},
-            limits=self.limits,
+        variables = shims.environment(
+            self.shim_kinds, libraries, SHIM_FILES, node, DATA, notes_synced=self._notes_synced
         )
+        return variables | self.fuse.environment(DATA)
 
     def _start_balancer(self, address: str) -> None:
         nodes = {node: self._addresses[node] for node in self._names}
         config = balancer.config(self.service, nodes).encode()
         file = PurePosixPath("/etc/haproxy/run.cfg")
         argv = ["haproxy", "-W", "-db", "-f", str(file)]
-        self._box.create(LOAD_BALANCER, images.LB_IMAGE, argv, address=address, port=balancer.PORT)
+        self._box.create(LOAD_BALANCER, images.LB_IMAGE, argv, address=address)
         self._box.put(LOAD_BALANCER, file, config)
         self._box.start(LOAD_BALANCER)
 
     async def _call(self, what: str, call: Callable[[], T]) -> T:
-        try:
-            return await asyncio.to_thread(call)
-        except Exception as error:  # noqa: BLE001 - as above
-            raise SetupError(f"cluster 'docker': {what}: {short(error)}") from None
+        return await in_thread(self.plan.config.cluster, what, call)
 
     async def _can_dial_directly(self) -> bool:
-        """Whether containers are reachable by their addresses; a refused connection proves that too."""
-        if not self._box.is_near():
-            return False
-        address = (self._addresses[self._names[0]], self.service.client_port)
-        try:
-            async with asyncio.timeout(DIRECT_TIMEOUT_S):
-                Connection(*await asyncio.open_connection(*address)).drop()
-        except ConnectionRefusedError:
-            return True
-        except (OSError, TimeoutError):
-            return False
-        return True
+        """Whether containers are reachable by their addresses."""
+        return self._box.is_near() and await client_container.has_route(
+            self._addresses[self._names[0]], self.service.client_port
+        )
 
     def client_command(self, argv: Sequence[str]) -> Sequence[str]:
-        if not self._is_direct:
-            raise SetupError(
-                "cluster 'docker': container addresses are unreachable from here, and your system's driver "
-                "needs them; run splitbrain on the machine of the Docker engine, or use --cluster local"
-            )
-        return argv
+        return self._clients.command(argv) if self._clients else argv
+
+    async def close(self) -> None:
+        if self._clients is not None:
+            await self._clients.close()
 
     def remove(self) -> None:
         try:
@@ -156,7 +158,7 @@ class DockerMachines(Machines):
                 self._client.close()
 
     def _save_logs(self) -> None:
-        for node in self._box.nodes:
+        for node in set(self._box.nodes) - {client_container.NAME}:
             with contextlib.suppress(Exception):  # a log that cannot be had must not keep anything alive
                 self.log_file(node).write_bytes(self._box.logs(node))
         keep = self.service.keep or ()
@@ -172,13 +174,13 @@ class DockerMachines(Machines):
 
     async def dial(self, node: str) -> Connection:
         port = balancer.PORT if node == LOAD_BALANCER else self.service.client_port
-        if self._is_direct:
-            return Connection(*await asyncio.open_connection(self._addresses[node], port))
-        return Connection(*await asyncio.open_connection(LOOPBACK, self._box.port(node, port)))
+        if self._clients is not None:
+            return await self._clients.dial(self._addresses[node], port)
+        return Connection(*await asyncio.open_connection(self._addresses[node], port))
 
     def facts(self) -> dict[str, Any]:
-        reached = {"network_reached_by": "nsenter" if self._box.is_here else "docker exec"}
-        dialled = {"clients_dial": "addresses" if self._is_direct else "ports on loopback"}
+        reached = {"network_reached_by": "nsenter" if self._box.uses_nsenter else "docker exec"}
+        dialled = {"clients_dial": "from a container" if self._clients else "addresses"}
         return super().facts() | reached | dialled
 
     # -- processes ----------------------------------------------------------------------------------------------
@@ -215,11 +217,18 @@ class DockerMachines(Machines):
             await self._call(f"{node} was not started", lambda: docker_node.start(self._box, node))
             return
         await self._call(f"{node} was not started", lambda: self._box.start(node))
+        if image := self._image:
+            await self._call(
+                f"the helper of {node} was not started",
+                lambda: image.start_helper(self._box, node, self._environment(node)),
+            )
         if self.fuse.is_used:
             await self._mount_in_container(node)
         if node in self._made and self.network is not None:
             async with self.network_lock:
                 await self.network.refresh(node)
+        if self._image or self.fuse.is_used:
+            await self._call(f"{node} was not started", lambda: docker_node.start(self._box, node))
         self._made.add(node)
 
     async def _update_command_line(self, node: str) -> None:
@@ -234,7 +243,7 @@ class DockerMachines(Machines):
             self._options[node] = options
 
     async def _mount_in_container(self, node: str) -> None:
-        """Put a FUSE disk over the volume of a container that has just started, and then start the node."""
+        """Put a FUSE disk over the volume of a container that has just started."""
         if not await asyncio.to_thread(lambda: self._box.is_here):
             raise SetupError(
                 "cluster 'docker': a FUSE disk needs containers whose processes are visible from here; give "
@@ -244,7 +253,6 @@ class DockerMachines(Machines):
         assert self.shims is not None, "the cluster is open"
         real = Path(f"/proc/{pid}/root{DATA}")
         await self.fuse.mount(node, pid, DATA, real=real, rule_file=self.shims.disk_rule(node))
-        await self._call(f"{node} was not started", lambda: docker_node.start(self._box, node))
 
     def pids(self, node: str) -> Sequence[int]:
         return (

@@ -25,27 +25,40 @@ from pathlib import Path, PurePosixPath
 
 from splitbrain.harness.clusters.docker.containers import Box
 from splitbrain.harness.errors import SetupError
-from splitbrain.nemesis.linux import tree
+from splitbrain.nemesis.linux import launcher, tree
 
+DATA = Path("/data")
 CONTROL = PurePosixPath("/run/splitbrain-control")
+SHIM_FILES = PurePosixPath("/run/splitbrain")
 WAIT_S = 10.0
 POLL_S = 0.002
 
 _KEEPER = f"""
-cd {CONTROL} && rm -f start exit && mkfifo start || exit 1
+until [ -w {CONTROL} ]; do {{tools}}sleep 0.05; done  # a new volume belongs to root, until the helper has started
+cd {CONTROL} && {{tools}}rm -f start exit && {{tools}}mkfifo start || exit 1
 {{first}}
 while :; do
-  "$@" $(cat options 2>/dev/null) &
-  echo $! >pid.new; mv pid.new pid
+  "$@" $({{tools}}cat options 2>/dev/null) &
+  echo $! >pid.new; {{tools}}mv pid.new pid
   wait $!; echo $? >exit
   read -r _ <start
 done
 """
 
 
-def keeper(argv: Sequence[str], *, waits: bool = False) -> list[str]:
-    """The command line of the container of a node; with `waits`, the node's first start also needs `start`."""
-    return ["sh", "-c", _KEEPER.format(first="read -r _ <start" if waits else ""), "node", *argv]
+def keeper(argv: Sequence[str], *, waits: bool = False, has_launcher: bool = False) -> list[str]:
+    """The command line of the container of a node; with `waits`, the node's first start also needs `start`.
+
+    With `has_launcher`, the script uses the launcher's shell and tools, since the image may have none.
+    """
+    shell, tools = (launcher.tool("sh"), " ".join(launcher.tool(""))) if has_launcher else (["sh"], "")
+    return [
+        *shell,
+        "-c",
+        _KEEPER.format(first="read -r _ <start" if waits else "", tools=tools),
+        "node",
+        *argv,
+    ]
 
 
 def kill(box: Box, node: str) -> None:
@@ -55,8 +68,7 @@ def kill(box: Box, node: str) -> None:
     def has_ended() -> bool:
         if ended(box, node) is not None:
             return True
-        if box.is_here:
-            send(box, node, signal.SIGKILL)  # the script may have been about to start it when we looked
+        send(box, node, signal.SIGKILL)  # the script may have been about to start it when we looked
         return False
 
     _until(has_ended, f"{node} did not end")
@@ -110,7 +122,8 @@ def add_options(box: Box, node: str, options: Sequence[str]) -> None:
 def start(box: Box, node: str) -> None:
     """Start the node again, which has ended."""
     if not box.is_here:
-        box.run(node, f"rm -f {CONTROL}/exit; echo >{CONTROL}/start")
+        script = f"cd {CONTROL}; until [ -p start ]; do sleep 0.01; done; rm -f exit; echo >start"
+        box.run(node, f"timeout {WAIT_S:g} sh -c {shlex.quote(script)}")
         return
     control = _control(box, node)
     (control / "exit").unlink(missing_ok=True)

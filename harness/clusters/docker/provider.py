@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
-import os
 import sys
 import tempfile
 from collections.abc import Collection
@@ -16,6 +15,8 @@ from splitbrain.harness.clusters.abilities import Examination
 from splitbrain.harness.clusters.docker import containers, images, promised, system_image
 from splitbrain.harness.clusters.docker.containers import Box, engine, short
 from splitbrain.harness.clusters.docker.machines import DockerMachines, installations
+from splitbrain.harness.clusters.docker.user_image import UserImage
+from splitbrain.harness.clusters.docker_context import engine_address
 from splitbrain.harness.clusters.real import (
     fuse_disks,
     remembered,
@@ -63,11 +64,9 @@ def probe() -> Abilities:
             box.remove()
 
 
-def _cached_probe() -> Abilities:
+def cached_probe() -> Abilities:
     """Return the cached result of `probe` for this image and this engine."""
-    return remembered.recall(
-        f"docker {images.node_image()} {os.environ.get('DOCKER_HOST')}", probe, Abilities
-    )
+    return remembered.recall(f"docker {images.node_image()} {engine_address()}", probe, Abilities)
 
 
 async def _probe_container(box: Box) -> Abilities:
@@ -94,10 +93,14 @@ def check(plan: Plan) -> None:
         ConfigError: a fault has no means.
         SetupError: there is no engine, or an image cannot be built.
     """
+    service, unusable = system_of(plan.config).service, {}
     with contextlib.closing(engine()) as client:
         promised.check(client, limits_of(plan))
         images.ensure(client, _log, balancer=plan.config.via == "lb")
-        system_image.ensure(client, system_of(plan.config).service, _log)
+        if service is not None and service.image is not None:
+            images.pulled(client, service.image, _log)
+            unusable = UserImage(client, service).check(plan)
+        system_image.ensure(client, service, _log)
         system_image.check_programs(client, system_of(plan.config), plan.nodes)
         for prefix in installations(plan):
             if not containers.sees_our_files(client, prefix):
@@ -108,16 +111,17 @@ def check(plan: Plan) -> None:
         if (kinds := shims.needed(plan)) and not containers.sees_our_files(client, place):
             raise ConfigError(
                 f"{kinds[0]} faults are controlled by files in {place}, which the Docker engine does "
-                "not see: splitbrain runs in a container; start that container with -v "
-                f"{place}:{place}, or remove these faults"
+                "not see; run splitbrain on the engine's machine (in a container: with -v "
+                f"{place}:{place}), or remove these faults"
             )
-    backend = backends.choose(_cached_probe())
-    there = (*libraries(), *(["disk"] if fuse_disks.is_used(plan) else []))
-    others = [name for name in abilities.DOCKER if abilities.library_of(name) in (None, *there)]
-    reasons = dict.fromkeys(
-        (name for name in abilities.DOCKER if name not in others),
-        "no C compiler when the image was built: apt-get install gcc libc6-dev",
-    )
+    backend = backends.choose(cached_probe())
+    unusable |= dict.fromkeys(set(shims.KINDS) - set(libraries()), NO_SHIM)
+    if fuse_disks.is_used(plan):
+        unusable.pop("disk", None)
+    reasons = {
+        name: why for name in abilities.DOCKER if (why := unusable.get(abilities.library_of(name) or ""))
+    }
+    others = [name for name in abilities.DOCKER if name not in reasons]
     try:
         backends.check_faults((event.fault for event in plan.faults), plan.nodes, backend, others, reasons)
     except FaultError as error:
@@ -146,4 +150,4 @@ def create(plan: Plan, system: Driver, run_dir: Path | None) -> RealCluster:
     """Create the cluster of one run."""
     assert system.service is not None, "the registry has checked the driver"
     assert run_dir is not None, "real nodes need a directory"
-    return RealCluster(DockerMachines(plan, system.service, run_dir, backends.choose(_cached_probe())))
+    return RealCluster(DockerMachines(plan, system.service, run_dir, backends.choose(cached_probe())))

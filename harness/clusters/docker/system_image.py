@@ -3,7 +3,7 @@
 Rules of this module
     1. It is tagged by what it is made of, so that it is built once, and again when the adapter or splitbrain changes.
     2. The user that nodes run as has a name in it: some programs want to know it.
-    3. With `--image`, the user's image is the base, and gets what a node needs: Python, tc, iptables and splitbrain.
+    3. With `--image` nothing is built; see `user_image`.
 """
 
 from __future__ import annotations
@@ -21,20 +21,7 @@ from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.systems.base import Driver, Service
 
 NAME = "splitbrain-system"
-_ON_USER_IMAGE = """FROM {node} AS node
-FROM {image}
-USER root
-RUN command -v python3 && command -v tc && command -v iptables \\
- || {{ apt-get update && apt-get install -y --no-install-recommends python3 iproute2 iptables; }}
-RUN python3 -c "import sys; sys.exit(sys.version_info < (3, 11) and 'a node needs Python 3.11 or newer')"
-COPY --from=node {root} {root}
-ENV PYTHONPATH={root} PYTHONUNBUFFERED=1
-RUN mkdir -p /data /run/splitbrain-control && chown 10001:10001 /data /run/splitbrain-control
-VOLUME /data
-ENTRYPOINT []
-"""
 _PRINT_MISSING = 'for name; do command -v -- "$name" >/dev/null || printf "%s\\n" "$name"; done'
-_LOOKUP_TIMEOUT_S = 60
 _SYSTEM_PREFIXES = (Path("/"), Path("/usr"))
 
 
@@ -69,8 +56,6 @@ def image_of(service: Service | None) -> str:
 def _recipe(service: Service) -> str:
     copies = "".join(f"COPY {program.name} /usr/local/bin/\n" for program in service.programs)
     base = f"FROM {images.node_image()}\nUSER root\n"
-    if service.image is not None:
-        base = _ON_USER_IMAGE.format(image=service.image, node=images.node_image(), root=images.ROOT)
     return (
         f"{base}RUN grep -q :10001: /etc/passwd || echo splitbrain:x:10001:10001::/data:/bin/sh >>/etc/passwd\n"
         f"RUN {service.install or 'true'}\n{copies}USER 10001:10001\n"
@@ -94,10 +79,12 @@ def ensure(client: Any, service: Service | None, say: images.Say) -> None:
     Raises:
         SetupError: it cannot be built; with the last words of the step that failed.
     """
-    if service is None or service.is_bundled:
-        return
-    # The tag of a user's image may point to another build by now; the engine's cache makes an unchanged one quick.
-    if service.image is None and images.problem(client, image_of(service)) is None:
+    if (
+        service is None
+        or service.is_bundled
+        or service.image
+        or images.problem(client, image_of(service)) is None
+    ):
         return
     try:
         with (
@@ -106,11 +93,7 @@ def ensure(client: Any, service: Service | None, say: images.Say) -> None:
         ):
             builder.build(client, context, image_of(service), {}, {images.NAME_LABEL: NAME})
     except builder.BuildError as error:
-        remedy = (
-            "fix `packages` or `install` of the system"
-            if service.image is None
-            else "give an image of Debian 12 or newer, or one that has Python 3.11, tc and iptables"
-        )
+        remedy = "fix `packages` or `install` of the system"
         raise SetupError(f"cluster 'docker': no image for {service.name}: {error}; {remedy}") from None
 
 
@@ -122,18 +105,10 @@ def check_programs(client: Any, system: Driver, nodes: Sequence[str]) -> None:
     if service.install or service.programs or service.image or service.binaries:
         return
     names = [name for name in system.commands(nodes) if "/" not in name]
-    container = client.containers.create(
-        image_of(service),
-        entrypoint=["sh", "-c", _PRINT_MISSING, "sh", *names],
-        network_mode="none",
-        labels=containers.owner_labels(client),
-    )
-    try:
-        container.start()
-        container.wait(timeout=_LOOKUP_TIMEOUT_S)
-        missing = container.logs().decode(errors="replace").splitlines()
-    finally:
-        container.remove(force=True, v=True)
+    with containers.temporary(
+        client, image_of(service), ["sh", "-c", _PRINT_MISSING, "sh", *names]
+    ) as container:
+        missing = containers.output_of(container).splitlines()
     if missing:
         raise ConfigError(
             f"the system {system.name} needs the program {missing[0]}, and its adapter names no package that "

@@ -15,9 +15,11 @@ import hashlib
 import importlib.metadata
 import importlib.util
 import platform
+import re
 import shutil
 import subprocess
 import sys
+import sysconfig
 import zipfile
 from collections.abc import Iterable
 from pathlib import Path
@@ -30,6 +32,7 @@ PACKAGES = ("raft", "nemesis")
 NEEDED = ("msgspec>=0.20,<1",)  # what a node imports beside our own packages
 SHIMS = "shims"  # the directory of the libraries
 FETCH_TIMEOUT_S = 300
+WHEEL_PLATFORMS = ("manylinux2014", "manylinux_2_28")  # the first is preferred
 # What macOS, Docker and Windows call the architectures of wheels for Linux.
 ARCHITECTURES = {"arm64": "aarch64", "amd64": "x86_64"}
 
@@ -80,44 +83,55 @@ def fill(directory: Path, python: str, machine: str, kinds: Iterable[str]) -> li
     for package in PACKAGES:
         ignored = shutil.ignore_patterns("__pycache__", "*.so", "*.[ch]")
         shutil.copytree(_where(package), ours / package, ignore=ignored)
-    is_alike = sys.platform == "linux" and architecture(platform.machine()) == architecture(machine)
-    if not (
-        is_alike and python == f"{sys.version_info[0]}.{sys.version_info[1]}" and _copy_installed(directory)
-    ):
-        _fetch(directory, python, machine)
+    add_libraries(directory, NEEDED, python, machine)
     (directory / SHIMS).mkdir()
     built = []
-    for kind in kinds if is_alike else ():  # what is compiled here runs on machines like this one
+    for kind in kinds if _is_alike(machine) else ():  # what is compiled here runs on machines like this one
         with contextlib.suppress(shim.ShimError):  # who needs it says what is missing
             shim.build(kind, directory / SHIMS)
             built.append(kind)
     return built
 
 
-def _copy_installed(directory: Path) -> bool:
-    """What is installed here serves a node with the same Python, without a package index. False where it does not."""
-    for requirement in NEEDED:
-        name = requirement.partition(">")[0]
-        try:
-            files = importlib.metadata.files(name) or []
-        except importlib.metadata.PackageNotFoundError:
-            return False
-        mine = [file for file in files if file.parts[0] == name and file.suffix != ".pyc"]
-        if not mine or not all(Path(file.locate()).is_file() for file in mine):
-            return False
-        for file in mine:
-            (directory / file).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(file.locate(), directory / file)
+def _is_alike(machine: str) -> bool:
+    return sys.platform == "linux" and architecture(platform.machine()) == architecture(machine)
+
+
+def add_libraries(directory: Path, requirements: Iterable[str], python: str, machine: str) -> None:
+    """Put libraries for that Python and that machine into a directory, without their dependencies; see rule 2."""
+    runs_binaries = _is_alike(machine) and python == f"{sys.version_info[0]}.{sys.version_info[1]}"
+    missing = [
+        one for one in requirements if not _copy_installed(directory, one, runs_binaries=runs_binaries)
+    ]
+    if missing:
+        _fetch(directory, missing, python, machine)
+
+
+def _copy_installed(directory: Path, requirement: str, *, runs_binaries: bool) -> bool:
+    """Copy a library as it is installed here; return False if that would not work on the node."""
+    try:
+        listed = importlib.metadata.files(re.split("[>=]", requirement)[0]) or []
+    except importlib.metadata.PackageNotFoundError:
+        return False
+    files = [file for file in listed if file.parts[0] not in ("..", "/") and file.suffix != ".pyc"]
+    files = [file for file in files if Path(file.locate()).is_file()]
+    suffixes = {file.suffix for file in files}
+    if not suffixes & {".py", ".so"} or (suffixes & {".so", ".dylib"} and not runs_binaries):
+        return False
+    for file in files:
+        (directory / file).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(file.locate(), directory / file)
     return True
 
 
-def _fetch(directory: Path, python: str, machine: str) -> None:
+def _fetch(directory: Path, requirements: Iterable[str], python: str, machine: str) -> None:
     """Wheels for that Python on that machine, unpacked."""
     wheels = directory / "wheels"
     wheels.mkdir()
+    platforms = [f"--platform={tag}_{architecture(machine)}" for tag in WHEEL_PLATFORMS]
     _pip(
         "download", "--no-deps", "--only-binary=:all:", "--python-version", python, "--implementation", "cp",
-        "--platform", f"manylinux2014_{architecture(machine)}", "--dest", str(wheels), *NEEDED,
+        *platforms, "--dest", str(wheels), *requirements,
     )  # fmt: skip
     for wheel in sorted(wheels.glob("*.whl")):
         with zipfile.ZipFile(wheel) as packed:
@@ -125,8 +139,21 @@ def _fetch(directory: Path, python: str, machine: str) -> None:
     shutil.rmtree(wheels)
 
 
+def _pip_command() -> list[str]:
+    """Return a way to run pip, which an environment made by uv lacks."""
+    if importlib.util.find_spec("pip") is not None:
+        return [sys.executable, "-m", "pip"]
+    for wheel in Path(sysconfig.get_path("stdlib"), "ensurepip", "_bundled").glob("pip-*.whl"):
+        return [sys.executable, str(wheel / "pip")]
+    if uv := shutil.which("uv"):
+        return [uv, "tool", "run", "--python", sys.executable, "pip"]
+    raise SetupError(
+        "libraries for the nodes' Python must be downloaded, but there is neither pip nor uv; install one"
+    )
+
+
 def _pip(*arguments: str) -> None:
-    argv = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", *arguments]
+    argv = [*_pip_command(), "--quiet", "--disable-pip-version-check", *arguments]
     try:
         done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=FETCH_TIMEOUT_S)  # noqa: S603
     except subprocess.TimeoutExpired:

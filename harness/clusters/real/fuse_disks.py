@@ -20,6 +20,7 @@ from typing import Any
 import msgspec
 
 from splitbrain._origin import install_command
+from splitbrain.harness.clusters.docker_context import engine_address
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.nemesis.abilities import BEFORE_SYNC
@@ -63,10 +64,9 @@ def why_unavailable(cluster: str) -> str:
 
 def _is_engine_here() -> bool:
     """Whether the Docker engine's processes are visible to us: the kernel reports any other peer as process 0."""
-    address = os.environ.get("DOCKER_HOST") or "unix:///var/run/docker.sock"
-    with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as engine:
+    with contextlib.suppress(OSError, SetupError, ImportError), socket.socket(socket.AF_UNIX) as engine:
         engine.settimeout(ANSWER_TIMEOUT_S)
-        engine.connect(address.removeprefix("unix://"))
+        engine.connect(engine_address().removeprefix("unix://"))
         return engine.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED) != 0  # the first field is the process
     return False
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from splitbrain.nemesis.linux.programs import bypasses_libc
 
-RUNNER = b"splitbrain.nemesis.linux.programs"  # starts the others, where there are several
+RUNNER = b"splitbrain.nemesis.linux."  # `programs` or `launcher` starts the others, where there are several
 
 
 def deaf(pids: Sequence[int], library: str) -> str:

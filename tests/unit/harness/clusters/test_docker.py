@@ -329,18 +329,45 @@ def test_an_sdk_that_cannot_speak_to_any_engine_is_named(monkeypatch):
         containers.engine()
 
 
-@pytest.mark.parametrize("security", [["name=seccomp", "name=rootless"], ["name=seccomp"], None])
-def test_containers_of_a_rootless_engine_are_not_taken_as_they_are_deployed(monkeypatch, security):
-    """Their addresses mean others here, or nobody."""
-    client = types.SimpleNamespace(close=lambda: None, info=lambda: {"SecurityOptions": security})
+def test_compose_rejects_pauses_on_an_engine_without_a_freezer(able, monkeypatch):
+    client = types.SimpleNamespace(close=lambda: None, info=lambda: {"CgroupDriver": "none"})
     monkeypatch.setattr(compose, "engine", lambda: client)
-    monkeypatch.setattr(compose.os, "geteuid", lambda: 0)
-    monkeypatch.setattr(compose.shutil, "which", lambda _: "/usr/bin/nsenter")
-    if len(security or ()) > 1:
-        with pytest.raises(SetupError, match="a rootless engine has a network of its own; deploy them with"):
-            compose.require()
-    else:
-        compose.require()
+    deployed = {"cluster": "compose", "compose_file": "compose.yaml", "hosts": ["a", "b", "c"]}
+    compose.check(planned("kill", "partition", **deployed))
+    with pytest.raises(ConfigError, match="cannot pause containers"):
+        compose.check(planned("pause", **deployed))
+
+
+def test_the_engine_is_that_of_the_current_context(monkeypatch, tmp_path):
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    for name in ("DOCKER_HOST", "DOCKER_CONTEXT"):
+        monkeypatch.delenv(name, raising=False)
+    (tmp_path / "config.json").write_text('{"currentContext": "desktop"}')
+    with pytest.raises(SetupError, match="the Docker context 'desktop' was not found"):
+        containers.engine()
+    pytest.importorskip("docker").ContextAPI.create_context("desktop", host=f"unix://{tmp_path}/desktop.sock")
+    with pytest.raises(SetupError, match=f"no Docker engine answers at unix://{tmp_path}/desktop.sock"):
+        containers.engine()
+
+
+def test_only_compiled_libraries_are_downloaded_for_another_python(monkeypatch, tmp_path):
+    calls = []
+    monkeypatch.setattr(bundle, "_pip", lambda *arguments: calls.append(arguments))
+    bundle.add_libraries(tmp_path, ["msgspec", "idna"], "3.99", "arm64")
+    assert {"3.99", "--platform=manylinux2014_aarch64", "msgspec"} <= set(calls[0])
+    assert ((tmp_path / "idna").exists(), (tmp_path / "msgspec").exists()) == (True, False)
+
+
+def test_an_environment_without_pip_can_download(monkeypatch, tmp_path):
+    monkeypatch.setattr(bundle.importlib.util, "find_spec", lambda _: None)
+    monkeypatch.setattr(bundle.sysconfig, "get_path", lambda _: tmp_path)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(SetupError, match="neither pip nor uv"):
+        bundle.add_libraries(tmp_path, ["msgspec"], "3.99", "arm64")
+    (tmp_path / "uv").touch(0o755)
+    assert bundle._pip_command()[0] == str(tmp_path / "uv")
+    (tmp_path / "ensurepip/_bundled/pip-1.whl").mkdir(parents=True)
+    assert bundle._pip_command()[1].endswith("pip-1.whl/pip")
 
 
 def test_a_slow_step_of_a_build_reports_its_progress(monkeypatch):

@@ -1,0 +1,155 @@
+"""The container in which clients run if this machine cannot reach the nodes; for `docker` and `compose`.
+
+It has our image. An adapter's clients get a copy of their code, since the engine may be on another machine: installed
+libraries beside splitbrain, and the user's own files at the paths that they have here. The clients of the reference
+system are part of the harness, so for them the container only relays connections.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import os
+import re
+import subprocess
+import sys
+import tarfile
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+import splitbrain
+from splitbrain import checkers, harness
+from splitbrain.harness.clusters.docker import images
+from splitbrain.harness.clusters.docker.builder import owned_by_root
+from splitbrain.harness.clusters.docker.containers import IDLE, Box, in_thread
+from splitbrain.harness.clusters.real import bundle, scratch
+from splitbrain.harness.clusters.real.http import Connection
+from splitbrain.harness.clusters.real.machines import Machines
+from splitbrain.harness.clusters.real.run_loop import cancel
+from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.systems import client_imports
+from splitbrain.harness.systems.client_paths import system_name
+from splitbrain.nemesis.linux import relay
+
+NAME = "clients"
+ROUTE_TIMEOUT_S = 1.0
+IMPORT_TIMEOUT_S = 120
+FILES_BYTES_MAX = 1 << 30
+INTERPRETERS = re.compile(r"(/usr(/local)?)?/bin/(sh|bash|env|python[\d.]*)")  # the container has its own
+
+
+async def has_route(address: str, port: int) -> bool:
+    """Return whether this machine reaches an address; a refused connection proves that too."""
+    try:
+        async with asyncio.timeout(ROUTE_TIMEOUT_S):
+            Connection(*await asyncio.open_connection(address, port)).drop()
+    except ConnectionRefusedError:
+        return True
+    except OSError:
+        return False
+    return True
+
+
+class ClientContainer:
+    """The clients' container of one run, which is removed with its `Box`."""
+
+    def __init__(self, client: Any, box: Box, machines: Machines) -> None:
+        self._client, self._box, self._machines = client, box, machines
+        self._relay: relay.Relay | None = None
+
+    async def open(self, networks: Sequence[str] = (), address: str | None = None) -> None:
+        """Start the container in the user's networks, or at an address in the network of the run."""
+        machines = self._machines
+        await in_thread(
+            machines.plan.config.cluster,
+            "the clients' container was not started",
+            lambda: self._start(networks, address),
+        )
+        if machines.service.access == "http":
+            process = await machines.start_clients([sys.executable, "-m", relay.__name__])
+            assert process.stdin is not None, "a pipe was asked for"
+            assert process.stdout is not None, "a pipe was asked for"
+            self._relay = relay.Relay(process.stdout, process.stdin.write)
+
+    def _start(self, networks: Sequence[str], address: str | None) -> None:
+        code, environment = self._code() if self._machines.service.access == "adapter" else (b"", {})
+        options: dict[str, Any] = {"network_mode": networks[0]} if networks else {"address": address}
+        self._box.create(
+            NAME,
+            images.node_image(),
+            IDLE,
+            environment=environment,
+            cap_add=[],
+            user="0",
+            working_dir=str(Path.cwd()),
+            **options,
+        )
+        for network in networks[1:]:
+            self._client.networks.get(network).connect(self._box.container(NAME))
+        if code:
+            self._box.container(NAME).put_archive("/", code)
+        self._box.start(NAME)
+
+    def _code(self) -> tuple[bytes, dict[str, str]]:
+        """Return an archive of all that an adapter's clients need, and their environment."""
+        service, packed = self._machines.service, io.BytesIO()
+        with scratch.passing(NAME) as name, tarfile.open(fileobj=packed, mode="w", dereference=True) as tar:
+            libraries = Path(name)
+            imports = _imports_of(service.serving_argv()[-1], libraries / "imports.json")
+            bundle.add_libraries(libraries, imports.requirements, *images.platform_of(self._client))
+            files = {Path(images.ROOT, file.relative_to(libraries)): file for file in _files_in([libraries])}
+            files |= dict(_our_modules())
+            for file in _files_in([*map(Path, imports.files), *service.client_files()]):
+                if not INTERPRETERS.fullmatch(str(file)):
+                    files[file] = file
+            if Path(sys.executable) in files:
+                files[Path(sys.executable)] = wrapper = libraries / "python"
+                wrapper.write_text('#!/bin/sh\nexec python3 "$@"\n', encoding="ascii")
+                wrapper.chmod(0o755)
+            if sum(file.stat().st_size for file in files.values()) > FILES_BYTES_MAX:
+                raise ConfigError(
+                    f"the clients of {service.name} need more than 1 GB of files; shorten `client_files`"
+                )
+            for target, file in files.items():
+                tar.add(file, str(target), filter=owned_by_root)
+        environment = {name: os.environ[name] for name in imports.variables if name in os.environ}
+        return packed.getvalue(), environment | {"PYTHONPATH": ":".join([str(images.ROOT), *imports.path])}
+
+    def command(self, argv: Sequence[str]) -> list[str]:
+        """Return the command line that runs a Python command line in the container."""
+        return self._box.exec_command(NAME, ["python3", *argv[1:]])
+
+    async def dial(self, address: str, port: int) -> Connection:
+        """Connect through the relay, or raise `OSError`."""
+        assert self._relay is not None, "only the harness's own clients dial"
+        return Connection(*await self._relay.dial(address, port))
+
+    async def close(self) -> None:
+        """Close the relay's connections."""
+        if self._relay is not None:
+            await cancel(self._relay.receiver)
+
+
+def _imports_of(place: str, file: Path) -> client_imports.Imports:
+    argv = [sys.executable, "-m", client_imports.__name__, system_name(place), str(file)]
+    done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=IMPORT_TIMEOUT_S)  # noqa: S603
+    if done.returncode:
+        raise SetupError(mask(done.stderr).strip().rpartition("\n")[2])
+    return msgspec.json.decode(file.read_bytes(), type=client_imports.Imports)
+
+
+def _files_in(paths: Iterable[Path]) -> Iterator[Path]:
+    for path in paths:
+        yield from filter(Path.is_file, path.rglob("*") if path.is_dir() else [path])
+
+
+def _our_modules() -> Iterator[tuple[Path, Path]]:
+    """Yield the modules that the image of a node lacks: where each goes, and where it is."""
+    for package, pattern in ((splitbrain, "*.py"), (checkers, "**/*.py"), (harness, "**/*.py")):
+        folder = Path(package.__path__[0])
+        for file in folder.glob(pattern):
+            yield Path(images.ROOT, *package.__name__.split("."), file.relative_to(folder)), file

@@ -1,0 +1,115 @@
+"""Finds the code and the environment variables that an adapter's clients use, so that they can run elsewhere.
+
+`python -m splitbrain.harness.systems.client_imports SYSTEM FILE` imports the adapter in a fresh process, and writes an
+`Imports` as JSON. The user's own modules are also parsed, for imports inside functions and for names of variables.
+"""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+import importlib
+import importlib.metadata
+import importlib.util
+import os
+import re
+import sys
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+import msgspec
+
+INSTALLED = {"site-packages", "dist-packages"}
+PROVIDED = {
+    *sys.stdlib_module_names,
+    "splitbrain",
+    "_splitbrain_kernels",
+    "msgspec",
+    "__main__",
+    "__mp_main__",
+}
+MACHINE_VARIABLES = re.compile(r"PATH|HOME|PWD|TMPDIR|HOSTNAME|_|PYTHON.*|LD_.*")
+
+
+class Imports(msgspec.Struct):
+    """What clients use, besides the standard library and splitbrain.
+
+    Attributes:
+        requirements: installed distributions with their versions, and all that those depend on.
+        files: the user's own modules.
+        path: the directories from which those are imported.
+        variables: the environment variables that are set here and whose names occur in those modules.
+    """
+
+    requirements: list[str]
+    files: list[str]
+    path: list[str]
+    variables: list[str]
+
+
+def find(place: str) -> Imports:
+    """Import the adapter, and examine the modules that this has added."""
+    seen = set(sys.modules)
+    importlib.import_module("splitbrain.harness.systems.serving").system_at(place)
+    packages, words = set[str](), set[str]()
+    files, roots = set[Path](), set[Path]()
+
+    if (adapter := Path(place.rpartition(":")[0])).suffix == ".py" and adapter.is_file():
+        files.add(adapter.absolute())
+        words |= _examine(adapter, None)
+    while added := sorted(sys.modules.keys() - seen):
+        seen.update(added)
+        for name in added:
+            module, top = sys.modules.get(name), name.partition(".")[0]
+            if top in PROVIDED or not (file := getattr(module, "__file__", None)):
+                continue
+            if INSTALLED & set(Path(file).parts):
+                packages.add(top)
+            elif Path(file).is_file() and not Path(file).is_relative_to(Path(os.__file__).parent):
+                files.add(Path(file).absolute())
+                words |= _examine(Path(file), getattr(module, "__package__", None))
+                roots.add(Path(file).absolute().parents[name.count(".") + (Path(file).stem == "__init__")])
+    owners = importlib.metadata.packages_distributions() if packages else {}
+    return Imports(
+        _with_dependencies(owner for package in packages for owner in owners.get(package, ())),
+        sorted(map(str, files)),
+        sorted(map(str, roots)),
+        sorted(word for word in words & os.environ.keys() if not MACHINE_VARIABLES.fullmatch(word)),
+    )
+
+
+def _examine(file: Path, package: str | None) -> set[str]:
+    """Import all that a module of this package may import, and return its string constants."""
+    nodes = list(ast.walk(ast.parse(file.read_bytes()))) if file.suffix == ".py" else []
+    for name in (name for node in nodes for name in _imported_by(node)):
+        with contextlib.suppress(Exception, SystemExit):  # it is optional, or not a module
+            importlib.import_module(name, package)
+    return {node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str)}
+
+
+def _imported_by(node: ast.AST) -> Iterator[str]:
+    """Yield the modules that a statement may import."""
+    if isinstance(node, ast.Import):
+        yield from (alias.name for alias in node.names)
+    elif isinstance(node, ast.ImportFrom):
+        prefix = "." * node.level + (f"{node.module}." if node.module else "")
+        yield from (prefix + alias.name for alias in node.names)
+
+
+def _with_dependencies(names: Iterable[str]) -> list[str]:
+    versions: dict[str, str] = {}
+    pending = list(names)
+    while pending:
+        with contextlib.suppress(importlib.metadata.PackageNotFoundError):  # it is for another platform
+            found = importlib.metadata.distribution(pending.pop())
+            if found.name not in versions and found.name not in ("splitbrain", "msgspec"):
+                versions[found.name] = found.version
+                pending += [
+                    re.split(r"[^\w.-]", line)[0] for line in found.requires or () if "extra ==" not in line
+                ]
+    return sorted(f"{name}=={version}" for name, version in versions.items())
+
+
+if __name__ == "__main__":
+    Path(sys.argv[2]).write_bytes(msgspec.json.encode(find(sys.argv[1])))
+    os._exit(0)  # a driver may have started threads

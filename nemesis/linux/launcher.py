@@ -1,0 +1,112 @@
+"""Starts the programs of a node in a user's image, with that image's environment and entry point.
+
+    launcher ORDER                    runs the order, as `nemesis.linux.programs` does
+    launcher --inspect ORDER...       prints, as JSON, what the image lacks for these orders and for faults
+
+The image may hold nothing but the server, so this runs on the Python of `nemesis.linux.launcher_files`.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from splitbrain.nemesis.linux import programs
+from splitbrain.nemesis.linux.programs import ENTRY_POINT, Order
+
+ROOT = Path("/opt/splitbrain/launcher")
+IMAGE_CONFIG = ROOT / "image.json"  # the `Config` of `docker image inspect`
+#: An entry point stands for a server, and never for one of these.
+INTERPRETERS = ("sh", "bash", "env", "python3", "java")
+LOADER_TIMEOUT_S = 30
+
+
+def tool(name: str) -> list[str]:
+    """Return the command line of a program that comes with the launcher."""
+    return [f"{ROOT}/ld.so", "--library-path", f"{ROOT}/lib", f"{ROOT}/bin/{name}"]
+
+
+COMMAND = (*tool("python3"), "-I", "-S", "-X", "utf8", "-m", "splitbrain.nemesis.linux.launcher")
+
+
+def in_image(order: Order, image: Mapping[str, Any]) -> Order:
+    """Return the order as this image performs it; docs/docker.md has the rules."""
+    # The shell that started this process has dropped variables with names such as `node.name`.
+    environment = {name: value for name, _, value in (pair.partition("=") for pair in image.get("Env") or ())}
+    if preloaded := environment.pop("LD_PRELOAD", ""):
+        environment["LD_PRELOAD"] = f"{os.environ.get('LD_PRELOAD', '')}:{preloaded}".lstrip(":")
+    directory = image.get("WorkingDir") or "/"
+    entry_point, default = image.get("Entrypoint") or [], image.get("Cmd") or []
+    order = replace(order, environment=environment | order.environment, user="")
+
+    (program, *arguments), *others = order.commands
+    if program == ENTRY_POINT:
+        command = [*(entry_point or default[:1]), *arguments] if arguments else [*entry_point, *default]
+        if command and "/" in command[0]:
+            command[0] = str(Path(directory, command[0]))
+        return replace(order, commands=[command or [program], *others], working_directory=directory)
+
+    entry_point = [_absolute(word, directory) for word in entry_point]
+    is_installed = "/" in program or shutil.which(program, path=order.search_path()) is not None
+    if entry_point and program not in INTERPRETERS and not is_installed:
+        order = replace(order, commands=[[*entry_point, *arguments], *others])
+    beside = [str(Path(directory, word).parent) for word in (*entry_point[:1], *default[:1])]
+    return replace(order, last_path=[*order.last_path, *beside, directory])
+
+
+def _absolute(word: str, directory: str) -> str:
+    """Return the whole path if the word names a file in the image's working directory."""
+    path = Path(directory, word)
+    return str(path) if os.path.isfile(path) else word  # noqa: PTH113 - a long word must not raise
+
+
+def inspect(orders: Sequence[Order]) -> dict[str, Any]:
+    """Return the programs that are missing, whether one bypasses libc, and why each shim cannot be loaded."""
+    found = {
+        line[0]: shutil.which(line[0], path=order.search_path())
+        for order in orders
+        for line in (*order.prepare, *order.commands)
+        if "/" not in line[0]
+        or not Path(order.directory, line[0]).is_relative_to(order.directory)  # else made later
+    }
+    return {
+        "missing": [name for name, path in found.items() if path is None],
+        "bypasses_libc": any(programs.bypasses_libc(Path(path)) for path in found.values() if path),
+        "shims": {
+            library.stem.removeprefix("libsb"): _load_error(library)
+            for library in ROOT.parent.glob("shims/*.so")
+        },
+    }
+
+
+def _load_error(library: Path) -> str:
+    """Return the error of the image's dynamic loader for a library; "" if there is none."""
+    if any(Path("/lib").glob("ld-musl-*")):
+        return "the image uses musl"
+    for loader in Path("/").glob("lib*/ld-linux-*"):
+        done = subprocess.run(  # noqa: S603 - the image's own loader
+            [loader, "--list", library], capture_output=True, text=True, check=False, timeout=LOADER_TIMEOUT_S
+        )
+        if done.returncode or "not found" in done.stdout + done.stderr:
+            return "the image's glibc is older than that of this machine"
+    return ""
+
+
+def main() -> int:
+    """Run or inspect the orders of the command line."""
+    image = json.loads(IMAGE_CONFIG.read_bytes())
+    if sys.argv[1] != "--inspect":
+        return programs.run(in_image(programs.order_of(sys.argv[-1]), image))
+    json.dump(inspect([in_image(programs.order_of(word), image) for word in sys.argv[2:]]), sys.stdout)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
