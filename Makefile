@@ -5,6 +5,10 @@ VENV   := .venv
 BIN    := $(VENV)/bin
 JOBS   ?= auto
 ARGS   ?=
+# Most system tests only wait for their clusters, so several run at once.
+SYSTEM_JOBS ?= 2
+# ARGS may select no test of one half of a tier, for which pytest exits with 5.
+IF_ANY := $(if $(ARGS),|| [ $$? = 5 ])
 PYTEST := $(BIN)/python -m pytest
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint constraints.txt
 # Options for a sub-make that builds two targets at once, and waits for both even if one fails.
@@ -37,7 +41,8 @@ test: $(VENV)/.dev      ## every feature
 	$(PYTEST) -n $(JOBS) --dist worksteal -m "not system and not long" $(ARGS)
 
 test-system: $(VENV)/.dev  ## real processes, containers, databases and a browser; run nothing beside it
-	$(PYTEST) -m "system and not long" $(ARGS)
+	$(PYTEST) -m "system and not long and exclusive" $(ARGS) $(IF_ANY)
+	$(PYTEST) -n $(SYSTEM_JOBS) --dist loadfile -m "system and not long and not exclusive" $(ARGS) $(IF_ANY)
 
 # PART=2/4 runs the second of four parts. RESUME=1 leaves out the tests that have passed, according to the journal.
 LONG = -p tests.parts --journal=build/long-tests.tsv $(if $(PART),--part=$(PART)) $(if $(RESUME),--resume) $(ARGS)
@@ -50,7 +55,8 @@ test-long-unit: $(VENV)/.dev    ## the half of test-long that needs only Python
 	$(PYTEST) -n $(JOBS) --dist worksteal -m "long and not system" $(LONG)
 
 test-long-system: $(VENV)/.dev  ## the half of test-long that needs an idle Linux machine
-	$(PYTEST) -m "long and system" $(LONG)
+	$(PYTEST) -m "long and system and exclusive" $(LONG) $(IF_ANY)
+	$(PYTEST) -n $(SYSTEM_JOBS) --dist worksteal -m "long and system and not exclusive" $(LONG) $(IF_ANY)
 
 test-corpus: $(VENV)/.dev  ## other projects' histories, which are not in this repository: make test-corpus CORPUS=DIR
 	$(if $(CORPUS),,$(error give the folder of the histories: make test-corpus CORPUS=DIR))

@@ -15,7 +15,7 @@ from splitbrain.harness.clusters.real.cgroups import Groups, Limits
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems.raft import RaftDriver
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.exclusive]
 
 
 def run(argv):

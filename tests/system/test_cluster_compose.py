@@ -99,7 +99,7 @@ def begin(cluster, nodes, place):
 
 
 def test_what_is_deployed_is_broken_and_left_as_it_was(file, tmp_path, until_all_was_seen):
-    before, ours_before = deployed()
+    before, _ = deployed()
     assert len(before) == 3
 
     def once():
@@ -110,7 +110,9 @@ def test_what_is_deployed_is_broken_and_left_as_it_was(file, tmp_path, until_all
         ]
         said = [run.communicate(timeout=200) for run in runs]
         assert all(out for out, _ in said), said
-        assert deployed() == (before, ours_before)
+        after, projects = deployed()
+        assert after == before
+        assert not [name for name in projects if f"-{runs[0].pid}-" in name]
         return [json.loads(out.splitlines()[-1]) for out, _ in said]
 
     def seen(summaries):

@@ -116,6 +116,7 @@ def make_docker(directory, *options):
     return subprocess.run(argv, cwd=directory, capture_output=True, text=True, check=False, timeout=280)
 
 
+@pytest.mark.exclusive
 def test_make_docker_proves_its_faults_and_confirms_its_verdict(engine, tmp_path):
     done = make_docker(tmp_path, "--seed", "1")
     assert done.returncode == 0, done.stdout + done.stderr
@@ -320,6 +321,7 @@ def test_a_node_forgets_its_disk_and_joins_again_and_another_dies_in_the_change(
     assert left_by(engine, os.getpid()) == []
 
 
+@pytest.mark.exclusive
 def test_from_a_wheel_far_from_any_checkout(engine, tmp_path):
     """Builds the wheel, installs it aside, and lets it build its images and run by them."""
     root, site = Path(__file__).parents[2], tmp_path / "site"
@@ -401,6 +403,7 @@ print(min(took))
 
 
 @pytest.mark.parametrize("way", ["nsenter", "docker exec"])
+@pytest.mark.exclusive
 def test_latency_is_what_was_asked_and_a_container_that_ended_gets_its_rules_again(engine, tmp_path, way):
     planned = plan.draw(
         config.load(None, {"cluster": "docker", "nodes": 3, "faults": [], "time_limit_s": 5.0}), 1

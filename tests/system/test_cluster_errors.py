@@ -23,7 +23,7 @@ from splitbrain.harness.systems.raft.service import RaftService
 from splitbrain.nemesis.linux import owners
 from splitbrain.nemesis.target import LinkRule, Ruleset
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.system, pytest.mark.exclusive, pytest.mark.timeout(400)]
 
 RUN = [
     sys.executable,

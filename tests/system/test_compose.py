@@ -14,7 +14,7 @@ import pytest
 from splitbrain.harness.clusters.docker import containers, images
 from splitbrain.harness.errors import SetupError
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.system, pytest.mark.exclusive, pytest.mark.timeout(600)]
 
 ROOT = Path(__file__).parents[2]
 MARK = "<!-- tests/system/test_compose.py performs this and compares -->"

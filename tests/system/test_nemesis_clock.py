@@ -13,7 +13,7 @@ import pytest
 from splitbrain.nemesis.linux import clock, programs, shim, tree
 from splitbrain.nemesis.target import ClockRule
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.exclusive]
 
 # Answers each line with its wall clock, exact and coarse (5), and how long waiting in several ways took.
 PROCESS = """

@@ -19,7 +19,7 @@ from splitbrain.nemesis.live.nemesis import Nemesis
 from splitbrain.nemesis.plan import schedule
 from splitbrain.nemesis.target import HEALTHY_DISK
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.system, pytest.mark.exclusive, pytest.mark.timeout(400)]
 
 NODES = ("n1", "n2", "n3")
 SECONDS = 12

@@ -15,7 +15,7 @@ from splitbrain.nemesis.linux import netns
 from splitbrain.nemesis.linux.netns import Netns, NetnsError
 from splitbrain.nemesis.plan.faults import FaultError
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.system, pytest.mark.exclusive, pytest.mark.timeout(240)]
 
 DEAD_OWNER = "999999999:1"
 

@@ -31,7 +31,7 @@ from tests.system.netlab import (
     undisturbed,
 )
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.system, pytest.mark.exclusive, pytest.mark.timeout(600)]
 
 
 @pytest.fixture(scope="module")

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.system, pytest.mark.exclusive, pytest.mark.timeout(1200)]
 
 REPOSITORY = Path(__file__).parents[2]
 MODULES = Path("/usr/lib/uml/modules")

@@ -18,7 +18,7 @@ import pytest
 
 from splitbrain.nemesis.linux.netns import Netns, NetnsError
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.system, pytest.mark.exclusive, pytest.mark.timeout(1200)]
 
 MOMENTS = 6
 LABEL = b"SPLITBRAIN_OWNER="

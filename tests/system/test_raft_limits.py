@@ -17,7 +17,7 @@ from splitbrain.raft.kv import encode_command
 from splitbrain.raft.wal import Wal
 from tests.support.raft_processes import Processes
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.exclusive]
 MIB = 1 << 20
 CAPPED = ("sh", "-c", 'ulimit -v 1000000 && ulimit -t 150 && exec "$@"', "sh")
 

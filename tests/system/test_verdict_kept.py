@@ -17,7 +17,7 @@ from splitbrain.harness.clusters import leftovers
 from splitbrain.harness.clusters.docker import containers
 from tests.system.engine_proxy import EngineProxy
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.system, pytest.mark.exclusive, pytest.mark.timeout(300)]
 
 
 def start(store, *options, cluster="docker", **popen):
