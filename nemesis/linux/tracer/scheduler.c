@@ -23,10 +23,11 @@ static int turns_left;
 
 /* A node may have hundreds of threads, and reading the state of each after every switch would dominate. So a thread
  * that waits for a futex, a child or a signal is checked again only after a wake of that futex,
- * or after anything that may wake any thread (`address` is 0): a signal, or the exit of a thread. */
+ * or after anything that may wake any thread (`address` is 0): a signal, or the exit of a thread. Processes may map a
+ * shared futex at different addresses, so only its offset in the page is compared. */
 void recheck_sleepers(uint64_t address) {
   for (int i = 0; i < thread_count; i++)
-    if (address == 0 || threads[i]->call.regs.rdi == address) threads[i]->awaits_wake = false;
+    if (address == 0 || (threads[i]->call.regs.rdi - address) % PAGE_SIZE == 0) threads[i]->awaits_wake = false;
 }
 
 /* Notes that a signal is being sent to this thread or process, or to any if `target` is not positive. */

@@ -211,6 +211,18 @@ def test_a_parent_sees_each_exit_at_once(run):
     assert run(script) == ["0"]
 
 
+def test_a_futex_wakes_a_process_that_maps_it_at_another_address(run):
+    script = """
+    import ctypes, mmap
+    libc, file = ctypes.CDLL(None), os.memfd_create(""); os.truncate(file, 64)
+    one, other = ((ctypes.c_char * 64).from_buffer(mmap.mmap(file, 64)) for _ in "ab")
+    libc.sem_init(one, 1, 0)
+    if os.fork() == 0: time.sleep(1); libc.sem_post(other); time.sleep(9)
+    libc.sem_wait(one); print(now())
+    """
+    assert run(script) == ["1"]
+
+
 def test_a_host_cannot_reach_a_server_of_this_machine(run):
     with socket.create_server(("127.0.0.1", 0)) as server:
         assert run(f"print(outcome(create_connection, {server.getsockname()}))") == ["ECONNREFUSED"]
