@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import hashlib
 from collections import Counter
@@ -12,7 +13,7 @@ from typing import Any, TypeVar
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.run_loop import RunLoop
 from splitbrain.harness.clusters.virtual.machines import VirtualMachines
-from splitbrain.harness.errors import CutShort
+from splitbrain.harness.errors import CutShort, Interrupted
 from splitbrain.harness.record.facts import LogMatch
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.nemesis.target import ClockRule, Ruleset
@@ -33,7 +34,10 @@ class _VirtualRunLoop(RunLoop):
     def _drive(
         self, main: Callable[[], Coroutine[Any, Any, T]], _close: Callable[[], Awaitable[None]], /
     ) -> T:
-        return sim_loop.run(main(), self._sim)
+        try:
+            return sim_loop.run(main(), self._sim)
+        except Interrupted:  # `run` would take it for an error
+            raise asyncio.CancelledError from None
 
     def interrupt(self) -> None:
         self._sim.interrupt()
@@ -52,7 +56,7 @@ class VirtualCluster(RealCluster):
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
         machines = self.machines
         try:
-            return super().run(main)
+            result = super().run(main)
         except CutShort:
             self._is_cut_short = True
             raise
@@ -60,6 +64,8 @@ class VirtualCluster(RealCluster):
             self._loop.final_step(
                 lambda: machines.traffic.save(machines.directory, self._loop.opened_ns // 1000)
             )
+        machines.loop.raise_if_halted()  # Ctrl-C during the cleanup must end a series of runs too
+        return result
 
     async def open(self) -> None:
         await super().open()

@@ -17,8 +17,8 @@ from splitbrain.nemesis.linux.shim import CAN_TRACE, ShimError, compile_c
 
 DIRECTORY = Path(__file__).parent
 SOURCES = (
-    "main.c", "clocks.c", "host.c", "randomness.c", "scheduler.c", "sockets.c", "syscalls.c", "threads.c",
-    "timeouts.c", "timers.c", "tracee.c", "transfers.c", "vdso.c", "waits.c",
+    "main.c", "clocks.c", "host.c", "randomness.c", "scheduler.c", "sockets.c", "spins.c", "syscalls.c",
+    "threads.c", "timeouts.c", "timers.c", "tracee.c", "transfers.c", "vdso.c", "waits.c",
 )  # fmt: skip
 HEADERS = ("tracee.h", "virtual_time.h")
 PRELOAD = "random_device.c"

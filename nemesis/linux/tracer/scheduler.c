@@ -75,10 +75,12 @@ static void on_stop(struct thread *thread, int event, int signal) {
   if (thread->state == RUNNING) count_readings(thread);
   thread->state = READY;
   thread->awaits_wake = false;
+  thread->is_interrupted = event == PTRACE_EVENT_STOP;
   if (event == PTRACE_EVENT_SECCOMP) {
     thread->call = (struct call){0};
     thread->call.is_pending = ptrace(PTRACE_GETREGS, thread->tid, 0, &thread->call.regs) == 0;
     thread->is_spinning = false;
+    thread->spin.count = 0;
   } else if (event == PTRACE_EVENT_EXEC) {
     on_exec(thread);
   } else if (event == PTRACE_EVENT_CLONE || event == PTRACE_EVENT_FORK || event == PTRACE_EVENT_VFORK) {
@@ -117,6 +119,14 @@ static bool handle_event(pid_t wanted, int flags) {
 }
 
 /* -- running ------------------------------------------------------------------------------------------------------ */
+
+/* Resumes a thread, and returns whether it next stopped with this signal. Any other event is left for `handle_event`. */
+bool run_to_trap(pid_t tid, int request, int signal) {
+  siginfo_t event = {0};
+  ptrace(request, tid, 0, 0);
+  while (waitid(P_PID, tid, &event, WEXITED | WSTOPPED | WNOWAIT | __WALL) != 0) check_control();
+  return event.si_status == signal && waitpid(tid, NULL, __WALL) == tid;
+}
 
 static void let_others_run(int attempt) {
   if (attempt < YIELDS_BEFORE_SLEEP) sched_yield();
@@ -197,6 +207,18 @@ static void preempt_current(void) {
   throttle(current, SPIN_PAUSE_NS);
 }
 
+/* A thread that computes continues its turn, so that the sample has no effect on the schedule. */
+static void preempt_if_waiting(void) {
+  stop_current();
+  if (current == NULL || current->state != READY || !current->is_interrupted) return;
+  if (sample_spin(current)) {
+    throttle(current, SPIN_PAUSE_NS);
+  } else {
+    current->state = RUNNING;
+    ptrace(PTRACE_CONT, current->tid, 0, 0);
+  }
+}
+
 /* An exec and a core dump wait until the tracer has reaped the other threads. Returns whether there was one. */
 static bool reap_dead(void) {
   for (int i = 0; i < thread_count; i++)
@@ -207,6 +229,7 @@ static bool reap_dead(void) {
 /* Waits until the current thread stops, sleeps, or must be preempted. */
 static void await_stop(void) {
   long first_ticks = -1;
+  int64_t sample_due_ns = 0;
   while (current != NULL && current->state == RUNNING) {
     if (handle_event(current->tid, 0)) continue;
     char state = kernel_state(current);
@@ -222,6 +245,9 @@ static void await_stop(void) {
       adopt_untraced_call();
     } else if (state == 'R' && !is_first && (current->is_spinning || cpu_ticks(current) - first_ticks > QUANTUM_TICKS)) {
       preempt_current();
+    } else if (state == 'R' && !current->call.is_in_kernel && is_sample_due(current, &sample_due_ns) &&
+               kernel_state(current) == 'R') { /* reading the CPU time may have let it run */
+      preempt_if_waiting();
     }
   }
 }

@@ -7,6 +7,7 @@
 #include "virtual_time.h"
 
 #include <errno.h>
+#include <linux/netlink.h>
 #include <netinet/in.h>
 #include <string.h>
 #include <sys/ioctl.h>
@@ -111,6 +112,8 @@ static void write_output(const struct thread *thread) {
 static bool create_socket(struct thread *thread) {
   registers regs = thread->call.regs;
   int family = regs.rdi, type = regs.rsi & TYPE_MASK, protocol = regs.rdx;
+  /* The kernel would list none of the simulated sockets, and a script that waits for a port would wait forever. */
+  if (family == AF_NETLINK && protocol == NETLINK_SOCK_DIAG) return reject_call(thread, "sock_diag to list sockets");
   if (family == AF_UNIX || family == AF_NETLINK || family == AF_ALG) return true;
   if (family != AF_INET && family != AF_INET6) return reject_call(thread, "socket of another family than IP");
   if (protocol == PROTOCOL_MPTCP) return complete_call(thread, -EPROTONOSUPPORT); /* Go tries it first */

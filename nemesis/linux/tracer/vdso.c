@@ -6,14 +6,13 @@
 #include "virtual_time.h"
 
 #include <elf.h>
+#include <signal.h>
 #include <string.h>
 #include <sys/shm.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #define ADDRESS 0x7ffff8000000ULL /* without randomization, this lies in the gap between the mappings and the stack */
 #define PAGE_BYTES 4096
-#define SYSCALL_INSTRUCTION 0x050f
 #define SYMBOLS 4 /* the first one is null */
 #define VERSION 2 /* the first index that is not reserved */
 #define VERSION_HASH 0x3ae75f6 /* the ELF hash of its name */
@@ -112,14 +111,7 @@ void create_vdso(void) {
   segment = created;
 }
 
-/* Continues to the next entry or exit of a call, and returns whether the thread got there. Any other event is left for
- * the scheduler. */
-static bool reach_call_boundary(pid_t tid) {
-  siginfo_t event = {0};
-  ptrace(PTRACE_SYSCALL, tid, 0, 0);
-  while (waitid(P_PID, tid, &event, WEXITED | WSTOPPED | WNOWAIT | __WALL) != 0) check_control();
-  return event.si_status == (SIGTRAP | 0x80) && waitpid(tid, NULL, __WALL) == tid;
-}
+static bool reach_call_boundary(pid_t tid) { return run_to_trap(tid, PTRACE_SYSCALL, SIGTRAP | 0x80); }
 
 /* At the exec event: makes the new program attach the segment. Returns its address, or 0. */
 uint64_t map_vdso(pid_t tid) {

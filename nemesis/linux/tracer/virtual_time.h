@@ -26,6 +26,7 @@
 #define NS_PER_MS 1000000LL
 #define NEVER INT64_MAX
 #define READING_NS 1000 /* each reading advances the clock, so no two are equal */
+#define SYSCALL_INSTRUCTION 0x050f
 #ifndef SYS_epoll_pwait2
 #define SYS_epoll_pwait2 441
 #endif
@@ -78,12 +79,20 @@ struct call {
   uint32_t address_space; /* the size of the buffer for the address that it returns */
 };
 
+/* The states in which a thread was sampled since its last traced call. */
+struct spin {
+  uint64_t digests[128];
+  unsigned count;
+};
+
 struct thread {
   pid_t tid, pid, virtual_pid;
   int stat_fd, pid_fd;
   enum state state;
   struct call call;
+  struct spin spin;
   int pending_signal;
+  bool is_interrupted;         /* its last stop was caused by the tracer alone */
   bool may_have_signal;        /* one was sent since it was last seen to have none */
   bool awaits_call_entry;      /* an interrupted untraced call is about to restart */
   bool awaits_wake;            /* it sleeps in the kernel, and nothing has happened that could wake it */
@@ -130,8 +139,13 @@ void stat_descriptor(const struct thread *thread, int descriptor, struct stat *s
 
 /* scheduler.c */
 void step(const struct request *request);
+bool run_to_trap(pid_t tid, int request, int signal);
 void recheck_sleepers(uint64_t address);
 void expect_signal(pid_t target, int signal);
+
+/* spins.c */
+bool is_sample_due(const struct thread *thread, int64_t *due_ns);
+bool sample_spin(struct thread *thread);
 
 /* vdso.c */
 struct clock_page {

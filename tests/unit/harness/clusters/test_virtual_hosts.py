@@ -9,7 +9,7 @@ import textwrap
 import pytest
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.errors import CutShort
+from splitbrain.harness.errors import CutShort, Interrupted
 from splitbrain.harness.plan import draw
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.systems.raft.service import RaftService
@@ -55,6 +55,7 @@ def run(host_tracer, tmp_path_factory):
             sim_loop.run(main(), machines.loop)
         finally:
             machines.remove()
+        assert machines.facts()["preempted_hosts"] == []
         return [machines.log_file(node).read_text().strip() for node in plan.nodes]
 
     return run_scripts
@@ -223,6 +224,32 @@ def test_a_futex_wakes_a_process_that_maps_it_at_another_address(run):
     assert run(script) == ["1"]
 
 
+def test_a_spin_wait_lets_time_pass_and_a_computation_does_not(run):
+    script = """
+    import ctypes
+    libc, lock = ctypes.CDLL(None), (ctypes.c_int * 1)()
+    libc.pthread_spin_init(lock, 0); libc.pthread_spin_lock(lock)
+    threading.Timer(0.03, libc.pthread_spin_unlock, [lock]).start()
+    libc.pthread_spin_lock(lock)
+    for count in range(5_000_000): pass
+    print(round(time.monotonic() - began, 2))
+    """
+    assert run(script) == ["0.04"]
+
+
+@pytest.mark.parametrize("at_s", [0.5, 9], ids=["during the load", "during the cleanup"])
+def test_ctrl_c_is_not_lost(host_tracer, tmp_path, at_s):
+    from splitbrain.harness.clusters.virtual.cluster import VirtualCluster, VirtualMachines  # noqa: PLC0415
+
+    plan = draw(Config(cluster="virtual", faults=(), time_limit_s=1), 1)
+    cluster = VirtualCluster(VirtualMachines(plan, RaftService(), tmp_path, host_tracer))
+    cluster._loop.start_clock()
+    cluster.machines.loop.call_at(at_s, cluster.interrupt)
+    cluster.machines.remove = cluster.interrupt
+    with pytest.raises(Interrupted):
+        cluster.run(lambda: asyncio.sleep(1))
+
+
 def test_a_host_cannot_reach_a_server_of_this_machine(run):
     with socket.create_server(("127.0.0.1", 0)) as server:
         assert run(f"print(outcome(create_connection, {server.getsockname()}))") == ["ECONNREFUSED"]
@@ -237,6 +264,7 @@ def test_a_host_cannot_reach_a_server_of_this_machine(run):
             "socket(AF_INET, SOCK_DGRAM).setsockopt(IPPROTO_IP, IP_ADD_MEMBERSHIP, bytes(8))",
             "setsockopt to join",
         ),
+        ("socket(AF_NETLINK, SOCK_RAW, 4)", "sock_diag"),
         ("import ctypes; assert ctypes.CDLL(None).syscall(425, 1, bytes(120)) >= 0", "io_uring_setup"),
     ],
 )

@@ -142,7 +142,8 @@ def test_a_spinning_thread_does_not_freeze_time(node, tmp_path):
     spinning = """
         import threading
         def spin():
-            while t != "echo": pass
+            count = 0
+            while t != "echo": count += 1
         threading.Timer(0.001, spin).start()
 """
     found = run(node(HEAD, READY, spinning, ECHO), tmp_path, "--availability", "total", nodes=1, rate=5)
