@@ -6,8 +6,9 @@ some node. Each cas becomes a write, because the value that it expects is no lon
 operations of the same keys.
 
 On real nodes, operations get the times and the clients that they had. The one that went wrong was often the first
-after a failover, which may take longer in the next run, so it is repeated a few times. Each candidate is first tried
-with only the faults around the counterexample, and without the time before them.
+after a failover, which may take longer in the next run, so it is repeated a few times. Writes that a fault interrupted
+stay too: they may take effect much later, and no checker names them. Each candidate is first tried with only the faults
+around the counterexample, and without the time before them.
 
 Otherwise all steps keep their times. Final reads start when the load ends, so if one of them went wrong, the last
 operation of its key stays too.
@@ -15,6 +16,7 @@ operation of its key stays too.
 
 from __future__ import annotations
 
+import dataclasses
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any
@@ -30,12 +32,14 @@ from splitbrain.harness.record.results import Results
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.verdict.linearizable import check_model
 from splitbrain.harness.verdict.violations import Violation
+from splitbrain.nemesis.plan.schedule import FaultEvent
 
 REACH_BACK_MS = 20_000  # how long a fault may be over before the first operation that matters
 NEAR_MS = 3_000  # the same, for the most aggressive candidates
 LEAD_IN_MS = 1_000
+TAIL_MS = 8_000  # a write that a final read misses was usually lost this soon
 REPEATS_MS = (500, 1_500, 3_000)
-RECENT_WRITES = 6
+RECENT_WRITES, INTERRUPTED_WRITES = 6, 3
 
 
 def candidates(
@@ -52,12 +56,10 @@ def candidates(
     if violation.inside:
         yield from _for_node_failure(plan, violation)
         return
+    if missing := _missing_add(lines, violation):
+        violation = _first_miss(lines, violation, missing[0])
     failing = _invocation_of(lines, violation)
-    named_at = (
-        *_contradicting_on_key(plan, lines, result, violation),
-        *failing,
-        *_missing_add(lines, violation),
-    )
+    named_at = (*_contradicting_on_key(plan, lines, result, violation), *failing, *missing)
     shown = {at: done[at] for at in named_at if at in done}
     if not shown:
         return
@@ -79,13 +81,12 @@ def candidates(
     if positions and failing and failing[0] in done:
         wrong, of_keys = done[failing[0]], keeping(plan, lambda op: bool(keys & keys_of(op)))
         writes = [at for at in _acknowledged(lines, failing[0]) if at in done and keys & keys_of(done[at])]
-        core = [done[at] for at in sorted({*shown, *writes[-RECENT_WRITES:]}) if at in positions]
-        if core:
-            small = _around(replace(of_keys, ops=tuple(core)), wrong, violation)
-            start_ms = core[0].at_us // 1000
-            yield "keep the counterexample and its faults", _from(small, start_ms)
-            yield "keep the counterexample, and all faults", small
-            yield "keep the counterexample's keys and faults", _from(of_keys, start_ms)
+        if needed := {*shown, *writes[-RECENT_WRITES:]} & positions.keys():
+            faults = _faults_since(plan, done[min(needed)].at_us // 1000)
+            pending = (at for at in _interrupted(lines[: failing[0]], faults) if at in positions)
+            needed.update([at for at in pending if keys & keys_of(done[at])][-INTERRUPTED_WRITES:])
+            core = replace(of_keys, ops=tuple(done[at] for at in sorted(needed)))
+            yield from _windows(_around(core, wrong, violation), of_keys, result)
     chosen = set(map(id, named))
     yield (
         "keep only the counterexample",
@@ -101,6 +102,18 @@ def candidates(
             "keep the counterexample's keys, and all faults",
             keeping(plan, lambda op: bool(keys & keys_of(op))),
         )
+
+
+def _windows(small: Plan, of_keys: Plan, result: Results | None) -> Iterator[tuple[str, Plan]]:
+    """Yield ever longer parts of the plan of a counterexample, and then one with all operations of its keys."""
+    start_ms, end_ms = small.ops[0].at_us // 1000, small.ops[-1].at_us // 1000 + TAIL_MS
+    for plan in [edits.clipped(small, end_ms), small] if end_ms < edits.limit_ms(small) else [small]:
+        yield "keep the counterexample and its faults", _from(plan, start_ms, result)
+        if _from(plan, start_ms) != _from(plan, start_ms, result):  # another node leads, which may not matter
+            yield "keep the counterexample and its nodes", edits.without_roles(_from(plan, start_ms))
+        yield "keep the counterexample, and all earlier faults", plan
+    of_keys = edits.until(of_keys, min(edits.limit_ms(of_keys), edits.limit_ms(small)))
+    yield "keep the counterexample's keys and faults", _from(of_keys, start_ms, result)
 
 
 def _for_node_failure(plan: Plan, violation: Violation) -> Iterator[tuple[str, Plan]]:
@@ -141,11 +154,42 @@ def _around(plan: Plan, wrong: PlannedOp, violation: Violation) -> Plan:
     )
 
 
-def _from(plan: Plan, start_ms: int) -> Plan:
+def _from(plan: Plan, start_ms: int, result: Results | None = None) -> Plan:
     """Remove the faults that were over well before this time, and the part of the run before the others."""
-    faults = tuple(event for event in plan.faults if event.stop_ms >= start_ms - NEAR_MS)
+    faults = _faults_since(plan, start_ms)
     first_ms = min([start_ms, *(event.start_ms for event in faults)])
-    return edits.cut_off_start(replace(plan, faults=faults), max(0, first_ms - LEAD_IN_MS))
+    later = edits.cut_off_start(replace(plan, faults=faults), max(0, first_ms - LEAD_IN_MS))
+    return _with_client_roles(later, result)
+
+
+def _faults_since(plan: Plan, start_ms: int) -> tuple[FaultEvent, ...]:
+    return tuple(event for event in plan.faults if event.stop_ms >= start_ms - NEAR_MS)
+
+
+def _with_client_roles(plan: Plan, result: Results | None) -> Plan:
+    """Move the clients of a plan that lacks the first faults of this run, so that their nodes keep their roles.
+
+    Without those faults the first leader stays in office. The other faults follow it (`harness.run.roles`), and would
+    miss the nodes of the clients that they hit before.
+    """
+    if result is None or not plan.faults or plan.faults[0].leader is None:
+        return plan
+    leaders = {one.id: one.leader for one in result.fault_events if one.leader in plan.nodes}
+    first, later = next(iter(leaders.values()), None), leaders.get(plan.faults[0].id)
+    return edits.swap_homes(plan, first, later) if first and later else plan
+
+
+def _interrupted(lines: Sequence[Op], faults: Sequence[FaultEvent]) -> list[int]:
+    """Return the invocations of the indeterminate writes that were in flight when one of these faults began."""
+    return sorted(
+        at
+        for at, end in paired_places(History(lines))
+        if lines[at].f != "read"
+        and (end is None or lines[end].type == "info")
+        and any(
+            lines[at].time_ns // 10**6 <= one.start_ms <= lines[end or -1].time_ns / 1e6 for one in faults
+        )
+    )
 
 
 def _acknowledged(lines: Sequence[Op], end: int) -> list[int]:
@@ -240,6 +284,19 @@ def _missing_add(lines: Sequence[Op], violation: Violation) -> list[int]:
         if at is not None and line.type == "ok" and _is_plain(value) and repr(value) not in seen:
             return [at]
     return []
+
+
+def _first_miss(lines: Sequence[Op], violation: Violation, add: int) -> Violation:
+    """Move a violation back to the read from which on an element is missing; a checker names the last such read."""
+    first = last = lines[violation.index]
+    ends = {at: end for at, end in paired_places(History(lines[: last.index])) if end is not None}
+    for at, end in sorted(ends.items(), reverse=True):
+        read = lines[end]
+        if at > ends[add] and (read.type, read.f, read.key) == ("ok", last.f, last.key):
+            if not isinstance(read.value, list | tuple) or lines[add].value in read.value:
+                break
+            first = read
+    return dataclasses.replace(violation, index=first.index, time_ns=first.time_ns)
 
 
 def _is_call(line: Op, process: Any) -> bool:

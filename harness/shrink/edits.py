@@ -147,6 +147,11 @@ def clipped(plan: Plan, end_ms: int) -> Plan:
     return with_limit_ms(replace(plan, faults=faults), end_ms)
 
 
+def until(plan: Plan, end_ms: int) -> Plan:
+    """Like `clipped`, but also remove the later operations of the load."""
+    return clipped(keep_ops(plan, lambda op: op.at_us < end_ms * US_PER_MS), end_ms)
+
+
 def cut_off_start(plan: Plan, cut_ms: int) -> Plan:
     """Remove the steps that were over at this time, and move the others forward."""
     cut_us = cut_ms * US_PER_MS
@@ -230,6 +235,28 @@ def pack_workers(plan: Plan, *, keep_homes: bool) -> Plan:
     if plan.liveness is None:
         return packed
     return replace(packed, liveness=replace(plan.liveness, ops=renumbered(liveness_ops)))
+
+
+def swap_homes(plan: Plan, one: str, other: str) -> Plan:
+    """Give the operations of each of two nodes' workers to workers of the other node; see `pack_workers`."""
+    first, second = plan.nodes.index(one), plan.nodes.index(other)
+    shifts = {first: second - first, second: first - second}
+    ops = tuple(replace(op, worker=op.worker + shifts.get(op.worker % len(plan.nodes), 0)) for op in plan.ops)
+    concurrency = max([plan.config.concurrency, *(op.worker + 1 for op in ops)])
+    return replace(plan, ops=ops, config=replace(plan.config, concurrency=concurrency))
+
+
+def without_roles(plan: Plan) -> Plan:
+    """Aim the faults of a replay at the nodes that they hit, whichever node leads."""
+    faults = []
+    for event in plan.faults:
+        named = None
+        if event.leader is not None and getattr(event.fault, "aim", None) == "leader":
+            named = _changed(event.fault, plan.nodes, aim="named", nodes=(event.leader,))
+        elif event.leader is not None and getattr(event.fault, "topology", None) == "leader":
+            named = _changed(event.fault, plan.nodes, topology="one", nodes=(event.leader,))
+        faults.append(replace(event, fault=named or event.fault, leader=None))
+    return replace(plan, faults=tuple(faults))
 
 
 def keep_nodes(plan: Plan, nodes: Sequence[str]) -> Plan:

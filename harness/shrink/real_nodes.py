@@ -60,13 +60,19 @@ class FailingRun:
     def find(
         cls, plan: Plan, ops: Sequence[Op], results: Results | None, like: Violation | None = None
     ) -> Self | None:
-        """Return the run with its first violation, or the first of the same kind as `like`, if it has one."""
+        """Return the run with a violation of its first kind, or of the same kind as `like`, if it has one."""
         violations = [*violations_of(ops, plan.config, configurations=STORED_CONFIGURATIONS_MAX)]
         if results and (crash := results.details.get("harness", {}).get("anomaly")) and ops:
             violations.append(Violation(None, ops[-1].index, ops[-1].time_ns, CRASH, crash))
         violations += _of_nodes(ops, results)
         first = next((one for one in violations if like is None or one.is_like(like)), None)
-        return None if first is None else cls(ops, results, first)
+        if first is None:
+            return None
+        if first.key is not None and first.time_ns > plan.config.time_limit_s * 1e9:
+            # Of the final reads, prefer one whose key lost all its writes: their exact times matter least.
+            empty = (one for one in violations if one.is_like(first) and ops[one.index].value in (None, []))
+            first = next(empty, first)
+        return cls(ops, results, first)
 
 
 def _of_nodes(ops: Sequence[Op], results: Results | None) -> list[Violation]:
@@ -178,9 +184,8 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
     def _end(self) -> bool:
         self.stage = "truncate after the violation"
         limit_ms = round(self.best_run.violation.time_ns / 1_000_000 * SLACK_FACTOR) + SLACK_MS
-        earlier = edits.keep_ops(self.best, lambda op: op.at_us < limit_ms * edits.US_PER_MS)
         return limit_ms < LENGTH_SHARE_MAX * edits.limit_ms(self.best) and self.consider(
-            edits.clipped(earlier, limit_ms)
+            edits.until(self.best, limit_ms)
         )
 
     def _tail(self) -> bool:
@@ -214,12 +219,16 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         return self.minimize(self.best.final, lambda kept: replace(self.best, final=tuple(kept)))
 
     def _gaps(self) -> bool:
+        """Halve each gap as often as possible. The last comes first, so that the others keep their times."""
         self.stage = "shorten idle time"
-        return self.consider_first(
-            edits.shorten_gap(self.best, gap.start_ms, gap.length_ms // 2)
-            for gap in sorted(edits.gaps(self.best), reverse=True)
-            if gap.length_ms >= GAP_MS_MIN
-        )
+        before = self.best
+        for length_ms, start_ms in reversed(edits.gaps(before)):
+            left_ms = length_ms
+            while left_ms >= GAP_MS_MIN and self.consider(
+                edits.shorten_gap(self.best, start_ms, left_ms // 2)
+            ):
+                left_ms -= left_ms // 2
+        return self.best is not before
 
     def _simplify(self) -> bool:
         self.stage = "simplify operations"

@@ -2,6 +2,7 @@
 
 import dataclasses
 import itertools
+import types
 
 import msgspec
 import pytest
@@ -19,6 +20,8 @@ from splitbrain.harness.shrink import counterexample, real_nodes
 from splitbrain.harness.shrink.attempt import Violation, attempt
 from splitbrain.harness.shrink.driver import Budget
 from splitbrain.harness.systems.raft import simulated
+from splitbrain.nemesis.plan.faults import Pause
+from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.raft.node import Node
 
 CONFIG = Config(time_limit_s=5.0, rate_hz=20.0, bug="stale-read")
@@ -168,3 +171,53 @@ def test_recorded_positions_decide_and_give_the_real_worker():
     op = plan.ops[7]
     done = counterexample.planned_by_index(plan, [Op(0, 5_000, 13, "invoke", op.f, op.key, op.value)], {0: 7})
     assert done == {0: msgspec.structs.replace(op, at_us=5, worker=3)}
+
+
+@pytest.fixture(scope="module")
+def late_write():
+    """The candidates for a run in which a paused leader, n2, performs the add of 1 late and so overwrites 2."""
+    calls = [  # start in s, worker, operation, its value, outcome, result
+        (20, 1, "add", 1, "info", 1), (22, 4, "add", 9, "info", 9), (24, 0, "add", 2, "ok", 2),
+        (26, 2, "read", None, "ok", [2]), (30, 2, "read", None, "ok", [1]), (58, 2, "read", None, "ok", [1]),
+    ]  # fmt: skip
+    faults = tuple(
+        FaultEvent(
+            id=name,
+            start_ms=at_ms,
+            stop_ms=at_ms + 7_000,
+            fault=Pause(nodes=("n1",), aim="leader"),
+            leader=node,
+        )
+        for name, at_ms, node in (("early", 1_000, "n1"), ("cause", 20_500, "n2"), ("late", 45_000, "n3"))
+    )
+    events = []
+    for at_s, worker, f, value, outcome, result in calls:
+        events.append((at_s * 10**9, worker, "invoke", f, "k", value))
+        events.append(((at_s + 1) * 10**9, worker, outcome, f, "k", result))
+    lines = [Op(index, *event) for index, event in enumerate(sorted(events))]
+    plan = msgspec.structs.replace(
+        plans.draw(Config(workload="lock-set", nodes=3, time_limit_s=60.0, rate_hz=1.0, faults=()), seed=1),
+        ops=tuple(PlannedOp(at_s * 10**6, worker, f, "k", value) for at_s, worker, f, value, *_ in calls),
+        faults=faults,
+    )
+    positions = dict(zip((line.index for line in lines if line.type == "invoke"), itertools.count()))
+    results = types.SimpleNamespace(checks={}, fault_events=faults)
+    violation = Violation("k", lines[-1].index, lines[-1].time_ns, "set-full", "lost")
+    return [one for _, one in counterexample.candidates(plan, lines, results, violation, positions)]
+
+
+def test_a_candidate_ends_soon_after_the_first_read_that_misses_a_lost_element(late_write):
+    assert ([one.id for one in late_write[0].faults], late_write[0].config.time_limit_s) == (["cause"], 15)
+
+
+def test_a_candidate_keeps_the_write_that_a_fault_interrupted(late_write):
+    assert [op.value for op in late_write[0].ops if op.f == "add"] == [1, 2]
+
+
+def test_the_clients_of_a_later_leader_move_to_the_first_leader(late_write):
+    assert [late_write[0].nodes[op.worker % 3] for op in late_write[0].ops[:3]] == ["n1", "n2", "n3"]
+
+
+def test_the_second_candidate_keeps_the_nodes_instead_of_their_roles(late_write):
+    (event,), client = late_write[1].faults, late_write[1].ops[0].worker
+    assert (event.fault, event.leader, client) == (Pause(nodes=("n2",), aim="named"), None, 1)
