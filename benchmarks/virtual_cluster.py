@@ -48,7 +48,7 @@ def splitbrain(directory: Path, *words: str) -> dict[str, Any]:
     return json.loads(done.stdout.splitlines()[-1]) | {"cpu_s": sum(os.times()[2:4]) - before_s}
 
 
-def replays_exactly(folder: Path, run_dir: str) -> bool:
+def replay_elsewhere(folder: Path, run_dir: str) -> dict[str, Any]:
     """Replay a run from another directory; the new run is kept only if it differs."""
     replay = splitbrain(
         folder / "another" / "directory",
@@ -61,7 +61,7 @@ def replays_exactly(folder: Path, run_dir: str) -> bool:
     )
     if replay["identical"]:
         shutil.rmtree(replay["run_dir"])
-    return bool(replay["identical"])
+    return replay
 
 
 def measure(args: argparse.Namespace, options: list[str], seed: int) -> dict[str, Any]:
@@ -78,14 +78,18 @@ def measure(args: argparse.Namespace, options: list[str], seed: int) -> dict[str
     stored = json.loads((Path(run["run_dir"]) / "results.json").read_text())
     figures = {name: stored.get(name) for name in ("seed", "valid", "signature", "ops", "run_dir")}
     figures["version"] = stored["facts"]["server_version"]
-    if "is_exact" not in stored["facts"]:  # a failure is run twice
+    if "is_exact" not in stored["facts"]:  # a failure is run twice, so its replay is timed instead
         figures["speed"] = round(stored["sim_seconds"] / run["cpu_s"], 2)
     if args.mode == "replay":
-        figures["identical"] = replays_exactly(folder, run["run_dir"])
+        replay = replay_elsewhere(folder, run["run_dir"])
+        figures["identical"] = bool(replay["identical"])
+        figures.setdefault("speed", round(replay["sim_seconds"] / replay["cpu_s"], 2))
     if args.mode == "shrink":
         shrunk = splitbrain(folder, "shrink", run["run_dir"], "--budget-s", args.budget)
         figures["shrunk"] = {name: shrunk[name] for name in ("operations", "faults", "seconds", "run_dir")}
-        figures["identical_replays"] = sum(replays_exactly(folder, shrunk["run_dir"]) for _ in range(REPLAYS))
+        figures["identical_replays"] = sum(
+            bool(replay_elsewhere(folder, shrunk["run_dir"])["identical"]) for _ in range(REPLAYS)
+        )
     return figures
 
 

@@ -11,6 +11,12 @@ from splitbrain.harness.systems.contract import PANICS, Node, Refused, System
 
 SENTINEL_PORT = 26379
 CAS = "return redis.call('get', KEYS[1]) == ARGV[1] and redis.call('set', KEYS[1], ARGV[2]) and 1 or 0"
+#: Each poll of a node opens a connection, and the driver's default handshake would cost more than the poll itself.
+NO_HANDSHAKE: dict[str, Any] = {
+    "protocol": 2,
+    "socket_keepalive": False,
+    **dict.fromkeys(["driver_info"] if hasattr(redis, "DriverInfo") else ["lib_name", "lib_version"]),
+}
 
 
 class Redis(System):
@@ -25,10 +31,16 @@ class Redis(System):
     def files(self, node: Node) -> dict[str, str]:
         both = f"bind {node.address}\nprotected-mode no\n"
         follows = f"replicaof {node.first} 6379\n" if node.address != node.first else ""
+        # A sentinel would discover them only with its next INFO, after 10 s.
+        replicas = "".join(
+            f"sentinel known-replica main {address} 6379\n"
+            for address in node.nodes.values()
+            if address != node.first
+        )
         return {
             "redis.conf": f"{both}appendonly yes\nrepl-diskless-sync-delay 0\n{follows}",
             "sentinel.conf": f"{both}sentinel monitor main {node.first} 6379 {len(node.nodes) // 2 + 1}\n"
-            "sentinel down-after-milliseconds main 1000\nsentinel failover-timeout main 4000\n",
+            f"sentinel down-after-milliseconds main 1000\nsentinel failover-timeout main 4000\n{replicas}",
         }
 
     def start(self, _node: Node) -> list[list[str]]:
@@ -87,4 +99,6 @@ class Valkey(Redis):
 def connection_to(address: str, timeout_s: float, port: int = 6379) -> redis.Redis:
     """Connect to a server, with the driver's retries turned off."""
     once = redis.retry.Retry(redis.backoff.NoBackoff(), 0)
-    return redis.Redis(address, port, socket_timeout=timeout_s, retry=once, single_connection_client=True)
+    return redis.Redis(
+        address, port, socket_timeout=timeout_s, retry=once, single_connection_client=True, **NO_HANDSHAKE
+    )
