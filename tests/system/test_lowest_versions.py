@@ -130,7 +130,7 @@ with pytest.raises(psycopg.OperationalError, match="time"):
 server = fakeredis.TcpFakeServer(("127.0.0.1", 0))
 server.daemon_threads = True
 background(server.serve_forever)
-system, db = redis.Redis(), redis._to("127.0.0.1", 30, server.server_address[1])
+system, db = redis.Redis(), redis.connection_to("127.0.0.1", 30, server.server_address[1])
 assert [system.cas(db, "k", None, 1), system.cas(db, "k", 2, 3), system.read(db, "k")] == [True, False, 1]
 
 # These drivers take the adapters' options, and raise their own errors at a port on which nothing listens.

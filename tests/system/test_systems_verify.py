@@ -83,7 +83,7 @@ class LateAnswers(Etcd):
         return self.pool[node.address]
 
 import redis
-from splitbrain.harness.systems.adapters.redis import Redis, _to
+from splitbrain.harness.systems.adapters.redis import Redis, connection_to
 
 
 class RedisTimeoutsAreRefusals(Redis):
@@ -94,14 +94,14 @@ class RedisAsItsManualBegins(Redis):
     """A driver that tries again unless it is told not to."""
 
     def connect(self, node, timeout_s):
-        (address, _) = _to(node.address, timeout_s, 26379).sentinel_get_master_addr_by_name("main")
+        (address, _) = connection_to(node.address, timeout_s, 26379).sentinel_get_master_addr_by_name("main")
         return redis.Redis(address, socket_timeout=timeout_s)
 
 
 class RedisReadsNextDoor(Redis):
     def connect(self, node, timeout_s):
         db = super().connect(node, timeout_s)
-        db.near = _to(node.address, timeout_s)
+        db.near = connection_to(node.address, timeout_s)
         return db
 
     def read(self, db, key):
