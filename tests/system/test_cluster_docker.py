@@ -356,6 +356,11 @@ def test_from_a_wheel_far_from_any_checkout(engine, tmp_path):
             subprocess.run([sys.executable, "-m", "splitbrain", "images", "build"], check=True, timeout=200)
 
 
+def test_a_remote_engine_is_asked_whether_it_sees_a_directory(engine, tmp_path, monkeypatch):
+    monkeypatch.setattr(docker, "engine_address", lambda: "ssh://builder")
+    assert [docker._can_mount(engine, path) for path in (tmp_path, tmp_path / "absent")] == [True, False]
+
+
 WRITE = """
 import os
 end = os.open("/data/file", os.O_CREAT | os.O_WRONLY)

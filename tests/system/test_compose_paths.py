@@ -87,7 +87,7 @@ def test_no_packet_passes_a_partition(engine, tmp_path):
         cut = send("cut", "a", "b")
         assert len(cut) == 7
         assert (await cluster.probe_link("a", "b")).answered == 0
-        for step in (cluster.kill, cluster.start):  # they may swap their addresses
+        for step in (cluster.pause, cluster.kill, cluster.start):  # they may swap their addresses
             for node in ("b", "a"):
                 await step(node)
         await asyncio.to_thread(all_arrive, "reverse", "b", "a")

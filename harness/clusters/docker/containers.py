@@ -116,11 +116,11 @@ def archive_of(path: PurePosixPath, data: bytes) -> bytes:
 
 
 @contextlib.contextmanager
-def temporary(client: Any, image: str, argv: Sequence[str]) -> Iterator[Any]:
+def temporary(client: Any, image: str, argv: Sequence[str], **options: Any) -> Iterator[Any]:
     """Create a container without a network, and remove it afterwards."""
     container = client.containers.create(
         image, entrypoint=list(argv), network_mode="none", labels=owner_labels(client), environment={"LD_PRELOAD": ""},
-        log_config={"type": "json-file"},
+        log_config={"type": "json-file"}, **options,
     )  # fmt: skip
     try:
         yield container
@@ -205,7 +205,7 @@ def sees_our_files(client: Any, directory: Path) -> bool:
     """Whether the engine finds a directory of ours by its name; not that of a container, unless it is the machine's."""
     container = this_container(client)
     if container is None:
-        return not engine_address().startswith("ssh:")
+        return True
     mounts = client.containers.get(container).attrs.get("Mounts") or ()
     return any(
         mount.get("Source") == mount.get("Destination") and directory.is_relative_to(str(mount.get("Source")))

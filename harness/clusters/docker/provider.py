@@ -9,6 +9,7 @@ import sys
 import tempfile
 from collections.abc import Collection
 from pathlib import Path
+from typing import Any
 
 from splitbrain.harness.clusters import abilities
 from splitbrain.harness.clusters.abilities import Examination
@@ -20,6 +21,7 @@ from splitbrain.harness.clusters.docker_context import engine_address
 from splitbrain.harness.clusters.real import (
     fuse_disks,
     remembered,
+    scratch,
     shims,
 )
 from splitbrain.harness.clusters.real.cgroups import limits_of
@@ -103,12 +105,12 @@ def check(plan: Plan) -> None:
         system_image.ensure(client, service, _log)
         system_image.check_programs(client, system_of(plan.config), plan.nodes)
         for prefix in installations(plan):
-            if not containers.sees_our_files(client, prefix):
+            if not _can_mount(client, prefix):
                 raise ConfigError(
                     f"binaries are mounted from {prefix}, which the Docker engine does not see; give --image instead"
                 )
         place = Path(tempfile.gettempdir()).resolve()
-        if (kinds := shims.needed(plan)) and not containers.sees_our_files(client, place):
+        if (kinds := shims.needed(plan)) and not _can_mount_scratch(client):
             raise ConfigError(
                 f"{kinds[0]} faults are controlled by files in {place}, which the Docker engine does "
                 "not see; run splitbrain on the engine's machine (in a container: with -v "
@@ -126,6 +128,23 @@ def check(plan: Plan) -> None:
         backends.check_faults((event.fault for event in plan.faults), plan.nodes, backend, others, reasons)
     except FaultError as error:
         raise ConfigError(str(error)) from None
+
+
+def _can_mount(client: Any, directory: Path) -> bool:
+    """Return whether the engine sees a directory of ours. One that may be on another machine is made to try."""
+    if engine_address().startswith("unix:"):
+        return containers.sees_our_files(client, directory)
+    mount = {"Type": "bind", "Source": str(directory), "Target": "/mnt"}
+    try:
+        with containers.temporary(client, images.node_image(), ["true"], mounts=[mount]):
+            return True
+    except Exception:  # noqa: BLE001 - the SDK raises its own kinds, which we may not import
+        return False
+
+
+def _can_mount_scratch(client: Any) -> bool:
+    with scratch.passing("mount") as name:
+        return _can_mount(client, Path(name).resolve())
 
 
 def _log(line: str) -> None:
