@@ -42,6 +42,8 @@ SPLITBRAIN = [sys.executable, "-P", "-m", "splitbrain"]
 USER_MODELS = {"ConditionalPuts": (0.3, 10, 100), "Semaphore": (0.02, 5, 1)}
 #: Events in each tick of the coarse clock.
 TICK = 3
+#: The fields that need `--field` in a mapped file. Porcupine reads the file with the usual names.
+OTHER_NAMES = {"process": "session", "f": "verb", "key": "path"}
 #: Each shape with its model and the formats of its files.
 SHAPES = {
     "unique": ("etcd-register", ("jsonl", "edn")),  # one register, each value written once
@@ -52,7 +54,8 @@ SHAPES = {
     "cas-one-key": ("cas-register", ("jsonl",)),
     "cas-spread": ("cas-register", ("jsonl",)),  # all keys in use throughout, 20 operations each
     "strings": ("string-kv", ("jsonl",)),  # a new key every 200 operations
-    "short-strings": ("string-kv", ("jsonl", "coarse.jsonl", "records.jsonl")),  # 20 operations a key
+    # 20 operations a key
+    "short-strings": ("string-kv", ("jsonl", "coarse.jsonl", "flags.jsonl", "mapped.jsonl", "records.jsonl")),
     "conditional-puts": ("ConditionalPuts", ("jsonl",)),
     "semaphore": ("Semaphore", ("jsonl",)),
     "counters": ("counter", ("jsonl",)),  # a new key every 200 operations
@@ -139,6 +142,18 @@ def coarse_line(op):
     return line.removesuffix(b"}\n") + b',"server":"n%d"}\n' % (op.process % 3)
 
 
+def flagged_line(op):
+    """An event with an identifier, and a flag of success if it is a completion."""
+    flag = b"" if op.type == "invoke" else b',"ok":true'
+    return encode_op(op).removesuffix(b"}\n") + b',"id":%d%s}\n' % (op.index, flag)
+
+
+def mapped_line(op):
+    """An event with the names of `OTHER_NAMES`."""
+    fields = {OTHER_NAMES.get(name, name): value for name, value in json.loads(encode_op(op)).items()}
+    return json.dumps(fields, separators=(",", ":")).encode() + b"\n"
+
+
 def record_line(invocations, op):
     """Porcupine's record of the operation that an event completes; an invocation is kept in `invocations`."""
     if op.type == "invoke":
@@ -170,6 +185,8 @@ def write_files(folder, shape, size):
         "edn": edn_line,
         "plume": plume_lines,
         "coarse.jsonl": coarse_line,
+        "flags.jsonl": flagged_line,
+        "mapped.jsonl": mapped_line,
         "records.jsonl": partial(record_line, {}),
     }
     if path_of(folder, shape, size, "invalid", SHAPES[shape][1][-1]).exists():
@@ -214,12 +231,14 @@ def programs(options, shape, path):
     if model in USER_MODELS:
         named = ["--model", f"{Path(__file__).with_name('user_models.py')}:{model}"]
     arguments = ["check", str(path), *named, *(["--initial", initial] if initial == "0" else [])]
+    if ".mapped" in path.suffixes:
+        arguments += [f"--field={role}={name}" for role, name in OTHER_NAMES.items()]
     found = {"ours": lambda: run([*SPLITBRAIN, *arguments], by_exit_code)}
     if options.porcupine and shape != "transactions":
         found["Porcupine"] = lambda: run(
             [options.porcupine, model, initial, *(["records"] if ".records" in path.suffixes else [])],
             lambda code, output: "unknown" if code else output.strip(),
-            stdin=path.with_suffix(".jsonl"),
+            stdin=path.with_name(path.name.replace(".mapped", "")).with_suffix(".jsonl"),
             seconds=seconds,
         )
     if options.awdit and path.suffix == ".plume":
@@ -250,7 +269,7 @@ def row_of(path, found):
         for name, one in found.items()
         if name != "ours"
     ]
-    figures = f"{ours.cpu_s:6.2f} {ours.megabytes:6.0f}"
+    figures = f"{ours.cpu_s:6.2f} {ours.megabytes:6.0f} {1e9 * ours.cpu_s / path.stat().st_size:8.1f}"
     return f"{path.name:44} {ours.verdict:8} {figures}  {'; '.join(others)}"
 
 
@@ -306,7 +325,7 @@ def measure(options, folder):
         if getattr(options, name):
             print(f"{name}: {version_of(getattr(options, name))}")
     start_up(folder)
-    print(f"{'file':44} {'verdict':8} {'CPU s':>6} {'MB':>6}")
+    print(f"{'file':44} {'verdict':8} {'CPU s':>6} {'MB':>6} {'ns/byte':>8}")
     is_wrong = False
     files = [
         (shape, path_of(folder, shape, size, expected, form), expected)

@@ -25,12 +25,34 @@ from unittest import mock
 from splitbrain.checkers import HistoryError, compiled, parse_history
 from splitbrain.checkers.check import judge
 from splitbrain.checkers.events import Events
-from splitbrain.checkers.formats import scanning
+from splitbrain.checkers.formats import sampling, scanning
+from splitbrain.checkers.formats.fields import mapping_of
 from splitbrain.checkers.formats.span_fields import CODES
+from splitbrain.checkers.history import ModelTerms
 
-USUAL = (0, 1, 2, 3, -1, "a", "b", {"a": [1], "b": {}})
+#: Of longer histories, the other readings are compared in place of the verdicts.
+JUDGED_EVENTS_MAX = 16
+USUAL = (0, 1, 2, 3, -1, "a", "b", 0.5, {"a": [1], "b": {}})
 ODD = (
-    *("é", "", " a", ":a", "3", "\u2028", 'q"', "x" * 40, None, True, False, 1.0, 1.5, 1e300),
+    *(
+        "é",
+        "",
+        " a",
+        ":a",
+        "3",
+        "\u2028",
+        'q"',
+        "x" * 40,
+        None,
+        True,
+        False,
+        1.0,
+        1.5,
+        1e300,
+        1e-7,
+        -0.0,
+        "timeout",
+    ),
     *((1 << 61) - 1, 1 << 61, -(1 << 61), 1 << 63, 1 << 70, 9 * 10**18 + 7),
     *(
         [],
@@ -70,6 +92,49 @@ RESPONSE_FIELDS = ANNOTATIONS | {
     "success": (True, False),
     "revision": (0, 1, 2),
 }
+#: Extra fields for many events or records of a file. `ECHO` repeats the value, and `MOVED` takes its place.
+ECHO, MOVED = object(), object()
+FLAGS, NUMBERS = (True, True, True, False), tuple(range(40))
+TEXTS = tuple(f"t{n}" for n in NUMBERS)
+EXTRAS = {
+    "ok": (FLAGS, (True,), (0, 1), ("true", "false", "x", "y")),
+    "swapped": (FLAGS,),
+    "found": (FLAGS, (*TEXTS, "false")),
+    "cached": (FLAGS, (False,), (None, False)),
+    "final?": (FLAGS,),
+    "rc": (
+        ("ok", "ok", "timeout", "ErrNoKey"),
+        (200, 200, 409, 503),
+        ("ok", "done", "acked", "failed", "odd"),
+    ),
+    "region": (("eu",), ("eu", "eu", "us"), ("eu", "us", None), TEXTS, (*TEXTS, None)),
+    "id": (NUMBERS, TEXTS, (0.5, 1.5), ([1], [1], [1, 2]), range(10**6)),
+    "err": (("", "", "timeout", "not found"), (None, *TEXTS[:4], "ErrNoKey")),
+    "result": ((MOVED,), (ECHO,), (MOVED, MOVED, "timeout"), ("ok", "failed"), FLAGS, (ECHO, ECHO, 1)),
+    "answer": ((MOVED,), (MOVED, MOVED, "ok")),
+    "got": ((MOVED,),),
+    "old": (USUAL, (None, None, 1)),
+    "expected_version": ((0, 1, 2), NUMBERS),
+    "version": ((0, 1, 2),),
+    "table": (("a", "b"),),
+    "meta": (({"ok": True, "host": "a"}, {"ok": False}), ({"a": {"b": 1}}, {"a": {"b": {"c": 2}}})),
+    "ts": (NUMBERS, (1.5,), ("10:00:01", "n/a")),
+    "seq": (NUMBERS, (MOVED,)),
+}
+ROLES = (
+    "ignore",
+    "key",
+    "argument",
+    "old",
+    "result",
+    "outcome",
+    "error",
+    "found",
+    "version",
+    "final",
+    "value",
+)
+MODEL_WORDS = ("get", "put", "read", "txn", "value", "Op", "Key", "id", "seq", "old", "timeout", "ok")
 EDN_WORDS = (
     "1N",
     "1.1M",
@@ -134,12 +199,12 @@ def _response(rng, workload, f, value):
     return value
 
 
-def random_rows(rng):
+def random_rows(rng, count):
     """Events of a few clients, as maps."""
     workload = rng.choice(("register", "register", "keyed", "strings", "counter", "w", "append"))
     keys = (None,) if workload in {"keyed", "w", "append"} else rng.choice(((None,), ("x", "y", 1)))
     rows, pending, time_ns = [], {}, 1
-    for place in range(rng.randrange(1, 14)):
+    for place in range(count):
         process, time_ns = rng.randrange(3), time_ns + rng.choice((1, 1, 1, 0))
         row = {"index": place, "time_ns": time_ns, "process": process}
         if process in pending:
@@ -159,7 +224,7 @@ def random_rows(rng):
     return rows
 
 
-def random_records(rng):
+def random_records(rng, count):
     """Records of whole operations, flat or nested as Porcupine's are."""
     workload = rng.choice(("register", "register", "strings", "strings", "counter", "w"))
     is_nested, has_codes, is_split = (rng.random() < 0.5 for _ in range(3))
@@ -169,7 +234,7 @@ def random_records(rng):
     clients = rng.choice(((0, 1, 2), (0, 1, 2), (None,), ("a", "1", 1, -1, None)))
     tick, answer = rng.choice((1, 1, 1, 0.25)), rng.choice(("value", "result", "Output"))
     rows, call = [], 0
-    for place in range(rng.randrange(1, 9)):
+    for place in range(count):
         f, value = _request(rng, workload, place)
         call += rng.randrange(3)
         ret = (
@@ -232,6 +297,51 @@ def spoil(rng, rows):
             case 12:
                 name = rng.choice(list(ANNOTATIONS))
                 row[name] = rng.choice(ANNOTATIONS[name])
+
+
+def add_extras(rng, rows):
+    """Give many rows the same extra fields, and return values of `--field` for some of those."""
+    options = []
+    for name in rng.sample(list(EXTRAS), rng.choice((1, 1, 2, 3))):
+        values, kinds = rng.choice(EXTRAS[name]), rng.choice((("ok",), ("ok", "invoke", "fail", "info")))
+        fs, group = rng.choice((None, None, ("read", "get"), ("cas",))), rng.choice(("Input", "Output", None))
+        for row in rows:
+            if row.get("type", "ok") in kinds and (fs is None or row.get("f", row.get("Op", fs[0])) in fs):
+                target, value = row[group] if group and "Input" in row else row, rng.choice(values)
+                if value in (ECHO, MOVED):
+                    value = (target.get if value is ECHO else target.pop)("value", None)
+                target[name] = value
+        if rng.random() < 0.25:
+            path = f"{group}.{name}" if group in rows[0] else name
+            options.append(f"{rng.choice(ROLES)}={path}{rng.choice(('', '', '', ':false=info,1=fail,*=ok'))}")
+    return options
+
+
+def rename(rng, rows):
+    """Use the names of other programs, and return the values of `--field` that they need."""
+    old, new, option = rng.choice(
+        (
+            ("time_ns", "time", None),
+            ("time_ns", "ts", None),
+            ("process", "Process", None),
+            ("process", "who", "process=who"),
+            ("type", "phase", "type=phase:info=fail"),
+            ("f", "verb", "f=verb:get=read"),
+            ("value", "payload", "value=payload"),
+            ("value", "value", "result=value.a"),
+            ("key", "path", "key=path"),
+            ("key", "path", None),
+            ("Op", "verb", "f=verb:0=get,1=put,2=append"),
+            ("end", "until", "return=until"),
+            ("client", "who", "process=who"),
+        )
+    )
+    is_changed = rng.random() < 0.5 and old in {"process", "time_ns"}
+    having = [row for row in rows if old in row]
+    for row in having:
+        value = row.pop(old)
+        row[new] = (f"c{value}" if old == "process" else value / 4) if is_changed else value
+    return [option] if option and having else []
 
 
 def _items(rng, row):
@@ -301,13 +411,21 @@ def as_plume(rng):
 
 
 def random_file(rng):
-    """A format and the bytes of a file."""
+    """A format, the bytes of a file, and its field mapping."""
     form = rng.choice(("jsonl", "jsonl", "edn", "edn", "plume"))
     is_whole = rng.random() < 0.4
-    rows = random_records(rng) if is_whole else random_rows(rng)
+    has_extras = form != "plume" and rng.random() < 0.5
+    count = rng.randrange(1, rng.choice((14, 80)) if has_extras else 14)
+    rows = random_records(rng, (count + 1) // 2) if is_whole else random_rows(rng, count)
+    options, terms = [], None
+    if has_extras:
+        options += add_extras(rng, rows) if rng.random() < 0.8 else []
+        options += rename(rng, rows) if rng.random() < 0.4 else []
+        if rng.random() < 0.25:
+            terms = ModelTerms(frozenset(rng.sample(MODEL_WORDS, 3)), rng.random() < 0.2, rng.random() < 0.5)
     spoil(rng, rows)
     text = as_plume(rng) if form == "plume" else as_json(rng, rows) if form == "jsonl" else as_edn(rng, rows)
-    if is_whole and rng.random() < 0.3:
+    if form != "plume" and rng.random() < 0.2:
         form, text = "json", json.dumps(rows, indent=rng.choice((None, 1)))
     data = text.encode()
     for _ in range(rng.choice((*[0] * 8, 1, 2))):
@@ -317,19 +435,23 @@ def random_file(rng):
             if rng.random() < 0.9
             else data[: at + 1]
         )
-    return form, data
+    return form, data, mapping_of(options, terms)
 
 
-def outcome(data, form):
+def outcome(data, form, mapping):
     """Everything that a user could notice, and whether the events stayed in columns."""
     try:
-        history = parse_history(data, form)
+        history = parse_history(data, form, fields=mapping)
     except HistoryError as error:
         return str(error), False
     is_in_columns = isinstance(history.lines, Events)
     try:
-        judged = judge(history)
-        verdict = judged.why, judged.verdict(history).lines()
+        if len(history) <= JUDGED_EVENTS_MAX:
+            judged = judge(history)
+            verdict = judged.why, judged.verdict(history).lines()
+        else:
+            others = (option for unused in history.unused for option in unused.mappings)
+            verdict = [repr(history.reinterpret([option]).lines) for option in others]
     except ValueError as error:
         verdict = str(error)
     facts = {
@@ -345,12 +467,17 @@ def compare(seed):
         AssertionError: the readers differ.
     """
     rng = random.Random(f"readers {seed}")
-    form, data = random_file(rng)
-    with mock.patch.object(scanning, "BUFFER_BYTES", rng.choice((3, 17, 64, 64, 1 << 12))):
-        scanned, is_in_columns = outcome(data, form)
+    form, data, mapping = random_file(rng)
+    with (
+        mock.patch.object(scanning, "BUFFER_BYTES", rng.choice((3, 17, 64, 64, 1 << 12))),
+        mock.patch.multiple(sampling, FIRST_OPERATIONS=0, FEW_VALUES_MAX=rng.choice((2, 9))),
+    ):
+        scanned, is_in_columns = outcome(data, form, mapping)
     with mock.patch.object(scanning, "scan", return_value=None):
-        general, _ = outcome(data, form)
-    assert scanned == general, f"seed {seed}:\n{data.decode(errors='replace')}\n{scanned}\n{general}"
+        general, _ = outcome(data, form, mapping)
+    assert scanned == general, (
+        f"seed {seed}, {mapping}:\n{data.decode(errors='replace')}\n{scanned}\n{general}"
+    )
     return form, "columns" if is_in_columns else "rejected" if isinstance(general, str) else "objects"
 
 

@@ -6,6 +6,7 @@ from array import array
 from bisect import bisect_left
 from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from functools import cached_property
+from itertools import repeat
 from typing import Any, overload
 
 from splitbrain.checkers.compiled import IS_COMPILED
@@ -59,7 +60,9 @@ class Events(Sequence[Op]):
     def __iter__(self) -> Iterator[Op]:
         if self._decoded is None:
             with collector_paused():
-                self._decoded = self[:]
+                self._decoded = (
+                    self[:] if self.encoded else list(map(self.table.decode, range(len(self)), repeat(Op)))
+                )
         return iter(self._decoded)
 
     def __eq__(self, other: object) -> bool:

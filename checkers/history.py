@@ -293,9 +293,9 @@ class History:
 
         Events are of the same kind if they agree in type and f, in whether they belong to a client or are final, and in
         whether they have a key, a revision, an error, or the error ``mismatch``. Their values must also be the same
-        constant, both empty strings, both other strings, both integers, both empty maps, both other maps, or both
-        lists. Lists must agree in their length up to 4, in whether they are a transaction and whether it appends, and,
-        for pairs, in whether the second element is null or a pair.
+        constant, both empty strings, both other strings, both integers, both fractions, both empty maps, both other
+        maps, or both lists. Lists must agree in their length up to 4, in whether they are a transaction and whether it
+        appends, and, for pairs, in whether the second element is null or a pair.
         """
         return getattr(self.lines, "samples", self.lines)
 

@@ -24,6 +24,7 @@ import json
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
+from functools import lru_cache
 from typing import Any
 
 import msgspec
@@ -114,16 +115,16 @@ _FLOAT_DIGITS = 17
 
 
 def number(text: str) -> int | float | Decimal:
-    """The number that a text says, with all of its digits: a float only where that is the same number.
+    """The number that a text says, with all of its digits: a float only for a fraction that it holds exactly.
 
-    >>> number("12"), number("1.50"), number("0.12345678901234567890")
+    >>> number("12.0"), number("1.50"), number("0.12345678901234567890")
     (12, 1.5, Decimal('0.1234567890123456789'))
     """
     if text.lstrip("+-").isdigit() and len(text) < _INTEGER_DIGITS:
         return int(text)
     near = float(text)
-    if len(text) < _FLOAT_DIGITS and _SMALL < abs(near) < _LARGE:
-        return near
+    if _SMALL < abs(near) < _LARGE and (len(text) < _FLOAT_DIGITS or repr(near) == text):
+        return int(near) if near.is_integer() else near
     try:
         exact = Decimal(text)
     except ArithmeticError:
@@ -171,7 +172,19 @@ def same(one: Any, other: Any) -> bool:
     return bool(one == other) and (one is other or freeze(one) == freeze(other))
 
 
+_CACHED_KEYS_MAX = 16
+
+
+@lru_cache(1 << 8, typed=True)
+def _text_key_order(*keys: Hashable) -> list[Hashable] | None:
+    """Return the keys of a map in their canonical order; None unless all are strings."""
+    return sorted(keys, key=show) if all(type(key) is str for key in keys) else None
+
+
 def _freeze_map(value: dict[Any, Any]) -> Map:
+    order = _text_key_order(*value) if len(value) <= _CACHED_KEYS_MAX else None
+    if order is not None:
+        return Map([(key, freeze(value[key])) for key in order])
     pairs = ((freeze(key), freeze(member)) for key, member in value.items())
     return Map(sorted(pairs, key=lambda pair: show(pair[0])))
 

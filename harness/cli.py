@@ -7,6 +7,7 @@ Whatever the user can get wrong ends in one sentence on standard error, never in
 from __future__ import annotations
 
 import argparse
+import atexit
 import gc
 import io
 import os
@@ -36,6 +37,7 @@ EXIT_CODES_HELP = (
 )
 
 HELP_WIDTH = 79
+_ALLOCATIONS_PER_COLLECTION = 500_000
 LATEST = Path("latest")  # in place of a run directory: the newest run of the default store
 
 #: These commands report an interruption themselves once they have recorded something.
@@ -115,8 +117,16 @@ def _parser_of_command(names: Sequence[str], *, owns_process: bool) -> argparse.
     finally:
         if owns_process:
             gc.freeze()
+        if owns_process and "check" in names:
+            _collect_garbage_rarely()
         if was_enabled:
             gc.enable()
+
+
+def _collect_garbage_rarely() -> None:
+    """A check makes many objects and few cycles. Collecting at exit would also visit all of networkx."""
+    gc.set_threshold(_ALLOCATIONS_PER_COLLECTION)
+    atexit.register(gc.freeze)
 
 
 def _listing(group: str) -> str:

@@ -7,7 +7,7 @@ records a digest of its sources and is used only with exactly those.
 Rules for kernels
     1. ``int`` is a signed 64-bit integer, and so is every local variable without an annotation. A product that can
        overflow is masked, so that it has the same value interpreted and compiled.
-    2. `Ints` and `Bytes` are typed buffers. Indexes are checked, and must not be negative.
+    2. `Ints`, `Bytes` and `Buffer` are typed buffers. Indexes are checked, and must not be negative.
     3. A module-level name in capitals is an integer constant.
     4. Kernels import only the standard library and each other, and their top-level names are unique among them.
 """
@@ -29,8 +29,9 @@ MODULES = (
     "lexer",
     "scanner",
     "span_order",
-    "span_scanner",
     "pairing",
+    "layouts",
+    "layout_scanner",
     "writers",
     "zones",
     "intervals",
@@ -38,6 +39,7 @@ MODULES = (
     "quick_search",
     "configurations",
     "level_search",
+    "straight_search",
     "passes",
     "transactions",
     "dependencies",

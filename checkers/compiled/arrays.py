@@ -12,6 +12,8 @@ Ints: TypeAlias = "array[int]"
 #: An array that a kernel only passes on, as to its caller.
 Column: TypeAlias = "array[int]"
 Bytes: TypeAlias = "bytes | bytearray"
+#: Bytes that a kernel writes.
+Buffer: TypeAlias = bytearray
 
 HASH_MASK = (1 << 62) - 1
 _MULTIPLIER = 0x1E3779B97F4A7C15
@@ -66,6 +68,12 @@ class Vector:
         """Give an empty vector room for exactly `count` items, which saves the copies of growing."""
         self._array = full(count, 0)
         self.items = self._array
+
+    def adopt(self, column: Column) -> None:
+        """Replace the items with an array, without a copy."""
+        self._array = column
+        self.items = column
+        self.size = len(column)
 
     def reserve(self, count: int) -> None:
         """Make room for `count` items; new ones are 0."""

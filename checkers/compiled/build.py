@@ -22,6 +22,7 @@ _C_TYPES = {
     "int": "cython.longlong",
     "bool": "cython.bint",
     "Ints": "cython.longlong[::1]",
+    "Buffer": "cython.uchar[::1]",
     "Bytes": "cython.const[cython.uchar][::1]",
 }
 _DIRECTIVES = {
@@ -36,7 +37,18 @@ _DIRECTIVES = {
 #: The functions of the innermost loops.
 _INLINED = {
     *("append", "mix", "_hash", "_slot", "length", "element", "step_kind", "new_list", "outcome", "rank"),
-    *("next_byte", "name", "to_value", "pass_comma", "_after", "after"),
+    *(
+        "next_byte",
+        "name",
+        "to_value",
+        "pass_comma",
+        "_after",
+        "after",
+        "add_field",
+        "type_token",
+        "_pass_name",
+        "_add_value",
+    ),
 }
 _OPTIMIZED = () if os.name == "nt" else ("-O2", "-g0", "-fwrapv")
 #: With link-time optimization, gcc generates the code of the one large source file on all cores.

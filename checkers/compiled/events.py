@@ -2,8 +2,9 @@
 
 A value is one integer, its *code*. The two lowest bits say what the rest is:
 
-    0   a constant: `NIL`, `FALSE`, `TRUE`, or `OPAQUE` for a value that has no code (a float, a huge integer);
-        or, from `FIRST_MAP` on, the number of a map that a scanner has read
+    0   a constant: `NIL`, `FALSE`, `TRUE`, or `OPAQUE` for a value that has no code;
+        from `FIRST_MAP` on, the number of a map that a scanner has read;
+        below 0, the number of a fraction that a scanner has read, or with the bit 4 that of a huge integer
     1   an integer
     2   the number of a text
     3   the offset of a list among the cells: its length, and then the code of each element
@@ -17,13 +18,24 @@ from __future__ import annotations
 from typing import Any
 
 from splitbrain.checkers.compiled import use_compiled
-from splitbrain.checkers.compiled.arrays import HASH_MASK, Bytes, Column, Ints, Numbering, Vector, full, mix
+from splitbrain.checkers.compiled.arrays import (
+    HASH_MASK,
+    Buffer,
+    Bytes,
+    Column,
+    Ints,
+    Numbering,
+    Vector,
+    full,
+    mix,
+)
 
 NIL, FALSE, TRUE, OPAQUE, FIRST_MAP = 0, 4, 8, 12, 16
 INTEGER, TEXT, LIST = 1, 2, 3
 INTEGER_MAX = (1 << 61) - 1
 DEPTH_MAX = 8
 _MAP_ENTRIES_MAX = 64
+_SPARE_BYTES_MAX = 1 << 16
 
 INVOKE, OK, FAIL, INFO = 0, 1, 2, 3
 TYPE_MASK = 3
@@ -40,7 +52,7 @@ STEP_READ, STEP_WRITE, STEP_APPEND, EMPTY_TEXT = 0, 1, 2, 10
 class TextTable:
     """Numbers distinct byte strings. Text n is ``data[starts[n]:starts[n + 1]]``."""
 
-    data: Bytes
+    data: Buffer
     starts: Vector
     _buffer: Any
     _hashes: Vector
@@ -81,10 +93,16 @@ class TextTable:
         return self._hashes.size - 1
 
     def _add(self, source: Bytes, start: int, end: int, h: int) -> None:
-        self.data = b""  # a bytearray cannot grow while a view of it exists
-        self._buffer += source[start:end]
-        self.data = self._buffer
-        self.starts.append(len(self.data))
+        offset = self.starts.items[self._hashes.size] - start
+        if offset + end > len(self.data):
+            self.data = bytearray()  # a bytearray cannot grow while a view of it exists
+            try:
+                self._buffer += bytes(end - start + min(offset + end, _SPARE_BYTES_MAX))
+            finally:
+                self.data = self._buffer
+        for at in range(start, end):
+            self.data[offset + at] = source[at]
+        self.starts.append(offset + end)
         self._hashes.append(h)
         if 2 * self._hashes.size > len(self._slots):
             self._slots = full(4 * len(self._slots), 0)
@@ -100,12 +118,17 @@ class TextTable:
         encoded: Any = text.encode("utf-8", "surrogatepass")
         return self.number(encoded, 0, len(encoded))
 
+    def decode(self, number: int) -> Any:
+        """Return a text as a new string."""
+        return self._buffer[self.starts.items[number] : self.starts.items[number + 1]].decode(
+            "utf-8", "surrogatepass"
+        )
+
     def text(self, number: int) -> str:
-        """Return a text as a string."""
+        """Return a text as a string, which is kept for later calls."""
         text: Any = self._decoded.get(number)
         if text is None:
-            encoded: Any = self._buffer[self.starts.items[number] : self.starts.items[number + 1]]
-            text = self._decoded[number] = encoded.decode("utf-8", "surrogatepass")
+            text = self._decoded[number] = self.decode(number)
         return text  # type: ignore[no-any-return]
 
 
@@ -125,6 +148,8 @@ class EventTable:
     _types: Any
     _word_numbers: Any
     _text_codes: Any
+    _numbers: Any  # the fractions and huge integers
+    _number_codes: Any
     _sequences: Numbering  # of a shorter sequence, or -1 for the empty one, and one more code
     _map_entries: Vector  # for the sequence of a map, the list of its keys and values as they were first read
     _maps_end: int  # the cells before it may belong to a map
@@ -137,7 +162,24 @@ class EventTable:
         self._types = ("invoke", "ok", "fail", "info")
         self._word_numbers = {}
         self._text_codes = {}
+        self._numbers, self._number_codes = [], {}
         self._sequences, self._map_entries, self._maps_end = Numbering(), Vector(), 0
+
+    def variant(self, label: Column, key: Column, value: Column) -> EventTable:
+        """Return a table with three other columns. It shares everything else, and must not get further maps."""
+        other: EventTable = EventTable()
+        other.index, other.time, other.process, other.revision = (
+            self.index,
+            self.time,
+            self.process,
+            self.revision,
+        )
+        other.cells, other.texts, other.words = self.cells, self.texts, self.words
+        other._numbers, other._map_entries = self._numbers, self._map_entries
+        other.label.adopt(label)
+        other.key.adopt(key)
+        other.value.adopt(value)
+        return other
 
     def add(self, index: int, time: int, process: int, label: int, key: int, value: int) -> None:
         """Append an event."""
@@ -202,6 +244,15 @@ class EventTable:
             self.cells.items[offset + 1 + n] = element
         return 4 * offset + LIST
 
+    def number_code(self, value: Any) -> int:
+        """Return the code of a result of `checkers.values.number`."""
+        if type(value) is int and abs(value) <= INTEGER_MAX:
+            return self.code(value, 0)
+        if value not in self._number_codes:
+            self._numbers.append(value)
+            self._number_codes[value] = -8 * len(self._numbers) + (4 if type(value) is int else 0)
+        return self._number_codes[value]  # type: ignore[no-any-return]
+
     def new_list(self, length: int) -> int:
         """Allocate the cells of a list and return their offset."""
         offset = self.cells.size
@@ -232,7 +283,8 @@ class EventTable:
             previous = OPAQUE if least < 0 else self.element(entries, least)
             if previous & 3 not in (INTEGER, TEXT):
                 return OPAQUE
-            sequence = self._extended(self._extended(sequence, previous), self.element(entries, least + 1))
+            sequence = self._sequences.number(sequence, previous)
+            sequence = self._sequences.number(sequence, self.identity(self.element(entries, least + 1)))
         number = sequence + 1
         self._map_entries.reserve(number + 1)
         if self._map_entries.items[number] == NIL:
@@ -240,14 +292,14 @@ class EventTable:
             self._maps_end = self.cells.size
         return FIRST_MAP + 4 * number
 
-    def _extended(self, sequence: int, code: int) -> int:
-        """Return the number of a sequence with one more value; equal lists count as one value."""
-        if code & 3 == LIST:
-            inner = -1
-            for n in range(self.length(code)):
-                inner = self._extended(inner, self.element(code, n))
-            code = 4 * inner + LIST
-        return self._sequences.number(sequence, code)
+    def identity(self, code: int) -> int:
+        """Return a number that exactly the equal values share: the code itself, except for a list."""
+        if code & 3 != LIST:
+            return code
+        sequence = -1
+        for n in range(self.length(code)):
+            sequence = self._sequences.number(sequence, self.identity(self.element(code, n)))
+        return 4 * sequence + LIST
 
     def length(self, code: int) -> int:
         """Return the length of a list, or -1 for any other value."""
@@ -271,6 +323,8 @@ class EventTable:
         if code >= FIRST_MAP:
             entries: Any = self.decode_value(self._map_entries.items[(code - FIRST_MAP) >> 2])
             return dict(zip(entries[::2], entries[1::2], strict=True))
+        if code < 0:
+            return self._numbers[-1 - (code >> 3)]
         return None if code == NIL else code == TRUE
 
     def decode(self, place: int, make_op: Any) -> Any:
@@ -316,7 +370,7 @@ class EventTable:
         """Classify a value; of a list the length up to 4, the second element, and whether it is a transaction count."""
         length = self.length(code)
         if code & 3 == 0:
-            return min(code, FIRST_MAP + 4)
+            return code | -8 if code < 0 else min(code, FIRST_MAP + 4)
         if length < 0:
             return code if code == 4 * EMPTY_TEXT + TEXT else code & 3
         second = self.element(code, 1) if length == 2 else TRUE
@@ -343,8 +397,10 @@ class EventTable:
                 self.value.items[place] = self.element(code, 1)
             elif length == 3 and (self.label.items[place] >> F_SHIFT) & WORD_MASK == cas:
                 self.key.items[place] = self.element(code, 0)
-                self.cells.items[(code >> 2) + 1] = 2
-                self.value.items[place] = code + 4
+                offset = self.new_list(2)
+                for n in range(1, 3):
+                    self.cells.items[offset + n] = self.element(code, n)
+                self.value.items[place] = 4 * offset + LIST
 
     def late_null_read(self, is_filled_at_first: bool) -> int:
         """Return 1 if a read of null began after its key was known to hold a value, else 0; -1 for unusual keys."""

@@ -1,6 +1,6 @@
 """The names and values of JSON and EDN, read from a buffer as the codes of `checkers.compiled.events`.
 
-It reads only the common case: values made of integers, strings, keywords, constants, lists and small maps. A buffer
+It reads only the common case: values made of numbers, strings, keywords, constants, lists and small maps. A buffer
 ends with a zero byte, which no rule accepts.
 """
 
@@ -21,12 +21,13 @@ from splitbrain.checkers.compiled.events import (
     TEXT,
     TRUE,
     EventTable,
+    TextTable,
 )
 
-_TAB, NEWLINE, _RETURN, SPACE, QUOTE, HASH, COMMA, _MINUS = b'\t\n\r "#,-'
+_TAB, NEWLINE, _RETURN, SPACE, QUOTE, _HASH, COMMA, _MINUS = b'\t\n\r "#,-'
 _ZERO, _NINE, COLON, _SEMICOLON, _BACKSLASH, _LETTER_A, _LETTER_Z = b"09:;\\az"
 _OPEN_LIST, _CLOSE_LIST, _OPEN_VECTOR, CLOSE_VECTOR, OPEN_MAP, CLOSE_MAP = b"()[]{}"
-_POINT = ord(".")
+_POINT, _PLUS, _LETTER_E, _CAPITAL_E = b".+eE"
 
 _NULL, _NIL, _TRUE, _FALSE = map(int.from_bytes, b"null nil true false".split())
 
@@ -34,7 +35,7 @@ _NULL, _NIL, _TRUE, _FALSE = map(int.from_bytes, b"null nil true false".split())
 _IN_STRING, _IN_KEYWORD, _ENDS_ATOM, _BLANK = 1, 2, 4, 8
 NO_INTEGER = -((1 << 63) - 1)
 _LAST_BEFORE_OVERFLOW = 9 * 10**17
-_DIGITS_MAX = 30
+_DIGITS_MAX, _EXPONENT_DIGITS_MAX = 40, 2
 
 
 def _byte_classes(is_edn: bool, is_multiline: bool) -> Any:
@@ -59,6 +60,7 @@ class Lexer:
         is_edn: else the text is JSON.
         is_multiline: whether a newline is a blank.
         parse_string: decodes the literal of a string that has escapes or is not ASCII.
+        parse_number: decodes the literal of a decimal or a huge integer.
     """
 
     data: Bytes
@@ -67,13 +69,22 @@ class Lexer:
     is_edn: bool
     _classes: Bytes
     _parse_string: Any
+    _parse_number: Any
+    _numerals: TextTable  # the literals that `_parse_number` has seen
+    _numeral_codes: Vector
+    _tag: Bytes
     _stack: Vector  # the elements of the lists and maps that are open
 
-    def __init__(self, table: EventTable, is_edn: bool, is_multiline: bool, parse_string: Any) -> None:
+    def __init__(
+        self, table: EventTable, is_edn: bool, is_multiline: bool, parse_string: Any, parse_number: Any
+    ) -> None:
         self.table = table
         self.is_edn = is_edn
         self._classes = _byte_classes(is_edn, is_multiline)
         self._parse_string = parse_string
+        self._parse_number = parse_number
+        self._numerals, self._numeral_codes = TextTable(()), Vector()
+        self._tag = b"#jepsen.history.Op"
         self._stack = Vector()
 
     def start(self, data: Bytes, at: int) -> None:
@@ -95,9 +106,14 @@ class Lexer:
             self.next_byte()
         return True
 
-    def is_at_number(self) -> bool:
-        """Whether a number begins here."""
-        return _ZERO <= self.data[self.at] <= _NINE or self.data[self.at] == _MINUS
+    def to_map(self) -> bool:
+        """Pass Jepsen's tag of an event, if there is one, and return whether a map begins here."""
+        if self.is_edn and self.data[self.at] == _HASH:
+            for n in range(len(self._tag)):
+                if self.data[self.at] != self._tag[n]:
+                    return False
+                self.at += 1
+        return self.data[self.at] == OPEN_MAP
 
     def map_end(self, start: int) -> int:
         """Return the offset after the EDN map that begins at or after `start`, or -1 if the buffer ends first."""
@@ -137,25 +153,36 @@ class Lexer:
         self.next_byte()
         return True
 
-    def skim_number(self) -> bool:
-        """Pass an integer or a decimal without an exponent."""
+    def skim(self) -> bool:
+        """Pass a plain string or a number, without giving it a code; stay before any other value."""
+        start = self.at
+        if self.text_end() >= 0 if self.data[start] == QUOTE else self._skim_number():
+            return True
+        self.at = start
+        return False
+
+    def _skim_number(self) -> bool:
         if self.data[self.at] == _MINUS:
             self.at += 1
         if self.data[self.at] == _ZERO:
             self.at += 1
-        elif not self._skim_digits():
+        elif not self._skim_digits(_DIGITS_MAX):
             return False
         if self.data[self.at] == _POINT:
             self.at += 1
-            if not self._skim_digits():
+            if not self._skim_digits(_DIGITS_MAX):
+                return False
+        if self.data[self.at] in (_LETTER_E, _CAPITAL_E):
+            self.at += 2 if self.data[self.at + 1] in (_MINUS, _PLUS) else 1
+            if not self._skim_digits(_EXPONENT_DIGITS_MAX):
                 return False
         return self._classes[self.data[self.at]] & _ENDS_ATOM != 0
 
-    def _skim_digits(self) -> bool:
+    def _skim_digits(self, count_max: int) -> bool:
         start = self.at
         while _ZERO <= self.data[self.at] <= _NINE:
             self.at += 1
-        return start < self.at <= start + _DIGITS_MAX
+        return start < self.at <= start + count_max
 
     def name(self) -> int:
         """Read a keyword of EDN or a string of JSON as an integer: 0 if it is too long for that, -1 if it is none."""
@@ -218,8 +245,11 @@ class Lexer:
         """Read a value, and return its code, or `OPAQUE`."""
         byte = self.data[self.at]
         if _ZERO <= byte <= _NINE or byte == _MINUS:
+            start = self.at
             value = self.integer()
-            return 4 * value + INTEGER if -INTEGER_MAX <= value <= INTEGER_MAX else OPAQUE
+            return (
+                4 * value + INTEGER if -INTEGER_MAX <= value <= INTEGER_MAX else self._unusual_number(start)
+            )
         if byte in (QUOTE, COLON):
             start = self.at + (1 if byte == QUOTE else 0)  # a keyword keeps its colon
             end = self.text_end()
@@ -236,6 +266,17 @@ class Lexer:
             closer = CLOSE_VECTOR if byte == _OPEN_VECTOR else _CLOSE_LIST
             return self._list(closer, depth + 1) if depth < DEPTH_MAX else OPAQUE
         return self.constant()
+
+    def _unusual_number(self, start: int) -> int:
+        self.at = start
+        if not self._skim_number():
+            return OPAQUE
+        numeral = self._numerals.number(self.data, start, self.at)
+        if numeral == self._numeral_codes.size:
+            self._numeral_codes.append(
+                self.table.number_code(self._parse_number(self._numerals.decode(numeral)))
+            )
+        return self._numeral_codes.items[numeral]
 
     def _unusual_string(self, start: int) -> int:
         at = start

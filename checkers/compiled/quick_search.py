@@ -97,6 +97,10 @@ class QuickSearch:
     _optional: int
     _chosen: int
     _part: Vector  # the order that it found
+    # The work space of `_write_order`.
+    _is_placed: Ints  # 1 if it is linearized, 2 if it returned as optional
+    _is_optional: Ints
+    _entries: Vector  # x where it is linearized, and -1 - x where it becomes optional
 
     def __init__(self, columns: Any, a: Ints, segment: int, strings: Any, is_late: Any) -> None:
         """Prepare for segments of so many operations; `strings` is None for other objects."""
@@ -109,6 +113,7 @@ class QuickSearch:
         self._is_late = is_late
         self._segment = segment
         self._window, self._part = full(SLOTS, 0), Vector()
+        self._table, self._entries = full(0, 0), Vector()
         self._make_room(0)
 
     def decide(self, operations: Ints, initial: int, limit: int) -> int:
@@ -173,6 +178,7 @@ class QuickSearch:
         self._effect, self._twin_before, self._returning = full(count, 0), full(count, 0), full(count, 0)
         self._start, self._next_observer = full(count + 1, 0), full(count, 0)
         self._next_overwrite, self._next_read = full(count, 0), full(count, 0)
+        self._is_placed, self._is_optional = full(count, 0), full(count, 0)
 
     def _mark_values(self, operations: Ints, initial: int) -> bool:
         """Mark the values of a register that are asked for or observed; return whether a cas was a mismatch."""
@@ -298,7 +304,11 @@ class QuickSearch:
         size = 64
         while size < 2 * self._count:
             size *= 2
-        self._table = full(size, 0)
+        if size <= len(self._table) <= 8 * size:  # allocating takes longer than the search of a short key
+            for slot in range(len(self._table)):
+                self._table[slot] = 0
+        else:
+            self._table = full(size, 0)
         self._stack.size = self._visited.size = 0
         self._level, self._state, self._flags, self._used, self._optional = 0, initial, _ROOT, 0, 0
         self._chosen = -1
@@ -477,9 +487,12 @@ class QuickSearch:
 
     def _write_order(self, initial: int) -> bool:
         """Turn the choices on the stack into an order; an optional operation stands where it became optional."""
-        is_placed: Ints = full(self._count, 0)  # 1 if it is linearized, 2 if it returned as optional
-        is_optional: Ints = full(self._count, 0)
-        entries: Vector = Vector()  # x where it is linearized, and -1 - x where it becomes optional
+        is_placed: Ints = self._is_placed
+        is_optional: Ints = self._is_optional
+        entries: Vector = self._entries
+        entries.size = 0
+        for y in range(self._count):
+            is_placed[y] = is_optional[y] = 0
         state, frame = initial, _FRAME
         for level in range(self._levels):
             overwrites = False

@@ -32,7 +32,6 @@ from splitbrain.checkers.compiled.lexer import (
     CLOSE_MAP,
     COLON,
     COMMA,
-    HASH,
     NEWLINE,
     NO_INTEGER,
     OPEN_MAP,
@@ -63,7 +62,7 @@ class Scanner:
         indexed: the number of events with an index. One without gets its place.
         timed: the number of events with a time.
         extras: for each other field of an EDN map, the event's place and the codes of the name and the value.
-        skims: whether the values of other fields are only validated. They may then be decimals and flat maps too.
+        skims: whether the values of other fields are only validated.
         paths: for each distinct skimmed field, the number of the field around it or -1, and the code of its name.
         filled: a bit for each of `paths` that had a value other than null or a map.
     """
@@ -79,7 +78,6 @@ class Scanner:
     _table: EventTable
     _is_edn: bool
     _lexer: Lexer
-    _tag: Bytes
     _index: int
     _time: int
     _process: int
@@ -94,7 +92,6 @@ class Scanner:
         self.paths = Vector()
         self.extras = Vector()
         self._lexer, self._table, self._is_edn = lexer, lexer.table, lexer.is_edn
-        self._tag = b"#jepsen.history.Op"
 
     def scan(self, data: Bytes, start: int) -> int:
         """Read records from `start` on, and return the offset of the first one that was not read."""
@@ -107,12 +104,7 @@ class Scanner:
                 return start
 
     def _record(self) -> bool:
-        if self._is_edn and self._lexer.data[self._lexer.at] == HASH:
-            for n in range(len(self._tag)):
-                if self._lexer.data[self._lexer.at] != self._tag[n]:
-                    return False
-                self._lexer.at += 1
-        if self._lexer.data[self._lexer.at] != OPEN_MAP:
+        if not self._lexer.to_map():
             return False
         self._lexer.at += 1
         table: EventTable = self._table
@@ -198,12 +190,8 @@ class Scanner:
         if byte == OPEN_MAP:
             return parent < 0 and self._skim_map(path)
         self._filled_paths |= bit
-        start = self._lexer.at
-        if byte == QUOTE and self._lexer.text_end() >= 0:
+        if self._lexer.skim():
             return True
-        self._lexer.at = start
-        if self._lexer.is_at_number():
-            return self._lexer.skim_number()
         value = self._lexer.code(0)
         if value == NIL:
             self._filled_paths ^= bit

@@ -22,9 +22,17 @@ import msgspec
 
 from splitbrain.checkers.formats import etcd, plume, scanning, stores, table, unpack
 from splitbrain.checkers.formats.fields import FieldMapping, Fields, mapping_of
-from splitbrain.checkers.formats.jepsen import is_log, is_old_edn, read_edn, read_jepsen_log
-from splitbrain.checkers.formats.jsonl import Header, decode_line, is_cut, read_json, read_jsonl, split_header
-from splitbrain.checkers.formats.keyed_values import KEYED
+from splitbrain.checkers.formats.jepsen import is_log, is_old_edn, line_in_edn, read_edn, read_jepsen_log
+from splitbrain.checkers.formats.jsonl import (
+    Header,
+    decode_line,
+    is_cut,
+    line_in_json,
+    line_in_jsonl,
+    read_json,
+    read_jsonl,
+    split_header,
+)
 from splitbrain.checkers.formats.order import ORDERS
 from splitbrain.checkers.formats.reading import Reading
 from splitbrain.checkers.formats.records import TAKE_VALUES, field_of
@@ -184,22 +192,25 @@ def _scan(
     file: IO[bytes], form: str, source: str, order: str, mapping: FieldMapping, text: Callable[[], bytes]
 ) -> History | None:
     """Read a stream with `checkers.formats.scanning`; `text` fetches all of it if a message must name a line."""
-    general = cache(lambda: _READERS[form](text(), source, mapping))
 
+    @cache
     def where(place: int) -> str:
         try:
-            return general().where(place)
-        except (OSError, HistoryError, LookupError, StopIteration):  # the file has changed since
+            if form in _LINE_FINDERS:
+                return _LINE_FINDERS[form](text(), place)
+            return _READERS[form](text(), source, mapping).where(place)
+        except (OSError, ValueError, LookupError, StopIteration):  # the file has changed since
             return f"operation {place}"
 
     with collector_paused():
-        is_usual = order in {"auto", "lines"} and not mapping.needs_records
-        reading = scanning.scan(file, form, where, mapping) if is_usual else None
-        is_as_recorded = reading is not None and reading.regular and KEYED not in reading.notes
-        if reading is None or (mapping.terms is not None and not is_as_recorded):
+        reading = scanning.scan(file, form, where, mapping, order)
+        if reading is None:
             return None
-        history = _history_of(reading, source, order, mapping)
-    if not is_as_recorded or reading.is_skimmed or reading.is_whole:
+        try:
+            history = _history_of(reading, source, order, mapping)
+        except HistoryError:  # the general reader has the values of all fields for its suggestions
+            return None
+    if mapping.terms is None and not (reading.regular and reading.is_as_recorded(uses_keys=True)):
         history.reread = partial(_reread, lambda: unpack.Text(text(), False), form, source, order, mapping)
     return history
 
@@ -213,7 +224,7 @@ def _reread(
     terms: ModelTerms,
 ) -> History:
     try:
-        return _parse(text(), form, source, order, mapping_of(mapping, terms), scans=False)
+        return _parse(text(), form, source, order, mapping_of(mapping, terms))
     except OSError as error:
         raise _unreadable(source, error) from None
 
@@ -411,6 +422,7 @@ def _over_lines(body: str) -> bool:
     return first.rstrip().endswith(("{", "[", ",")) and rest[:1] in {" ", "\t", '"', "}"}
 
 
+_LINE_FINDERS = {"jsonl": line_in_jsonl, "json": line_in_json, "edn": line_in_edn}
 _READERS: dict[str, Callable[[bytes, str, FieldMapping], Reading]] = {
     "jsonl": read_jsonl,
     "json": read_json,

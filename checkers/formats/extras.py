@@ -7,6 +7,8 @@ Rules of this module
     3. Every other field is unused (`checkers.formats.unused_fields`).
     4. An outcome field only changes completions that are ``ok`` so far.
     5. For a user-defined model, the arguments and results are already in place (`checkers.formats.recorded`).
+    6. The lines may be a sample. Code that looks at more than `checkers.formats.sampling` preserves must first call
+       `FieldTable.need_all_values` or `FieldTable.need_all_lines`.
 """
 
 from __future__ import annotations
@@ -26,6 +28,7 @@ from splitbrain.checkers.formats.field_table import (
     TAKERS,
     Columns,
     FieldTable,
+    Sample,
     is_keyed_result,
     outcome_of_code,
     outcome_of_flag,
@@ -52,6 +55,8 @@ _ROLE_NAMES = {
     "result": "each operation's return value",
 }
 VERSIONED_PUT = "versioned-put"
+#: The answer of a versioned put that may have been applied.
+MAYBE = "maybe"
 
 
 class Interpretation(NamedTuple):
@@ -79,7 +84,14 @@ def column_for(columns: dict[str, list[Any]], name: str, count: int) -> list[Any
 
 
 def interpret(
-    lines: Sequence[Op], columns: Columns, mapping: FieldMapping, *, source: str, where: Where, is_whole: bool
+    lines: Sequence[Op],
+    columns: Columns,
+    mapping: FieldMapping,
+    *,
+    source: str,
+    where: Where,
+    is_whole: bool,
+    sample: Sample | None = None,
 ) -> Interpretation:
     """Apply the rules of the module.
 
@@ -90,16 +102,18 @@ def interpret(
         source: the name of the file.
         where: names the record of a line.
         is_whole: whether an invocation and its completion come from one record.
+        sample: None if these are all lines.
 
     Raises:
         HistoryError: a mapped field has a value that does not fit its role.
+        SampleError: the sample is not enough.
     """
     if not columns and not needs_interpretation(lines):
         return Interpretation(lines)
-    fields = _Fields(lines, columns, source, where, mapping.terms, is_whole=is_whole)
+    fields = _Fields(lines, columns, source, where, mapping.terms, is_whole=is_whole, sample=sample)
     fields.apply_mapping(mapping)
     fields.apply_certain()
-    rest = UnusedFields(fields.lines, fields.columns, where, is_whole=is_whole)
+    rest = UnusedFields(fields.lines, fields.columns, where, is_whole=is_whole, sample=sample)
     return Interpretation(fields.lines, tuple(fields.notes), (*fields.doubts, *rest.unused()))
 
 
@@ -113,6 +127,11 @@ def needs_interpretation(lines: Sequence[Op]) -> bool:
     )
 
 
+def may_hold_answers(name: str) -> bool:
+    """Whether a field of this name holds answers, among which may be words for outcomes."""
+    return leaf(name) in (*RESULT_NAMES, "answer", "value", "val") and not name.startswith("input.")
+
+
 class _Fields(FieldTable):
     def __init__(
         self,
@@ -123,12 +142,20 @@ class _Fields(FieldTable):
         terms: ModelTerms | None,
         *,
         is_whole: bool,
+        sample: Sample | None,
     ) -> None:
         self.terms = terms
         flagged = {
             name.removeprefix(RESERVED): _with_booleans(name, column) for name, column in columns.items()
         }
-        super().__init__(lines, flagged, where, is_whole=is_whole)
+        super().__init__(lines, flagged, where, is_whole=is_whole, sample=sample)
+        for name in flagged:
+            if (
+                vocabulary.flag_outcome(name)
+                or vocabulary.is_error_name(name)
+                or vocabulary.is_found_flag(name)
+            ):
+                self.need_all_values(name)
         self.source = source
         self.notes: list[str] = []
         self.doubts: list[Unused] = []
@@ -162,6 +189,8 @@ class _Fields(FieldTable):
         }
         for one in sorted(sources, key=lambda one: ("error", *EXTRA_ROLES).index(one.role)):
             column = self.columns.get(one.path, [None] * len(self.lines))
+            if one.words or one.role in {"outcome", "error", "found"}:
+                self.need_all_values(one.path)
             if one.role == "outcome":
                 self.mapped[one.path] = self._mapped_outcomes(one, column)
             else:
@@ -361,6 +390,8 @@ class _Fields(FieldTable):
             op = self.lines[invoked]
             if op.f in WRITES and op.value is None and completed is not None:
                 value = self.lines[completed].value
+                if value is not None:
+                    self.need_all_lines()
                 if value is not None and self.lines[completed].type == "ok" and outcome_of(value) is None:
                     subject = f"the value {show(freeze(value), 30)} of the write on {self.where(completed)}"
                     self.doubts.append(
@@ -396,11 +427,7 @@ class _Fields(FieldTable):
 
     def _take_results(self) -> None:
         """Use a field such as ``result`` where it holds an answer; keep it where it may hold an outcome."""
-        for name in [
-            name for name in self.columns if leaf(name) in (*RESULT_NAMES, "answer", "value", "val")
-        ]:
-            if name.startswith("input."):
-                continue
+        for name in list(filter(may_hold_answers, self.columns)):
             rest: list[Any] = [None] * len(self.lines)
             echoes = self._echoed_writes(self.columns[name])
             for place in self.answered():
@@ -482,6 +509,8 @@ class _Fields(FieldTable):
                 outcomes[place] = outcome
             else:
                 return None
+        if outcomes and not may_hold_answers(name):
+            self.need_all_values(name)
         return outcomes or None
 
     def _doubt_refusals(self, name: str, outcomes: dict[int, str]) -> None:
@@ -538,6 +567,8 @@ class _Fields(FieldTable):
             if value not in EMPTY
         ):
             self._take("result", names[0].__eq__, self._set_result)
+        elif len(names) == 1:
+            self.need_all_lines()
 
     def _is_expected_version(self, name: str) -> bool:
         if leaf(name) not in {"version", "expected_version", "if_version"}:
@@ -584,5 +615,5 @@ def _versioned_answer(op: Op) -> Op:
     if outcome_of(op.error) in {"mismatch", "absent"}:
         return replace(op, f=VERSIONED_PUT, type="ok", value=False, error=None)
     if word(op.error) == "errmaybe":
-        return replace(op, f=VERSIONED_PUT, type="ok", value="maybe", error=None)
+        return replace(op, f=VERSIONED_PUT, type="ok", value=MAYBE, error=None)
     return replace(op, f=VERSIONED_PUT)

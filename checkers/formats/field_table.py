@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any, NamedTuple
 
 from splitbrain.checkers.formats import vocabulary
 from splitbrain.checkers.formats.positions import Where
@@ -29,6 +29,24 @@ TAKERS = READS | {"dequeue", "pop", "generate", "contains", "drain"}
 _UNSET: Any = object()
 
 
+class SampleError(Exception):
+    """A sample cannot answer a question about a field, so all lines are needed."""
+
+
+class Sample(NamedTuple):
+    """How some lines stand for all lines of a history; see `checkers.formats.sampling`.
+
+    Attributes:
+        weights: for each line, the number of lines that it stands for.
+        partial: the fields that have further values on other lines.
+        has_repeats: takes the name of a field, and returns whether two invocations have the same value in it.
+    """
+
+    weights: Sequence[int]
+    partial: Collection[str]
+    has_repeats: Callable[[str], bool]
+
+
 class FieldTable:
     """Lines in the order of their file, with a column for each extra field.
 
@@ -36,9 +54,13 @@ class FieldTable:
         clients: the places of the lines of clients.
         where: names the record of a line.
         is_whole: whether an invocation and its completion come from one record.
+        sample: None if these are all lines.
     """
 
-    def __init__(self, lines: Sequence[Op], columns: Columns, where: Where, *, is_whole: bool) -> None:
+    def __init__(
+        self, lines: Sequence[Op], columns: Columns, where: Where, *, is_whole: bool, sample: Sample | None
+    ) -> None:
+        self.sample = sample
         self.lines = list(lines)
         self.columns = dict(columns)
         self.where, self.is_whole = where, is_whole
@@ -50,6 +72,20 @@ class FieldTable:
         lines = self.lines
         self._ok = [place for place in self._ok if lines[place].type == "ok"]
         return self._ok
+
+    def weight(self, place: int) -> int:
+        """Return the number of lines that a line stands for."""
+        return 1 if self.sample is None else self.sample.weights[place]
+
+    def need_all_values(self, name: str) -> None:
+        """Raise `SampleError` if the field has values that these lines lack."""
+        if self.sample is not None and name in self.sample.partial:
+            raise SampleError
+
+    def need_all_lines(self) -> None:
+        """Raise `SampleError` if these lines are a sample."""
+        if self.sample is not None:
+            raise SampleError
 
     def subject(self, name: str, place: int) -> str:
         """Name a field with its value on one line, for a message."""

@@ -98,6 +98,11 @@ def read_edn(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Re
     return replace(reading, bare_mismatch=True, notes=(*reading.notes, *notes), truncated=bool(notes))
 
 
+def line_in_edn(data: bytes, place: int) -> str:
+    """Name the line of a record in EDN."""
+    return _where(text_of(data, ""), place)
+
+
 def _where(text: str, place: int) -> str:
     return line_of_record(text, _record_offsets(text), place)
 

@@ -4,8 +4,8 @@ Rules of this module
     1. One `Op` a line, after a header line that may name the model; docs/history-format.md has it in full.
     2. The last line may be cut off where its writer was killed: what stands before it is read, and a note says so. Any
        other fault is a `HistoryError` with the line.
-    3. Lines that `checkers.formats.scanning` has left are read by msgspec at once where they have the usual names, else
-       one by one. The result is the same.
+    3. Lines that `checkers.formats.scanning` has left are read one by one. Only splitbrain's own layout is decoded at
+       once, for installations without compiled kernels and for truncated files. The result is the same.
 """
 
 from __future__ import annotations
@@ -23,37 +23,27 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.formats import nesting
-from splitbrain.checkers.formats.extras import column_for
 from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping, has_only
-from splitbrain.checkers.formats.maps import add_extras, read_maps, told_times
+from splitbrain.checkers.formats.maps import read_maps
 from splitbrain.checkers.formats.positions import Where, json_offsets, line_of_record
 from splitbrain.checkers.formats.reading import Metadata, Reading
 from splitbrain.checkers.formats.records import (
     FIELDS,
-    field_of,
     operation,
     plain,
-    says_nothing,
     word_of,
 )
-from splitbrain.checkers.formats.spans import is_span
-from splitbrain.checkers.formats.times import column_of, columns_in
 from splitbrain.checkers.formats.unpack import not_utf8, text_of
 from splitbrain.checkers.history import (
-    READS,
     CheckerCall,
     HistoryError,
     NoHistoryError,
     Op,
     OpType,
     Unused,
-    collector_paused,
 )
 from splitbrain.checkers.values import freeze, number, show
 from splitbrain.checkers.words import counted
-
-#: So much of a file tells which names it uses.
-_NAMES_LINES, _NAMES_BYTES = 32, 1 << 16
 
 #: What msgspec says of what it cannot read; the last of values in values in values.
 _UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
@@ -87,10 +77,6 @@ class _Line(msgspec.Struct, frozen=True, gc=False):
     f: str
     index: int | None = None
     time_ns: int | None = None
-    time: Any = None
-    timestamp: Any = None
-    ts: Any = None
-    result: Any = None
     key: Any = None
     value: Any = None
     error: str | None = None
@@ -98,9 +84,6 @@ class _Line(msgspec.Struct, frozen=True, gc=False):
     revision: int | None = None
     final: bool = False
 
-
-#: Names of times that `_Line` has, or that are ours.
-_TIMES = frozenset({"time_ns", "time", "timestamp", "ts"})
 
 _op_decoder = msgspec.json.Decoder(Op, float_hook=number)
 _line_decoder = msgspec.json.Decoder(_Line, float_hook=number)
@@ -114,7 +97,6 @@ _known_names_decoder = msgspec.json.Decoder(
         gc=False,
     )
 )
-_CHUNK_BYTES = 1 << 20
 
 
 def read_jsonl(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:
@@ -134,68 +116,33 @@ def read_jsonl(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> 
 def _read_lines(body: bytes, first_line: int, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:
     """By the fastest reader that gets them right: see rule 3."""
     nesting.check_json_lines(body, source, first_line)
-    is_usual = not mapping.needs_records and _usual_names(body)
-    reading = _read_at_once(body, first_line, source) if is_usual else None
-    if reading is not None:
-        extras = _extras(body, len(reading.lines))
-        reading = None if extras is None or (extras and mapping.terms) else replace(reading, extras=extras)
-    return reading or _read_one_by_one(body, first_line, source, mapping)
-
-
-def _extras(body: bytes, count: int) -> dict[str, list[Any]] | None:
-    """Collect the fields that are not those of `Op`; None if one of those is spelled in another way."""
-    columns: dict[str, list[Any]] = {}
-    start = place = 0
-    while start < len(body):
-        end = body.find(b"\n", start + _CHUNK_BYTES) + 1 or len(body)
-        chunk, start = body[start:end], end
-        try:
-            place += len(_known_names_decoder.decode_lines(chunk))
-        except _UNREADABLE:  # another name, which need not be UTF-8
-            try:
-                records = _any_decoder.decode_lines(chunk)
-            except _UNREADABLE:
-                return None
-            names = set().union(*records) - FIELDS
-            if any(field_of(name) in FIELDS for name in names):
-                return None
-            for name in sorted(names):
-                values = [record.get(name) for record in records]
-                if dict in set(map(type, values)):
-                    for at, value in enumerate(values, place):
-                        add_extras(columns, {name: value}, at, count)
-                elif column_of(name) is None:
-                    column_for(columns, field_of(name), count)[place : place + len(values)] = values
-            place += len(records)
-    return columns
-
-
-def _read_at_once(body: bytes, first_line: int, source: str) -> Reading | None:
-    """By msgspec; None if the lines need the general reader."""
-    with collector_paused():
-        try:
-            lines: list[Op] = _op_decoder.decode_lines(body)
-        except _UNREADABLE:
-            pass
-        else:
-            if len(lines) == _filled(body) and not _as_elsewhere(lines) and not _has_results(lines, body):
-                where = _line_numbers(body, first_line, len(lines))
-                return Reading(
-                    lines, "jsonl", where=where, timed=any(op.time_ns for op in lines), numbered=True
-                )
-        try:
-            loose: list[_Line] = _line_decoder.decode_lines(body)
-        except _UNREADABLE:
-            return None
-    if len(loose) != _filled(body) or _as_elsewhere(loose) or _has_results(loose, body):
-        return None
-    lines = [_op_of(line, place) for place, line in enumerate(loose)]
-    numbered = all(line.index is not None for line in loose)
-    columns = [line.time for line in loose], [line.timestamp for line in loose], [line.ts for line in loose]
-    times = next((one for one in columns if not all(map(says_nothing, one))), None)
+    lines = None if mapping.needs_records else _own_lines(body)
+    if lines is None:
+        return _read_one_by_one(body, first_line, source, mapping)
     where = _line_numbers(body, first_line, len(lines))
-    reading = Reading(lines, "jsonl", times=times, where=where, numbered=numbered)
-    return told_times(reading, [line.time_ns for line in loose], source)
+    return Reading(lines, "jsonl", where=where, timed=any(op.time_ns for op in lines), numbered=True)
+
+
+def _own_lines(body: bytes) -> list[Op] | None:
+    """Decode all lines at once; None unless they are as splitbrain writes them."""
+    try:
+        _known_names_decoder.decode_lines(body)
+        lines: list[Op] = _op_decoder.decode_lines(body)
+    except _UNREADABLE:
+        return None
+    return lines if len(lines) == _filled(body) and not _as_elsewhere(lines) else None
+
+
+def line_in_jsonl(data: bytes, place: int) -> str:
+    """Name the line of a record in JSON lines."""
+    _, body, first_line = split_header(data, "")
+    return _filled_line(body, first_line, place)
+
+
+def line_in_json(data: bytes, place: int) -> str:
+    """Name the line of a value in JSON."""
+    text = text_of(data, "")
+    return line_of_record(text, json_offsets(text, ("", "[")), place)
 
 
 def _line_numbers(body: bytes, first_line: int, count: int) -> Where:
@@ -208,32 +155,6 @@ def _line_numbers(body: bytes, first_line: int, count: int) -> Where:
 def _filled_line(body: bytes, first_line: int, place: int) -> str:
     filled = (number for number, raw in enumerate(io.BytesIO(body), first_line) if raw.strip())
     return f"line {next(itertools.islice(filled, place, None))}"
-
-
-def _usual_names(body: bytes) -> bool:
-    """Whether the first lines are events with the exact names of `_Line`; others may stand beside them."""
-    records = []
-    for raw in body[:_NAMES_BYTES].split(b"\n")[:_NAMES_LINES]:
-        try:
-            found = _any_decoder.decode(raw)
-        except _UNREADABLE:
-            continue
-        if not isinstance(found, dict):
-            continue
-        if any(name not in FIELDS and field_of(name) in FIELDS for name in found):
-            return False
-        if _TIMES.isdisjoint(found) and columns_in(found):
-            return False
-        records.append(found)
-    return not any(map(is_span, records[:1])) or any(record.get("type") == "invoke" for record in records)
-
-
-def _has_results(lines: Sequence[Op | _Line], body: bytes) -> bool:
-    """Whether answers may stand in a field of another name: there is a ``result``, or no read has a value."""
-    if all(op.value is not None and type(op.value) is not list for op in lines if op.type == "ok"):
-        return False  # a list may hold a key and no value
-    silent = {op.value is None for op in lines if op.type == "ok" and op.f in READS}
-    return silent == {True} or b'"result"' in body
 
 
 def _filled(body: bytes) -> int:
@@ -326,8 +247,7 @@ def read_json(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> R
         header, records, skipped = header_of(records[0], source), records[1:], 1
 
     def where(place: int) -> str:
-        text = text_of(data, source)
-        return line_of_record(text, json_offsets(text, ("", "[")), place + skipped)
+        return line_in_json(data, place + skipped)
 
     def where_inside(place: int) -> str:
         text = text_of(data, source)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from types import NoneType
 from typing import Any
 
 from splitbrain.checkers.formats.extras import column_for
@@ -70,6 +71,12 @@ def _read_events(
     where: Where,
     fault: Callable[[int, HistoryError], HistoryError],
 ) -> Reading:
+    times, unit = _times(fields)
+    if not all(
+        type(one.get("time")) in {int, NoneType} for one in fields
+    ):  # then its integers are no nanoseconds
+        for one in fields:
+            one.pop("time", None)
     lines: list[Op] = []
     for place, one in enumerate(fields):
         try:
@@ -77,12 +84,11 @@ def _read_events(
         except HistoryError as error:
             raise fault(place, error) from None
     numbered = not any(says_nothing(one.get("index")) for one in fields)
-    times, unit = _times(fields)
     times_ns = [None if says_nothing(time) else time for time in (one.get("time_ns") for one in fields)]
     reading = Reading(
         lines, form, times=times, unit=unit, where=where, numbered=numbered, extras=_extras_of(fields)
     )
-    return told_times(reading, times_ns, source)
+    return _with_own_times(reading, times_ns, source)
 
 
 def _extras_of(records: Sequence[Record]) -> dict[str, list[Any]]:
@@ -146,7 +152,7 @@ def _inside(records: Sequence[Record]) -> Sequence[Record] | None:
     return lists[0]
 
 
-def told_times(reading: Reading, times_ns: Sequence[Any], source: str) -> Reading:
+def _with_own_times(reading: Reading, times_ns: Sequence[Any], source: str) -> Reading:
     """The reading with the times that are ours, which stand on all lines or on none.
 
     Raises:

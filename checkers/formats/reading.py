@@ -10,15 +10,16 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.checkers.events import Events
 from splitbrain.checkers.formats.clients import number_clients
-from splitbrain.checkers.formats.extras import interpret
+from splitbrain.checkers.formats.extras import Interpretation, interpret
 from splitbrain.checkers.formats.field_table import Columns
 from splitbrain.checkers.formats.fields import NO_MAPPING, FieldMapping
-from splitbrain.checkers.formats.keyed_values import KEYED, by_key
+from splitbrain.checkers.formats.keyed_values import KEYED, apart, by_key
 from splitbrain.checkers.formats.order import Ordered, in_order
 from splitbrain.checkers.formats.positions import Where, locate
-from splitbrain.checkers.formats.recorded import with_keys
-from splitbrain.checkers.formats.records import complete, named_txn
+from splitbrain.checkers.formats.recorded import may_have_keys, with_keys
+from splitbrain.checkers.formats.records import complete, is_client, named_txn
 from splitbrain.checkers.formats.times import NoTimeError, moments
 from splitbrain.checkers.history import CheckerCall, History, HistoryError, ModelTerms, Op, Unused
 
@@ -58,6 +59,7 @@ class Reading:
         names_processes: see `History`.
         unused: other input that the reader did not use; see `checkers.usage`.
         is_skimmed: whether the file has extra fields whose values were not kept.
+        is_sorted: whether the lines are `Events` that are complete and in order, with a number for each client.
     """
 
     lines: Sequence[Op]
@@ -77,22 +79,18 @@ class Reading:
     names_processes: bool = True
     unused: tuple[Unused, ...] = ()
     is_skimmed: bool = False
+    is_sorted: bool = False
 
     def history(self, source: str, order: str, mapping: FieldMapping = NO_MAPPING) -> History:
         """The history: with its extra fields applied, in the order of events, complete, with keys and values apart."""
         if self.regular:
             history = self.ordered(source, order)
         else:
-            clients = number_clients(self.lines, mapping.ignored)
-            extras = interpret(
-                clients.lines, self.extras, mapping, source=source, where=self.where, is_whole=self.is_whole
+            interpreted = self._interpreted(source, mapping)
+            regular = (
+                interpreted.as_regular() if mapping.terms is None and order in {"auto", "lines"} else None
             )
-            interpreted = replace(
-                self,
-                lines=extras.lines,
-                notes=(*self.notes, *clients.notes, *extras.notes),
-                unused=(*self.unused, *clients.unused, *extras.unused),
-            )
+            interpreted = regular or replace(interpreted, lines=list(interpreted.lines))
             if mapping.terms is not None:
                 interpreted = interpreted.with_times()
             history = interpreted.ordered(source, order, mapping.terms)
@@ -100,6 +98,49 @@ class Reading:
         if any(unused.mappings for unused in history.unused):
             history.reinterpret = lambda more: self.history(source, order, mapping.extended(more))
         return history
+
+    def _interpreted(self, source: str, mapping: FieldMapping) -> Reading:
+        """Return the reading with numbers for named clients, and with its extra fields applied."""
+        clients, extras = Interpretation(self.lines), None
+        if self.is_sorted:
+            from splitbrain.checkers.formats import sampling  # noqa: PLC0415 - most files do not need it
+
+            extras = sampling.interpret_columns(
+                self.lines, self.extras, mapping, self.where, is_whole=self.is_whole
+            )
+        if extras is None:
+            clients = number_clients(list(self.lines), mapping.ignored)
+            columns = {name: list(column) for name, column in self.extras.items()}
+            extras = interpret(
+                clients.lines, columns, mapping, source=source, where=self.where, is_whole=self.is_whole
+            )
+        return replace(
+            self,
+            lines=extras.lines,
+            notes=(*self.notes, *clients.notes, *extras.notes),
+            unused=(*self.unused, *clients.unused, *extras.unused),
+        )
+
+    def is_as_recorded(self, *, uses_keys: bool) -> bool:
+        """Whether a regular reading of `Events` has the keys and values that a user-defined model would get."""
+        assert isinstance(self.lines, Events), "a scanner has read them"
+        return not (
+            self.is_skimmed or KEYED in self.notes or (uses_keys and may_have_keys(self.lines.samples))
+        )
+
+    def as_regular(self) -> Reading | None:
+        """Move keys out of the values of sorted `Events`; None if `ordered` would change them in another way."""
+        events = self.lines
+        if not isinstance(events, Events):
+            return None
+        split = by_key(events.samples)
+        if list(named_txn(split or events.samples)) != (split or events.samples):
+            return None
+        if split is None:
+            return replace(self, regular=True)
+        events.table.split_keys()
+        encoded = {place: apart(op) if is_client(op) else op for place, op in events.encoded.items()}
+        return replace(self, lines=Events(events.table, encoded), regular=True, notes=(*self.notes, KEYED))
 
     def with_times(self) -> Reading:
         """Return the reading with its `times` in the lines, if every line has one."""

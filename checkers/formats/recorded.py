@@ -28,6 +28,7 @@ from splitbrain.checkers.formats.span_fields import (
     OLD,
     REQUESTS,
     RESPONSES,
+    ValuesOf,
     expect_usual_codes,
     find,
     name_field,
@@ -59,7 +60,13 @@ class Values(NamedTuple):
 
 
 def take_from_spans(
-    rows: Sequence[Row], terms: ModelTerms, form: str, source: str, notes: dict[str, None]
+    rows: Sequence[Row],
+    terms: ModelTerms,
+    form: str,
+    source: str,
+    notes: dict[str, None],
+    *,
+    values_of: ValuesOf,
 ) -> list[Values]:
     """Remove the values from records of whole operations, and return them. Shorthands are reported in `notes`.
 
@@ -69,7 +76,7 @@ def take_from_spans(
     is_whole = not _is_key_value(rows, terms)
     recorded = [name_field(row)[1] for row in rows]
     if not is_whole and int in map(type, recorded) and any(map(terms.mentions, CODES)):
-        expect_usual_codes(rows, source)
+        expect_usual_codes(rows, source, values_of)
         notes[f"the model got the codes 0, 1 and 2 as get, put and append{_OPT_OUT}"] = None
         recorded = [CODES[f] if type(f) is int and 0 <= f < len(CODES) else f for f in recorded]
     names = [_name(row, f) for row, f in zip(rows, recorded, strict=True)]
@@ -235,12 +242,19 @@ class _Outputs:
         return None if self._is_outcome(output) and field_of(output) in _TIMEOUTS else row.pop(field, None)
 
 
+def may_have_keys(lines: Sequence[Op]) -> bool:
+    """Whether `with_keys` may split these events, or those of which they are the samples."""
+    return all(
+        op.key is None and isinstance(op.value, list) and len(op.value) in (2, 3)
+        for op in lines
+        if op.type == "invoke" and type(op.process) is int
+    )
+
+
 def with_keys(lines: Sequence[Op]) -> list[Op] | None:
     """Like `checkers.formats.keyed_values.by_key`, by the shapes of the values alone."""
-    invocations = [op for op in lines if op.type == "invoke" and type(op.process) is int]
-    if not all(
-        op.key is None and isinstance(op.value, list) and len(op.value) in (2, 3) for op in invocations
-    ):
+    invocations = (op for op in lines if op.type == "invoke" and type(op.process) is int)
+    if not may_have_keys(lines):
         return None
     if not any(len(op.value) == 2 and isinstance(op.value[1], list | None) for op in invocations):
         return None

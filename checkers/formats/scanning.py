@@ -5,16 +5,17 @@ general reader then takes the whole file, and handles it or says what is wrong. 
 not read, such as an event of the nemesis, goes through the general reader and joins the columns.
 
 Extra fields are first *skimmed*: only their names are kept. That is enough for annotations, such as a server or a
-latency, which cannot change a verdict, and for fields that the user ignores. EDN with other fields is scanned again,
-with their values.
+latency, which cannot change a verdict, and for fields that the user ignores.
 
-Records of whole operations have a scanner of their own (`checkers.formats.span_layouts`), which also takes JSON arrays.
+All other files go to the scanner for any layout (`checkers.formats.layouts`): those with other fields or a mapping,
+records of whole operations, and JSON arrays. It needs a code for every value. EDN that has other values, such as sets,
+is scanned once more, with the values of its extra fields.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from typing import IO, Any
@@ -28,60 +29,79 @@ from splitbrain.checkers.compiled.lexer import Lexer
 from splitbrain.checkers.compiled.plume import PlumeScanner
 from splitbrain.checkers.compiled.scanner import Scanner
 from splitbrain.checkers.events import Events
-from splitbrain.checkers.formats import jsonl, keyed_values, plume
+from splitbrain.checkers.formats import jsonl, plume
 from splitbrain.checkers.formats.clients import may_be_client
 from splitbrain.checkers.formats.edn import read_forms
 from splitbrain.checkers.formats.extras import needs_interpretation
 from splitbrain.checkers.formats.fields import FieldMapping, has_only
 from splitbrain.checkers.formats.maps import add_extras
+from splitbrain.checkers.formats.operands import UnusualError
 from splitbrain.checkers.formats.positions import Where
 from splitbrain.checkers.formats.reading import Metadata, Reading
-from splitbrain.checkers.formats.records import FIELDS, field_of, is_client, named_txn, operation, plain
-from splitbrain.checkers.formats.span_layouts import SpanLayouts, UnusualError
+from splitbrain.checkers.formats.records import FIELDS, field_of, is_client, operation, plain
 from splitbrain.checkers.formats.spans import is_known, is_span
 from splitbrain.checkers.formats.times import column_of
 from splitbrain.checkers.formats.unpack import LINE_BYTES_MAX
 from splitbrain.checkers.formats.vocabulary import is_annotation
 from splitbrain.checkers.history import Op, Unused
+from splitbrain.checkers.values import number
 
 #: Larger blocks cause page faults on every read: 256 KiB caused half as many again on a million operations.
 BUFFER_BYTES = 1 << 16
-#: JSON lines go to the general reader, which is then faster, once so many and more than a quarter were not scanned.
+#: The next reader is tried once so many records, and more than a quarter of all, were not scanned.
 _UNSCANNED_MAX = 1000
 _EDN_MAP = re.compile(rb"(?:#[A-Za-z][\w./]*+\s*+)?\{")
-#: The general reader takes the file after these, and has the message.
+#: The next reader takes the file after these. The general one has the message.
 _GIVING_UP = (UnusualError, ValueError, OverflowError, RecursionError, msgspec.DecodeError)
 _CLOSERS = {b"[": b"]", b"(": b")"}
 
 
-class _ValuesNeededError(UnusualError):
-    """The values of fields that were skimmed may matter."""
-
-
-def scan(file: IO[bytes], form: str, where: Where, mapping: FieldMapping) -> Reading | None:
+def scan(file: IO[bytes], form: str, where: Where, mapping: FieldMapping, order: str) -> Reading | None:
     """Read a UTF-8 stream without a byte-order mark; None if it needs the general reader."""
-    start, skims = file.tell(), mapping.terms is None
-    with suppress(*_GIVING_UP):
-        if form == "edn":
-            with suppress(_ValuesNeededError):
-                return _EdnReader(where, mapping.ignored, skims=skims).read(file)
-            file.seek(start)
-            return _EdnReader(where, mapping.ignored, skims=False).read(file)
-        # msgspec reads JSON faster than the scanner does when that is interpreted.
-        if form == "jsonl" and IS_COMPILED:
-            return _JsonReader(where, mapping.ignored, skims=skims).read(file)
-        if form == plume.FORMAT:
-            return _PlumeReader(where).read(file)
-    if form in {"edn", "jsonl", "json"} and skims and not mapping.ignored and IS_COMPILED:
+    start = file.tell()
+    for reader in _readers(form, where, mapping, order):
         file.seek(start)
         with suppress(*_GIVING_UP):
-            return _SpanReader(where, form).read(file)
+            reading = reader.read(file)
+            if (
+                mapping.terms is None
+                or not reading.regular
+                or reading.is_as_recorded(uses_keys=mapping.terms.uses_keys)
+            ):
+                return reading
     return None
+
+
+def _readers(form: str, where: Where, mapping: FieldMapping, order: str) -> Iterator[_Reader]:
+    """Yield the readers to try, the fastest first. Interpreted, they are slower than the general reader of JSON."""
+    skims, is_usual = mapping.terms is None, order in {"auto", "lines"} and not mapping.needs_records
+    if is_usual and form == plume.FORMAT:
+        yield _PlumeReader(where)
+    if is_usual and form == "jsonl" and IS_COMPILED:
+        yield _JsonReader(where, mapping.ignored, skims=skims)
+    if is_usual and form == "edn":
+        yield _EdnReader(where, mapping.ignored, skims=skims)
+    if form in {"edn", "jsonl", "json"} and IS_COMPILED:
+        yield _LayoutReader(where, form, mapping)
+    if is_usual and form == "edn" and mapping.terms is None:
+        yield _EdnReader(where, mapping.ignored, skims=False, is_last_resort=True)
+
+
+def _read_header(file: IO[bytes]) -> jsonl.Header:
+    """Pass the header of JSON lines, if there is one."""
+    start = file.tell()
+    first = file.readline(BUFFER_BYTES)
+    header, _, first_line = jsonl.split_header(first, "")
+    if first_line == 1:
+        file.seek(start)
+    elif not first.endswith(b"\n"):
+        raise UnusualError
+    return header
 
 
 def _lexer(table: EventTable, form: str) -> Lexer:
     parse_string = _parse_edn_string if form == "edn" else msgspec.json.decode
-    return Lexer(table, form == "edn", form != "jsonl", parse_string)
+    return Lexer(table, form == "edn", form != "jsonl", parse_string, number)
 
 
 def _parse_edn_string(literal: bytes) -> Any:
@@ -122,20 +142,6 @@ class _Reader:
     def reading(self) -> Reading:
         raise NotImplementedError
 
-    def finish(self, reading: Reading, samples: list[Op]) -> Reading | None:
-        """Move keys out of values; None if `Reading.history` would change the values or names in another way."""
-        split = keyed_values.by_key(samples)
-        if needs_interpretation(samples) or list(named_txn(split or samples)) != (split or samples):
-            return None
-        if split is None:
-            return replace(reading, regular=True)
-        self.table.split_keys()
-        encoded = {
-            place: keyed_values.apart(op) if is_client(op) else op for place, op in self.encoded.items()
-        }
-        notes = (*reading.notes, keyed_values.KEYED)
-        return replace(reading, lines=Events(self.table, encoded), regular=True, notes=notes)
-
 
 class _PlumeReader(_Reader):
     def __init__(self, where: Where) -> None:
@@ -157,18 +163,24 @@ class _PlumeReader(_Reader):
         )
 
 
-class _SpanReader(_Reader):
-    def __init__(self, where: Where, form: str) -> None:
+class _LayoutReader(_Reader):
+    def __init__(self, where: Where, form: str, mapping: FieldMapping) -> None:
+        from splitbrain.checkers.formats.layouts import ScannedRecords  # noqa: PLC0415 - most files do not need it
+
         super().__init__(where)
         self.form = form
         self.lexer = _lexer(self.table, form)
-        self.layouts = SpanLayouts(self.lexer, is_array=form == "json")
-        self.scan = self.layouts.scan
+        self.records = ScannedRecords(self.lexer, form, mapping)
+        self.scan = self.records.scan
         self.brackets = b""  # around the records, as far as they were read
         self.count_at_bracket = 0
 
+    def read(self, file: IO[bytes]) -> Reading:
+        header = _read_header(file) if self.form == "jsonl" else jsonl.Header("history")
+        return jsonl.with_header(super().read(file), header)
+
     def read_record(self, data: bytes, at: int) -> int:
-        first, count = data[at : at + 1], self.layouts.scanner.layout.size
+        first, count = data[at : at + 1], len(self.records)
         if first == b";" and self.form == "edn":
             return data.find(b"\n", at)
         if first in b"[]()" and len(self.brackets) == (count > 0):
@@ -180,16 +192,11 @@ class _SpanReader(_Reader):
         return -1
 
     def reading(self) -> Reading:
-        scanner = self.layouts.scanner
+        scanner = self.records.scanner
         allowed = {"jsonl": [b""], "json": [b"[]"] * scanner.is_closed, "edn": [b"", b"[]", b"()"]}[self.form]
-        if self.brackets not in allowed or self.count_at_bracket not in {0, scanner.layout.size}:
+        if self.brackets not in allowed or self.count_at_bracket not in {0, len(self.records)}:
             raise UnusualError
-        reading = self.layouts.reading(self.form, self.where)
-        assert isinstance(reading.lines, Events), "the layouts fill columns"
-        finished = self.finish(reading, reading.lines.samples)
-        if finished is None:
-            raise UnusualError
-        return finished
+        return self.records.reading(self.where)
 
 
 class _MapReader(_Reader):
@@ -216,20 +223,20 @@ class _MapReader(_Reader):
         return not self._ignored.isdisjoint((path, path.partition(".")[0]))
 
     def note_skimmed(self) -> None:
-        """Add the skimmed fields to `annotations`, or raise `_ValuesNeededError`."""
+        """Add the skimmed fields to `annotations`, or raise `UnusualError` if their values may matter."""
         pairs = iter(self.scanner.paths.column().tolist())
         paths: list[str] = []
-        for number, (parent, code) in enumerate(zip(pairs, pairs, strict=True)):
+        for bit, (parent, code) in enumerate(zip(pairs, pairs, strict=True)):
             name = field_of(self.table.decode_value(code))
             path = name if parent < 0 else f"{paths[parent]}.{name}"
             # An exception counts even if it is a map without values.
-            is_filled = self.scanner.filled >> number & 1 or path == "exception"
+            is_filled = self.scanner.filled >> bit & 1 or path == "exception"
             if (
                 path in paths
                 or is_known(path)
                 or (is_filled and not (is_annotation(path) or self._is_ignored(path)))
             ):
-                raise _ValuesNeededError
+                raise UnusualError
             paths.append(path)
             if is_filled:
                 self.annotations.setdefault(path)
@@ -241,6 +248,10 @@ class _MapReader(_Reader):
         self.scanner.timed += has_time
         if not self.table.encode(op):
             raise UnusualError
+
+    def is_too_slow(self) -> bool:
+        """Whether so many records were not scanned that another reader is faster."""
+        return len(self.encoded) > max(_UNSCANNED_MAX, self.table.label.size // 4)
 
     def events(self) -> Events:
         count = self.table.label.size
@@ -267,7 +278,7 @@ class _MapReader(_Reader):
                 Unused(f'the field "{path}"') for path in self.annotations if not self._is_ignored(path)
             )
             reading = replace(reading, unused=unused, is_skimmed=True)
-        return self.finish(reading, samples)
+        return None if needs_interpretation(samples) else reading.as_regular()
 
 
 class _JsonReader(_MapReader):
@@ -276,13 +287,7 @@ class _JsonReader(_MapReader):
         self.header = jsonl.Header("history")
 
     def read(self, file: IO[bytes]) -> Reading:
-        start = file.tell()
-        first = file.readline(BUFFER_BYTES)
-        self.header, _, first_line = jsonl.split_header(first, "")
-        if first_line == 1:
-            file.seek(start)
-        elif not first.endswith(b"\n"):
-            raise UnusualError
+        self.header = _read_header(file)
         return super().read(file)
 
     def read_record(self, data: bytes, at: int) -> int:
@@ -290,7 +295,7 @@ class _JsonReader(_MapReader):
         if end < 0:
             return -1
         found = jsonl.decode_usual_line(data[at:end], self.table.label.size, self.annotations.keys())
-        if found is None or len(self.encoded) > max(_UNSCANNED_MAX, self.table.label.size // 4):
+        if found is None or self.is_too_slow():
             raise UnusualError
         op, has_index, has_time = found
         self.add(op, has_index=has_index, has_time=has_time)
@@ -298,7 +303,6 @@ class _JsonReader(_MapReader):
 
     def reading(self) -> Reading:
         events = self.events()
-        self.annotations = dict.fromkeys(sorted(self.annotations))
         is_timed = count_of(self.table.time.column(), 0) < len(events)
         reading = self.regular(Reading(events, "jsonl", where=self.where, timed=is_timed), events)
         if reading is None or self.scanner.timed not in {0, len(events)}:
@@ -307,8 +311,11 @@ class _JsonReader(_MapReader):
 
 
 class _EdnReader(_MapReader):
-    def __init__(self, where: Where, ignored: frozenset[str], *, skims: bool) -> None:
+    def __init__(
+        self, where: Where, ignored: frozenset[str], *, skims: bool, is_last_resort: bool = False
+    ) -> None:
         super().__init__(where, "edn", ignored, skims=skims)
+        self.is_last_resort = is_last_resort
         self.closer = b""  # of the list or vector around the maps
         self.extras: dict[int, dict[str, Any]] = {}
 
@@ -330,7 +337,7 @@ class _EdnReader(_MapReader):
         return end
 
     def _add_record(self, record: Any) -> None:
-        if not isinstance(record, dict):
+        if not isinstance(record, dict) or (self.is_too_slow() and not self.is_last_resort):
             raise UnusualError
         place, fields = self.table.label.size, plain(record)
         if "time_ns" in fields or any(type(fields.get(name, 0)) is not int for name in ("index", "time")):
@@ -361,9 +368,7 @@ class _EdnReader(_MapReader):
         regular = self.regular(reading, events) if is_of_notes else None
         if regular is not None:
             return regular
-        if self.scanner.paths.size:
-            raise _ValuesNeededError
-        if self.scanner.timed not in {0, len(events)}:
+        if not self.is_last_resort or self.scanner.timed not in {0, len(events)}:
             raise UnusualError
         extras: dict[str, list[Any]] = {}
         for place in sorted(self.extras):

@@ -22,6 +22,14 @@ NUMBERED = (
     "if they mean something else, name them with --field f=Input.Op:0=get,1=put,..."
 )
 
+#: Takes the place of a row and one of its values, and returns the values of all records that the row stands for.
+ValuesOf = Callable[[int, Any], list[Any]]
+
+
+def only_value(_place: int, value: Any) -> list[Any]:
+    """The `ValuesOf` for rows that are single records."""
+    return [value]
+
 
 def usual_name(f: str) -> str:
     """Spell the name of an operation as the built-in models do.
@@ -52,11 +60,9 @@ def name_field(row: Mapping[str, Any]) -> tuple[str, Any]:
 def expect_usual_codes(
     rows: Sequence[Mapping[str, Any]],
     source: str,
-    values_of: Callable[[int, Any], list[Any]] = lambda _, value: [value],
+    values_of: ValuesOf,
 ) -> None:
     """Check that the records use their codes as `CODES` has them. Programs number their operations in many ways.
-
-    If a row stands for many records, `values_of` takes its place and one of its values, and returns those of them all.
 
     Raises:
         HistoryError: they may not.

@@ -43,7 +43,9 @@ from splitbrain.checkers.formats.span_fields import (
     OLD,
     REQUESTS,
     RESPONSES,
+    ValuesOf,
     expect_usual_codes,
+    only_value,
     usual_name,
 )
 from splitbrain.checkers.formats.times import NoTimeError, column_of, end_of, moments
@@ -68,10 +70,8 @@ _WRITTEN_PATHS = _paths(REQUESTS, ARGUMENTS)
 _OLD_PATHS, _NEW_PATHS = _paths(REQUESTS, OLD), _paths(REQUESTS, NEW)
 _ANSWER_PATHS = _paths(RESPONSES, ANSWERS)
 _ERROR_PATHS = _paths(RESPONSES, ERRORS)
-#: The fields whose values are only copied into events, unless `is_outcome` holds.
-DATA_PATHS = frozenset(
-    (*_CLIENTS, "revision", *_KEY_PATHS, *_WRITTEN_PATHS, *_OLD_PATHS, *_NEW_PATHS, *_ANSWER_PATHS)
-)
+#: The names of the fields whose values a reader interprets, rather than copying them into events.
+INTERPRETED_NAMES = frozenset((*NAMES, *_STATES, *ERRORS))
 _ENDS = (True, False)  # whether it is the call
 
 
@@ -119,11 +119,6 @@ def is_known(name: str) -> bool:
     return name in _KNOWN or column_of(name) is not None or end_of(name) is not None
 
 
-def may_hold_fields(name: str) -> bool:
-    """Whether a map under this name may be a group of further fields, rather than one value."""
-    return name in _GROUPS or not is_known(name)
-
-
 def _first(fields: Mapping[str, Any], names: Sequence[str]) -> Any:
     for name in names:
         if (value := fields.get(name)) is not None:
@@ -144,10 +139,38 @@ def read_spans(
         located = (etcd.Located(record, where(place)) for place, record in enumerate(records))
         return etcd.read_report(located, (), source)
     calls, returns = decode_times(recorded_times(rows), source, where)
-    notes: dict[str, None] = {}
     clients = [client_of(recorded_client(row)) for row in rows]
-    values = None if terms is None else recorded.take_from_spans(rows, terms, form, source, notes)
-    rests = [flatten(row) for row in rows]
+    spans, rests, notes = take_spans(rows, form, source, where, terms)
+    lines = _lines(clients, spans, calls, returns)
+    return Reading(
+        lines,
+        form,
+        where=lambda place: where(lines[place].index),
+        timed=True,
+        notes=notes,
+        extras=extra_columns(rests, lines),
+        is_whole=True,
+        names_processes=any(client is not None for client in clients),
+    )
+
+
+def take_spans(
+    rows: Sequence[dict[str, Any]],
+    form: str,
+    source: str,
+    where: Where,
+    terms: ModelTerms | None,
+    *,
+    values_of: ValuesOf = only_value,
+) -> tuple[list[Span], list[dict[str, Any]], tuple[str, ...]]:
+    """Return the operation of each row, its remaining fields, and notes."""
+    notes: dict[str, None] = {}
+    values = (
+        None
+        if terms is None
+        else recorded.take_from_spans(rows, terms, form, source, notes, values_of=values_of)
+    )
+    rests = [_flatten(row) for row in rows]
     written = {
         value
         for rest in rests
@@ -157,25 +180,15 @@ def read_spans(
     spans = [
         _recorded_span(values[place], rest, Position(source, where, place))
         if values
-        else take_span(rest, written, Position(source, where, place), notes)
+        else _take_span(rest, written, Position(source, where, place), notes)
         for place, rest in enumerate(rests)
     ]
     if NUMBERED in notes:
-        expect_usual_codes(rows, source)
-    lines = _lines(clients, spans, calls, returns)
-    return Reading(
-        lines,
-        form,
-        where=lambda place: where(lines[place].index),
-        timed=True,
-        notes=tuple(notes),
-        extras=extra_columns(rests, lines),
-        is_whole=True,
-        names_processes=any(client is not None for client in clients),
-    )
+        expect_usual_codes(rows, source, values_of)
+    return spans, rests, tuple(notes)
 
 
-def flatten(row: Mapping[str, Any]) -> dict[str, Any]:
+def _flatten(row: Mapping[str, Any]) -> dict[str, Any]:
     """The fields of a record, except its client and times, with those of its request and response by their paths."""
     fields: dict[str, Any] = {}
     client = next((name for name in _CLIENTS if row.get(name) is not None), None)
@@ -198,7 +211,7 @@ def flatten(row: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def extra_columns(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Columns:
-    """The fields that `take_span` left: those of a request on the invocation, those of a response on the completion."""
+    """The fields left by `_take_span`: those of a request on the invocation, those of a response on the completion."""
     columns: dict[str, list[Any]] = {}
     for place, op in enumerate(lines if any(rests) else ()):
         others = RESPONSES if op.type == "invoke" else REQUESTS
@@ -288,7 +301,7 @@ def _columns(names: Iterable[str], *, is_call: bool) -> tuple[list[str], int]:
     return [name for end, name in found if end.unit == unit], unit
 
 
-def take_span(fields: dict[str, Any], written: set[str], where: Position, notes: dict[str, None]) -> Span:
+def _take_span(fields: dict[str, Any], written: set[str], where: Position, notes: dict[str, None]) -> Span:
     """An operation of Porcupine, or one that is written plainly. The fields that it uses are removed."""
     f = _operation(fields, where, notes)
     key, revision = (
@@ -299,7 +312,7 @@ def take_span(fields: dict[str, Any], written: set[str], where: Position, notes:
     kind, error = _ending(fields, where)
     if f in READS:
         answers = [
-            path for path in _ANSWER_PATHS if path in fields and not is_outcome(path, fields[path], written)
+            path for path in _ANSWER_PATHS if path in fields and not _is_outcome(path, fields[path], written)
         ]
         result = _take(fields, answers)
         if outcome_of(error) == "absent":
@@ -351,7 +364,7 @@ def _operation(fields: dict[str, Any], where: Position, notes: dict[str, None]) 
     return usual_name(f)
 
 
-def is_outcome(path: str, value: Any, written: set[str]) -> bool:
+def _is_outcome(path: str, value: Any, written: set[str]) -> bool:
     """Whether a field such as ``result`` holds a word for how the read ended, rather than its answer."""
     return leaf(path) in RESULT_NAMES and outcome_of(value) is not None and value not in written
 
@@ -455,4 +468,6 @@ def recorded_client(row: Mapping[str, Any]) -> Any:
 
 def client_of(value: Any) -> Hashable:
     """Return the canonical form of a client's name."""
+    if type(value) is int:
+        return value
     return process_of(value) if isinstance(value, float | str) else freeze(value)

@@ -89,11 +89,10 @@ class UnusedFields(FieldTable):
         if vocabulary.is_error_name(name):
             place = next((place for place in answered if column[place] not in EMPTY), None)
             return place, [] if place is None else [f"error={name}"]
-        if (
-            self.is_known_early(column)
-            or not _is_code(name, [column[place] for place in answered])
-            or self._is_on_failures(column)
-        ):
+        if self.is_known_early(column) or not _is_code(name, [column[place] for place in answered]):
+            return None, []
+        self.need_all_values(name)
+        if self._is_on_failures(column):
             return None, []
         if self.is_about_conditions(column):
             refused = next(
@@ -138,12 +137,16 @@ class UnusedFields(FieldTable):
             one for place, one in words.items() if lines[place].f in READS and lines[place].value not in EMPTY
         }
         good |= {one for one, outcome in known.items() if outcome == "ok"}
-        counts = Counter(one for one in words.values() if one not in good)
+        counts: Counter[str] = Counter()
+        for place, one in words.items():
+            if one not in good:
+                counts[one] += self.weight(place)
+        total = sum(map(self.weight, words))
         has_success_word = bool(good - {"null", ""})
         if len(good - {"null", ""}) > 1 or not counts:
             return []
         if counts.keys() <= {"true", "false"}:
-            is_usual = "false" not in counts or counts.total() >= min(len(words), _CONSTANT_FROM)
+            is_usual = "false" not in counts or counts.total() >= min(total, _CONSTANT_FROM)
             is_constant = len(counts) == 1 and is_usual and not has_success_word and self._is_uniform(words)
             return [] if is_constant else [[one] for one in ("false", "true") if one in counts]
         is_suspect = any(known[one] or suggests_failure(one) for one in counts)
@@ -152,7 +155,7 @@ class UnusedFields(FieldTable):
         if not has_success_word and self._covers_an_operation(words, good):
             harmless = (one for one, _ in counts.most_common() if not (known[one] or suggests_failure(one)))
             del counts[next(harmless, "")]
-        is_rare = 2 * counts.total() <= len(words) or is_suspect or is_status_name(name)
+        is_rare = 2 * counts.total() <= total or is_suspect or is_status_name(name)
         return [list(counts)] if counts and is_rare else []
 
     def _is_uniform(self, words: Mapping[int, str]) -> bool:
@@ -219,7 +222,10 @@ class UnusedFields(FieldTable):
         ):
             return False
         distinct = len(set(keys))
-        return distinct > 1 and (distinct < len(keys) or vocabulary.is_key_name(name) or has_keys)
+        if distinct < 2:
+            return False
+        has_repeats = distinct < len(keys) or (self.sample is not None and self.sample.has_repeats(name))
+        return has_repeats or vocabulary.is_key_name(name) or has_keys
 
 
 def could_matter(name: str, value: Any, op: Op) -> bool:

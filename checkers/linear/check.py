@@ -100,6 +100,8 @@ class Check:
         self.proofs: dict[Hashable, Sequence[Operation]] = {}
         #: Why the guard interrupted the check, if it did.
         self.overrun = ""
+        #: The problems that `_is_straight` left, whose memoized steps the next search reuses.
+        self._tried: dict[Hashable, Problem] = {}
 
     @property
     def keys(self) -> list[Hashable]:
@@ -197,16 +199,19 @@ class Check:
         """For a user's model, whose steps are slow, try to find an order with few of them."""
         if self.algorithm != "auto" or not isinstance(self.model, UserModel) or reaches_of(self.model):
             return False
-        from splitbrain.checkers.linear.process_order import straight_order  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear.compiled_search import straight_order  # noqa: PLC0415  (rule 2)
 
         operations = self.operations(key)
         detours = min(_DETOURS_PER_OPERATION * len(operations), _DETOURS + len(operations) // 2)
         meter = self._meter(key, min(len(operations) + detours, self.budget.configurations // 2))
         if meter is None:
             return False
-        order = straight_order(operations, self.model, meter)
+        problem = compile_problem(operations, self.model)
+        order = straight_order(problem, meter)
         self.spent += meter.used
-        if order is not None:
+        if order is None:
+            self._tried[key] = problem
+        else:
             self._settle(key, Outcome(True, 0, meter.used, "wgl-dfs"))
             self._prove(key, order)
         return order is not None
@@ -377,8 +382,7 @@ class Check:
         meter = self._meter(key, configurations)
         if meter is None:
             return
-        operations = self.operations(key)
-        problem = compile_problem(operations, self.model)
+        problem = self._tried.pop(key, None) or compile_problem(self.operations(key), self.model)
         outcome = by(problem, meter)
         self.spent += meter.used
         self._settle(key, outcome)

@@ -30,6 +30,8 @@ from splitbrain.checkers.compiled.arrays import Column, full, indexes_of
 from splitbrain.checkers.compiled.configurations import BY_TABLE, COUNT_MAX, SearchTask
 from splitbrain.checkers.compiled.level_search import LevelSearch
 from splitbrain.checkers.compiled.quick_search import LINEARIZABLE, NOT_LINEARIZABLE
+from splitbrain.checkers.compiled.straight_search import StraightSearch
+from splitbrain.checkers.history import Operation
 from splitbrain.checkers.linear.problem import GENERAL, NEVER, OVERWRITE, PURE, Meter, Problem
 from splitbrain.checkers.linear.search import EASY_PER_OPERATION, Outcome, Trail
 
@@ -212,3 +214,13 @@ def search(
     began_s = now_s()
     until_s = began_s + _EXPLORE_PART * (meter.deadline_s - began_s) if wants_table else -math.inf
     return CompiledSearcher(problem, until_s).search(meter, orders)
+
+
+def straight_order(problem: Problem, meter: Meter) -> list[Operation] | None:
+    """Return an unverified linearization, if `checkers.compiled.straight_search` finds one within the budget."""
+    call, ret, kind = (array("q", column) for column in (problem.call, problem.ret, problem.kind))
+    is_pure = array("q", [effect == PURE for effect in problem.effect])
+    straight = StraightSearch(call, ret, kind, is_pure, problem.next)
+    is_found = straight.run(min(meter.left, meter.held_max), meter.is_late)
+    meter.count(straight.configurations)
+    return [problem.operations[place] for place in straight.order.column()] if is_found else None

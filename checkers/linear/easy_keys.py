@@ -7,6 +7,7 @@ from collections.abc import Hashable, Sequence
 from splitbrain.checkers.compiled import pairing
 from splitbrain.checkers.compiled.arrays import full
 from splitbrain.checkers.compiled.quick_search import (
+    CLOCK_MASK,
     CONFIGURATION_BYTES,
     LINEARIZABLE,
     UNDECIDED,
@@ -41,8 +42,13 @@ def decide(columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter) -> di
     easy = EASY_COUNTER if columns.kind == pairing.COUNTERS else EASY
     status = full(len(columns.keys), UNPLACED)
     decided: dict[Hashable, bool] = {}
+    next_clock_read = 0
     for key in keys:
-        if meter.left <= 0 or meter.is_late():
+        if meter.used >= next_clock_read:
+            if meter.is_late():
+                break
+            next_clock_read = meter.used + CLOCK_MASK
+        if meter.left <= 0:
             break
         number, operations = columns.numbers[key], columns.operations_of(key)
         initial = columns.initial_value[number]

@@ -201,18 +201,24 @@ class _Graph:
                 self._add_edge(node, _after_required(node, index, state))
         if self.optional and self.optional[0].call < _return_of(self.required[node.position]):
             self._allocate(_NODE_BYTES)
-            self.digraph.add_edge(node, node._replace(is_fallback=True))
+            self.digraph.add_edge(node, Configuration(*node[:-1], is_fallback=True))
 
     def _add_optional_edges(self, node: Configuration, next_calls: dict[int, int]) -> None:
         next_return = _return_of(self.required[node.position])
         for group in self._interchangeable:
             if self.optional[group[0]].call > next_return:
                 break
-            unused = ((i, self.optional[i]) for i in group if not node.optional >> i & 1)
-            index = next((i for i, op in unused if op.call < next_calls.get(op.process, math.inf)), None)
-            if index is None or self.optional[index].call > next_return:
+            for index in group:
+                operation = self.optional[index]
+                if not node.optional >> index & 1 and operation.call < next_calls.get(
+                    operation.process, math.inf
+                ):
+                    break
+            else:
                 continue
-            state = self._step(node, self.optional[index])
+            if operation.call > next_return:
+                continue
+            state = self._step(node, operation)
             if state is not None:
                 self._add_edge(
                     node, Configuration(node.position, node.ahead, state, node.optional | 1 << index)
@@ -220,7 +226,7 @@ class _Graph:
 
     def _add_edge(self, source: Configuration, target: Configuration) -> None:
         known = self._optional_sets.setdefault((target.position, target.ahead, target.state), [])
-        if any(optional & target.optional == optional for optional in known):
+        if known and any(optional & target.optional == optional for optional in known):
             return
         if len(known) < _SUBSETS_MAX:
             known.append(target.optional)

@@ -27,7 +27,6 @@ from splitbrain.checkers.linear.problem import (
     ILLEGAL,
     NEVER,
     PURE,
-    Exhausted,
     Meter,
     compile_problem,
 )
@@ -163,7 +162,6 @@ class _Object:
 
     Attributes:
         furthest: the operation with the latest completion that a search reached and did not pass.
-        first_order: the order that the search from `start` found.
     """
 
     def __init__(
@@ -179,7 +177,6 @@ class _Object:
         self.order = _Precedence(problem.operations, real_time=real_time)
         self.start = _Node(self.order.start, problem.initial, 0)
         self.furthest = next(iter(self.order.start.heads), _NONE)
-        self.first_order: list[Operation] = []
         self._meter = meter
         infos = (number for number, ret in enumerate(problem.ret) if ret == NEVER)
         self._bits = {number: 1 << bit for bit, number in enumerate(infos)}
@@ -297,9 +294,6 @@ class _Object:
             self._meter.spend(len(seen) + len(self._dead))
             number, node = move
             if not node.cut.heads or self.known_move(node) != _NONE:
-                if root is self.start:
-                    numbers = (*(step[0] for step in path[1:]), number)
-                    self.first_order = [self.problem.operations[one] for one in numbers]
                 for entered_by, earlier, _ in reversed(path):
                     self._viable.setdefault(earlier[:2], []).append((earlier.infos, number))
                     number = entered_by
@@ -308,18 +302,6 @@ class _Object:
         for core, infos in seen.items():
             self._dead.setdefault(core, []).extend(infos)
         return False
-
-
-def straight_order(operations: Sequence[Operation], model: Model, meter: Meter) -> list[Operation] | None:
-    """Return an unverified linearization of one object, if it is found within the budget.
-
-    This search tries one move at a time, so on an easy history it asks the model less than `checkers.linear.search`.
-    """
-    one = _Object(operations, model, (), meter, real_time=True)
-    try:
-        return one.first_order if one.is_viable(one.start) else None
-    except Exhausted:
-        return None
 
 
 class _Frame(NamedTuple):

@@ -47,6 +47,7 @@ _OPTIONAL = (
 )
 #: Searches take operations that differ only in these attributes for equal, until a step reads one.
 _DETAILS = ("process", "call", "ret", "invoke_index", "complete_index", "call_ns", "ret_ns", "revision")
+_PLAIN_TYPES = frozenset({int, str, frozenset, tuple})
 _NO_STATE = Inconsistent("has no possible next state")
 
 _Result = TypeVar("_Result")
@@ -131,6 +132,17 @@ def validate_model(model: Any) -> Model:
 
 
 vetted = validate_model  # its released name
+
+
+def _is_plain_state(result: object) -> bool:
+    """Whether the result of a step is certainly a state. A pair may be a flag and a state, as in Porcupine."""
+    if type(result) is not tuple:
+        return type(result) in _PLAIN_TYPES
+    try:
+        hash(result)
+    except TypeError:
+        return False
+    return len(result) != 2 or _PLAIN_TYPES.issuperset(map(type, result))
 
 
 class _At:
@@ -303,8 +315,12 @@ class UserModel:
             raise ImpureError(
                 f"step() of the model {self.name} mutated the state {_At(state, operation)}: return a new state instead"
             )
-        if not (is_sampled or self._has_effects) and (after is state or type(after) is Inconsistent):
-            return after
+        if not (is_sampled or self._has_effects):
+            if after is state or type(after) is Inconsistent:
+                return after
+            if _is_plain_state(after):
+                self._remember(state, operation, after)
+                return after
         at = _At(state, operation)
         again = self._ask(state, operation) if is_sampled else after
         if isinstance(after, Inconsistent) and isinstance(again, Inconsistent):
@@ -329,7 +345,9 @@ class UserModel:
         return after
 
     def _remember(self, state: State, operation: Operation, after: State) -> None:
-        if not self._is_refusal(operation):  # else the answer may not be the model's
+        if operation.result is not FALSE or not self._is_refusal(
+            operation
+        ):  # else the answer may not be the model's
             self._sample.add((state, operation, after))
 
     def look_at_text(self, state: State, operation: Operation, after: State) -> None:

@@ -38,6 +38,7 @@ from splitbrain.checkers.history import READS, Operation
 from splitbrain.checkers.linear.explain.clashing_writes import clashing
 from splitbrain.checkers.linear.explain.weakening import between, first_impossible, give_up
 from splitbrain.checkers.linear.problem import (
+    CONFIG_BYTES,
     Exhausted,
     Levels,
     Meter,
@@ -58,6 +59,8 @@ _CHECKS_MAX = 1_500
 _CONFIGURATIONS_PER_CHECK = 3_000
 _CONFIGURATIONS_TOTAL = 60_000
 _BYTES_MAX = 1 << 28
+#: The search for dead ends stops as soon as more configurations wait than it may expand.
+_DEAD_END_BYTES_MAX = _CONFIGURATIONS_PER_CHECK * CONFIG_BYTES
 _SEARCHED_MAX = 4_000
 _STATES_MAX = 6
 #: A history of fewer completions is told from its start.
@@ -573,7 +576,7 @@ def _dead_ends(
     what = ""
     for start in starts:
         problem = compile_exact(core, _From(model, start))
-        searcher = Searcher(problem, Meter(_CONFIGURATIONS_PER_CHECK, _BYTES_MAX, now_s() + 3600))
+        searcher = Searcher(problem, Meter(_CONFIGURATIONS_PER_CHECK, _DEAD_END_BYTES_MAX, now_s() + 3600))
         outcome = searcher.bfs()
         if outcome.valid is not False:
             return _Reasons()

@@ -101,8 +101,8 @@ sys.path.insert(0, "benchmarks")
 import linearizability_fuzz, reader_fuzz
 from splitbrain.checkers import check_linearizable
 for seed in range({count}):
-    form, data = reader_fuzz.random_file(random.Random(seed))
-    print(reader_fuzz.outcome(data, form)[0])
+    form, data, mapping = reader_fuzz.random_file(random.Random(seed))
+    print(reader_fuzz.outcome(data, form, mapping)[0])
     rng = random.Random(seed)
     print(check_linearizable(*linearizability_fuzz.random_history(rng, rng.choice(("kv", "string-kv", "counter")))))
 """

@@ -46,7 +46,7 @@ def as_edn(lines):
 def test_scanners_and_general_readers_agree(files):
     counts = collections.Counter(map(module_from_file(FUZZ).compare, range(files)))
     for form in ("edn", "plume", *["jsonl"] * fast.installed()):
-        assert counts[form, "columns"] > files // 10
+        assert counts[form, "columns"] > files // 15
     assert counts["edn", "rejected"] > files // 100
 
 

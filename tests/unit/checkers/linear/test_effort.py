@@ -74,6 +74,17 @@ def test_a_late_mutation_of_the_state_is_caught():
     assert "mutated the state" in check(in_rounds(*[ADD] * 800), Mutating()).cause
 
 
+@pytest.mark.parametrize(
+    ("wrong", "cause"), [((1, [], 2), "not hashable"), ((True, 1), "returned (True, 1)")]
+)
+def test_a_late_result_that_is_no_state_is_caught(wrong, cause):
+    class Confused(Total):
+        def step(self, state, _operation):
+            return wrong if state == 700 else state + 1
+
+    assert cause in check(in_rounds(*[ADD] * 800), Confused()).cause
+
+
 def test_a_hard_key_does_not_delay_the_verdict_on_another():
     hard = [("y", "look", None, -1), *(("y", "add", 1 << n, None) for n in range(16))]
     verdict = check(in_rounds(hard, WRONG), Total())

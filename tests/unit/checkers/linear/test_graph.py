@@ -101,7 +101,7 @@ def test_it_agrees_with_brute_force_on_every_model(fuzz, count):
     [
         ("optional & target.optional == optional", "True"),
         ("if self._is_pure[index] and self._step(", "if self._step("),
-        ("index is None or self.optional[index].call > next_return", "True"),
+        ("operation.call > next_return", "True"),
         ("uncalled and required[uncalled[-1]].call < _return_of(operation)", "uncalled"),
         ("(op.f, op.key, op.argument, op.result, op.status, op.revision)", "op.f"),
     ],

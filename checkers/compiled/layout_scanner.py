@@ -1,0 +1,193 @@
+"""The scanner for records of any layout, in JSON or EDN. It knows nothing of what their fields mean.
+
+It fills a `checkers.compiled.layouts.Layouts`, which `checkers.formats.layouts` interprets.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from splitbrain.checkers.compiled import use_compiled
+from splitbrain.checkers.compiled.arrays import Bytes, Column, Ints, Numbering, Vector, column_of, full
+from splitbrain.checkers.compiled.events import INTEGER, INTEGER_MAX, NIL, OPAQUE, TEXT, TextTable
+from splitbrain.checkers.compiled.layouts import ANY_TEXT, GROUP, SKIMMED, Layouts
+from splitbrain.checkers.compiled.lexer import CLOSE_MAP, CLOSE_VECTOR, NEWLINE, OPEN_MAP, Lexer
+from splitbrain.checkers.compiled.span_order import NO_RETURN
+
+#: Traits of a field, as bits: its token is only a type; a string or number in it is not kept; a map in it holds further
+#: fields; its texts are no data; those of its texts are no data that `is_word` accepts.
+IS_DATA, IS_SKIMMED, IS_GROUP, HAS_NAMES, HAS_WORDS = 1, 2, 4, 8, 16
+#: What is known of a text, as bits.
+_IS_TESTED, _IS_WORD, _WAS_DATA = 1, 2, 4
+_NAMES_MAX = 256
+#: The events that a record of a whole operation can have: its invocation, its completion, and that without a return.
+SPAN_ROWS = 3
+
+
+class LayoutScanner:
+    """Collects the records of successive buffers.
+
+    Args:
+        lexer: for the file's format.
+        is_array: whether the records are the elements of a JSON array.
+        traits_of: is called once for each new path, with the path around it or -1, and its name.
+        is_word: is called once for each text in the fields with `HAS_WORDS`.
+
+    Attributes:
+        is_closed: whether the last record was followed by the end of the array.
+        has_word_as_data: whether a text was a word in one field and data in another.
+    """
+
+    layouts: Layouts
+    is_closed: bool
+    has_word_as_data: bool
+    _lexer: Lexer
+    _is_array: bool
+    _traits_of: Any
+    _is_word: Any
+    _paths: Numbering  # of the path around it, and its name
+    _traits: Vector
+    _text_flags: Vector
+    _spellings: TextTable
+    _spelling: Vector  # for each path, the bytes from its name up to its value, as they were first read
+    _successor: Vector  # for each path, the one that followed it last
+    _previous: int
+
+    def __init__(self, lexer: Lexer, is_array: bool, traits_of: Any, is_word: Any) -> None:
+        self._lexer, self._is_array, self._traits_of, self._is_word = lexer, is_array, traits_of, is_word
+        self.is_closed = self.has_word_as_data = False
+        self.layouts, self._paths, self._spellings = Layouts(lexer.table), Numbering(), TextTable(())
+        self._traits, self._text_flags, self._spelling, self._successor = (
+            Vector(),
+            Vector(),
+            Vector(),
+            Vector(),
+        )
+        self._successor.reserve(_NAMES_MAX)
+        self._previous = 0
+
+    def scan(self, data: Bytes, start: int) -> int:
+        """Read records from `start` on, and return the offset of the first one that was not read."""
+        self._lexer.start(data, start)
+        while True:
+            start = self._lexer.next_record()
+            if self.is_closed or not self._lexer.to_map() or not self._fields(-1) or not self._end_record():
+                self.layouts.drop_record()
+                return start
+            self.layouts.end_record()
+
+    def _end_record(self) -> bool:
+        byte = self._lexer.next_byte()
+        if not self._is_array:
+            return self._lexer.is_edn or byte == NEWLINE
+        self.is_closed = byte == CLOSE_VECTOR
+        return self.is_closed or self._lexer.pass_comma()
+
+    def _fields(self, parent: int) -> bool:
+        self._lexer.at += 1
+        first = self.layouts.values.size
+        while self._lexer.next_byte() != CLOSE_MAP:
+            if self.layouts.values.size > first and not self._lexer.pass_comma():
+                return False
+            path = self._successor.items[self._previous]
+            if not self._pass_name(path, parent):
+                path = self._path(parent)
+                if path < 0:
+                    return False
+                self._successor.items[self._previous] = path
+            self._previous = path
+            if not self._value(path):
+                return False
+        self._lexer.at += 1
+        return True
+
+    def _pass_name(self, path: int, parent: int) -> bool:
+        """Move to the value of the next field if that has the expected path, which saves looking up its name."""
+        if path == self._traits.size or self._paths.first.items[path] != parent:
+            return False
+        at, spelling = self._lexer.at, self._spelling.items[path]
+        for n in range(self._spellings.starts.items[spelling], self._spellings.starts.items[spelling + 1]):
+            if self._lexer.data[at] != self._spellings.data[n]:
+                return False
+            at += 1
+        self._lexer.at = at
+        self._lexer.next_byte()
+        return True
+
+    def _path(self, parent: int) -> int:
+        """Move to the value of the next field, and return the number of its path, or -1."""
+        start = self._lexer.at
+        name = self._lexer.code(0)
+        if name & 3 != TEXT or self._traits.size == _NAMES_MAX or not self._lexer.to_value():
+            return -1
+        path = self._paths.number(parent, name)
+        if path == self._traits.size:
+            self._traits.append(self._traits_of(parent, self._lexer.table.decode_value(name)))
+            self._spelling.append(self._spellings.number(self._lexer.data, start, self._lexer.at))
+        return path
+
+    def _value(self, path: int) -> bool:
+        traits = self._traits.items[path]
+        if traits & IS_GROUP != 0 and self._lexer.data[self._lexer.at] == OPEN_MAP:
+            self.layouts.add_field(path, GROUP, NIL)
+            return self._fields(path)
+        if traits & IS_SKIMMED != 0 and self._lexer.skim():
+            self.layouts.add_field(path, SKIMMED, NIL)
+            return True
+        code = self._lexer.code(0)
+        if code == OPAQUE:
+            return False
+        token = self._lexer.table.identity(code) if traits & IS_DATA == 0 else self.layouts.type_token(code)
+        if token == ANY_TEXT and (traits & HAS_NAMES != 0 or self._is_word_here(code >> 2, traits)):
+            token = code
+        self.layouts.add_field(path, token, code)
+        return True
+
+    def _is_word_here(self, text: int, traits: int) -> bool:
+        if text >= len(self._text_flags.items):
+            self._text_flags.reserve(text + 1)
+        flags = self._text_flags.items[text]
+        if traits & HAS_WORDS == 0:
+            flags |= _WAS_DATA
+        elif flags & _IS_TESTED == 0:
+            flags |= _IS_TESTED | (_IS_WORD if self._is_word(self._lexer.table.texts.text(text)) else 0)
+        self._text_flags.items[text] = flags
+        if flags & _IS_WORD != 0 and flags & _WAS_DATA != 0:
+            self.has_word_as_data = True
+        return flags & _IS_WORD != 0
+
+
+def span_rows(events: Ints, layout: Ints, ret: Ints) -> Column:
+    """Replace the events of a `Schedule` with their records, and return their rows; each layout has `SPAN_ROWS`."""
+    rows: Ints = full(len(events), 0)
+    for n in range(len(events)):
+        record = events[n] >> 1
+        rows[n] = SPAN_ROWS * layout[record] + (
+            0 if events[n] & 1 == 0 else 2 if ret[record] == NO_RETURN else 1
+        )
+        events[n] = record
+    return column_of(rows)
+
+
+def decode_plain_times(call: Ints, ret: Ints, unit: int) -> bool:
+    """Turn the codes of times into nanoseconds in place, if all are integers and no return precedes its call."""
+    limit = INTEGER_MAX // unit
+    for n in range(len(call)):
+        end = call[n] if ret[n] == NIL else ret[n]
+        if call[n] & 3 != INTEGER or end & 3 != INTEGER or not 0 <= call[n] >> 2 <= end >> 2 <= limit:
+            return False
+    for n in range(len(call)):
+        call[n] = unit * (call[n] >> 2)
+        ret[n] = NO_RETURN if ret[n] == NIL else unit * (ret[n] >> 2)
+    return True
+
+
+def number_in_place(codes: Ints) -> Column:
+    """Replace each code with its index among the distinct ones, and return those."""
+    distinct: Numbering = Numbering()
+    for n in range(len(codes)):
+        codes[n] = distinct.number(0, codes[n])
+    return distinct.second.column()
+
+
+use_compiled(globals())

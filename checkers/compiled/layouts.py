@@ -1,0 +1,271 @@
+"""Records that are split into a *layout* and the codes of their fields, so that Python code reads each layout once.
+
+The layout is the sequence of a record's fields, each with a *token*: the identity of its value, or only the value's
+type if the field holds data. A long history has few layouts.
+
+An *operand* says how to get a value from each record of one layout. It is the code of a constant that is no list,
+``4 * n + LIST`` for the record's n-th field, or the result of `Layouts.composite`.
+"""
+
+from __future__ import annotations
+
+from splitbrain.checkers.compiled import use_compiled
+from splitbrain.checkers.compiled.arrays import Column, Ints, Numbering, Vector, column_of, full
+from splitbrain.checkers.compiled.events import (
+    EMPTY_TEXT,
+    FIRST_MAP,
+    INTEGER,
+    LIST,
+    NIL,
+    NODE_SHIFT,
+    OPAQUE,
+    TEXT,
+    EventTable,
+)
+from splitbrain.checkers.compiled.pairing import Pairs
+
+#: The tokens for types. None of them is the identity of a value.
+ANY_MAP, ANY_INTEGER, ANY_TEXT, ANY_LIST, ANY_PAIR, ANY_FRACTION = -5, -9, -13, -17, -21, -25
+#: The tokens of a map that holds further fields, and of a value that was not kept.
+GROUP, SKIMMED = -29, -33
+PATHS_MAX = 1 << 24
+#: The fields of an operation in `OperationLayouts` have numbers below this.
+_SLOTS_MAX = 1 << 12
+
+
+class Layouts:
+    """Records and their layouts.
+
+    Attributes:
+        prefixes: of layouts. Each is ``PATHS_MAX * shorter + path`` and a token; the empty prefix is -1.
+        whole: of 0 and a prefix that is a whole record. Its numbers are those of the layouts.
+        layout: of each record.
+        first_record: of each layout.
+        values: the codes of all fields.
+        starts: of each record among `values`, and of the record that is being added.
+    """
+
+    table: EventTable
+    prefixes: Numbering
+    whole: Numbering
+    layout: Vector
+    first_record: Vector
+    values: Vector
+    starts: Vector
+    _prefix: int
+    _latest: Vector  # for each prefix plus 1, the prefix that extended it last, or -1
+    _composites: Vector  # for each, whether it is a map, its length and its operands
+
+    def __init__(self, table: EventTable) -> None:
+        self.table, self._prefix = table, -1
+        self.prefixes, self.whole = Numbering(), Numbering()
+        self.layout, self.first_record, self.values, self.starts = Vector(), Vector(), Vector(), Vector()
+        self._latest, self._composites = Vector(), Vector()
+        self.starts.append(0)
+        self._latest.append(-1)
+
+    def type_token(self, code: int) -> int:
+        """Return the token of data. Constants, 0 and empty values keep their identity: they may stand for no value."""
+        if code & 3 == INTEGER:
+            return code if code == INTEGER else ANY_INTEGER
+        if code & 3 == TEXT:
+            return code if code == 4 * EMPTY_TEXT + TEXT else ANY_TEXT
+        if code & 3 == LIST:
+            length = self.table.length(code)
+            return self.table.identity(code) if length == 0 else ANY_PAIR if length == 2 else ANY_LIST
+        if code < 0:
+            return ANY_FRACTION if code & 4 == 0 else ANY_INTEGER
+        return ANY_MAP if code > FIRST_MAP else code
+
+    def add_field(self, path: int, token: int, code: int) -> None:
+        """Add a field to the current record."""
+        link, prefix = PATHS_MAX * self._prefix + path, self._latest.items[self._prefix + 1]
+        if (
+            prefix < 0
+            or self.prefixes.first.items[prefix] != link
+            or self.prefixes.second.items[prefix] != token
+        ):
+            prefix = self.prefixes.number(link, token)
+            self._latest.items[self._prefix + 1] = prefix
+            if prefix + 1 == self._latest.size:
+                self._latest.append(-1)
+        self._prefix = prefix
+        self.values.append(code)
+
+    def end_record(self) -> None:
+        """Keep the current record."""
+        layout = self.whole.number(0, self._prefix)
+        if layout == self.first_record.size:
+            self.first_record.append(self.layout.size)
+        self.layout.append(layout)
+        self.starts.append(self.values.size)
+        self._prefix = -1
+
+    def drop_record(self) -> None:
+        """Forget the fields of the current record."""
+        self.values.size, self._prefix = self.starts.items[self.layout.size], -1
+
+    def example(self, layout: int) -> Column:
+        """Return the codes of a layout's first record."""
+        record = self.first_record.items[layout]
+        return column_of(self.values.items)[self.starts.items[record] : self.starts.items[record + 1]]
+
+    def composite(self, is_map: bool, operands: Ints) -> int:
+        """Return the operand for a list of operands, or for the map whose keys and values alternate in it."""
+        offset = self._composites.size
+        self._composites.append(1 if is_map else 0)
+        self._composites.append(len(operands))
+        for n in range(len(operands)):
+            self._composites.append(operands[n])
+        return 4 * (-1 - offset) + LIST
+
+    def codes(self, records: Ints, rows: Ints, operands: Ints) -> Column:
+        """Evaluate ``operands[rows[n]]`` on each of ``records[n]``."""
+        out: Ints = full(len(records), 0)
+        for n in range(len(out)):
+            operand = operands[rows[n]]
+            out[n] = operand if operand & 3 != LIST else self._evaluate(records[n], operand)
+        return column_of(out)
+
+    def _evaluate(self, record: int, operand: int) -> int:
+        if operand & 3 != LIST:
+            return operand
+        if operand > 0:
+            return self.values.items[self.starts.items[record] + (operand >> 2)]
+        at = -1 - (operand >> 2)
+        offset = self.table.new_list(self._composites.items[at + 1])
+        for n in range(self._composites.items[at + 1]):
+            code = self._evaluate(record, self._composites.items[at + 2 + n])
+            self.table.cells.items[offset + 1 + n] = code
+        if self._composites.items[at] == 0:
+            return 4 * offset + LIST
+        code = self.table.map_code(4 * offset + LIST)
+        if code == OPAQUE:
+            raise OverflowError("the map has too many entries")
+        self.table.release_cells(offset)
+        return code
+
+
+class OperationLayouts:
+    """Makes a record of each operation, from its two events and their extra fields.
+
+    The last element of a list, and the first of a pair, are fields too. Operations of one layout agree in their labels
+    apart from the node, and in which of their fields are equal.
+
+    Attributes:
+        operation: of each event; 0 for a note.
+        row: of each event, twice its layout plus 1 for an invocation or 2 for a completion; 0 for a note.
+    """
+
+    layouts: Layouts
+    operation: Column
+    row: Column
+    _table: EventTable
+    _extras: Ints
+    _is_literal: Ints
+    _words: Numbering
+
+    def __init__(self, table: EventTable, extras: Ints, is_literal: Ints, words: Ints) -> None:
+        """Take the columns of the extra fields end to end, whether each is no data, and the texts that never are."""
+        self.layouts, self._table, self._words = Layouts(table), table, Numbering()
+        self._extras, self._is_literal = extras, is_literal
+        self.operation, self.row = full(table.label.size, 0), full(table.label.size, 0)
+        for n in range(len(words)):
+            self._words.number(0, words[n])
+
+    def fill(self, pairs: Pairs) -> None:
+        """Add all operations."""
+        operation: Ints = self.operation
+        row: Ints = self.row
+        for n in range(pairs.invocation.size):
+            first, last = pairs.invocation.items[n], pairs.completion.items[n]
+            self._add_event(first)
+            if last >= 0:
+                self._add_event(last)
+            self.layouts.end_record()
+            operation[first], row[first] = n, 2 * self.layouts.layout.items[n] + 1
+            if last >= 0:
+                operation[last], row[last] = n, row[first] + 1
+
+    def _add_event(self, place: int) -> None:
+        self.layouts.add_field(0, self._table.label.items[place] & ((1 << NODE_SHIFT) - 1), NIL)
+        self._add_value(1, self._table.key.items[place], False)
+        self._add_value(4, self._table.value.items[place], False)
+        for n in range(len(self._is_literal)):
+            self._add_value(
+                7 + 3 * n, self._extras[n * self._table.label.size + place], self._is_literal[n] == 1
+            )
+
+    def _add_value(self, slot: int, code: int, is_literal: bool) -> None:
+        if code == NIL:
+            return
+        self._add_slot(slot, code, is_literal)
+        length = self._table.length(code)
+        if length > 0:
+            self._add_slot(slot + 1, self._table.element(code, length - 1), False)
+        if length == 2:
+            self._add_slot(slot + 2, self._table.element(code, 0), False)
+
+    def _add_slot(self, slot: int, code: int, is_literal: bool) -> None:
+        if code == NIL:
+            return
+        values: Vector = self.layouts.values
+        equal = start = self.layouts.starts.items[self.layouts.layout.size]
+        while equal < values.size and values.items[equal] != code:
+            if code & 3 == LIST and self._is_same(values.items[equal], code):
+                break
+            equal += 1
+        is_literal = is_literal or (code & 3 == TEXT and self._words.find(0, code) >= 0)
+        token = self._table.identity(code) if is_literal else self.layouts.type_token(code)
+        self.layouts.add_field(_SLOTS_MAX * (equal - start) + slot, token, code)
+
+    def _is_same(self, one: int, other: int) -> bool:
+        if one == other or one & other & 3 != LIST:
+            return one == other
+        if self._table.length(one) != self._table.length(other):
+            return False
+        for n in range(self._table.length(one)):
+            if not self._is_same(self._table.element(one, n), self._table.element(other, n)):
+                return False
+        return True
+
+
+def first_occurrences(table: EventTable, codes: Ints, count_max: int) -> Column:
+    """Return the index at which each distinct value occurs first, for at most `count_max` values."""
+    distinct: Numbering = Numbering()
+    found: Vector = Vector()
+    for n in range(len(codes)):
+        if found.size == count_max:
+            break
+        if distinct.number(0, table.identity(codes[n])) == found.size:
+            found.append(n)
+    return found.column()
+
+
+def distinct_texts(codes: Ints) -> Column:
+    """Return the codes of the distinct texts among some codes."""
+    distinct: Numbering = Numbering()
+    for n in range(len(codes)):
+        if codes[n] & 3 == TEXT:
+            distinct.number(0, codes[n])
+    return distinct.second.column()
+
+
+def decode_integers(codes: Ints) -> bool:
+    """Turn codes into their integers in place, and null into 0; False if one is neither."""
+    for n in range(len(codes)):
+        if codes[n] != NIL and codes[n] & 3 != INTEGER:
+            return False
+        codes[n] >>= 2
+    return True
+
+
+def with_bits_flipped(values: Ints, rows: Ints, masks: Ints) -> Column:
+    """Return each value with the bits of its row's mask flipped."""
+    out: Ints = full(len(values), 0)
+    for n in range(len(out)):
+        out[n] = values[n] ^ masks[rows[n]]
+    return column_of(out)
+
+
+use_compiled(globals())

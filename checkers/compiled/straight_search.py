@@ -1,0 +1,187 @@
+"""A depth-first search that tries one move at a time, so that an easy history needs few steps of a slow model.
+
+It only proposes an order, which the caller verifies. A failure proves nothing: configurations are told apart by a hash
+of their completed operations, and by the number of their indeterminate ones.
+
+The moves of a configuration, in the order in which they are tried:
+
+1. operations that keep the state, as reads that the model may not have declared;
+2. all completed operations that may come next, the earliest return first;
+3. indeterminate operations that change the state.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from splitbrain.checkers.compiled import use_compiled
+from splitbrain.checkers.compiled.arrays import Ints, Numbering, Vector, counting, full, mix
+from splitbrain.checkers.compiled.pairing import NEVER
+
+#: Trying so many indeterminate operations counts as one configuration.
+_INFOS_PER_CONFIGURATION = 16
+_CONFIGURATIONS_PER_CLOCK_READ = 64
+
+
+class StraightSearch:
+    """The search of one object, whose operations are given in the order of their calls.
+
+    Attributes:
+        configurations: how many it has entered.
+        order: the operations that have taken effect.
+    """
+
+    configurations: int
+    order: Vector
+    _call: Ints
+    _ret: Ints
+    _kind: Ints
+    _is_pure: Ints
+    _guesses_reads: bool
+    _step: Any
+    _following: Ints  # a ring of the remaining completed operations; its head is the number of operations
+    _preceding: Ints
+    _infos: Vector
+    _is_used: Ints
+    _ready: Vector
+    _states: Vector  # before each operation of `order`
+    _cursors: Vector  # for each of those, the move to try after it
+    _seen: Numbering  # of `_digest` and a state
+    _least_cost: (
+        Vector  # twice the number of indeterminate operations; one more if it has not been entered yet
+    )
+    _digest: int
+    _cost: int
+    _state: int
+    _cursor: int
+
+    def __init__(self, call: Ints, ret: Ints, kind: Ints, is_pure: Ints, step: Any) -> None:
+        """`is_pure` is by kind. `step` takes a kind and a state, and returns the next state or -1."""
+        self._call, self._ret, self._kind, self._is_pure, self._step = call, ret, kind, is_pure, step
+        self.configurations = self._digest = self._cost = self._state = self._cursor = 0
+        self.order, self._infos, self._ready, self._states = Vector(), Vector(), Vector(), Vector()
+        self._cursors, self._least_cost, self._seen = Vector(), Vector(), Numbering()
+        self._following, self._preceding = counting(1, len(call) + 2), counting(-1, len(call))
+        self._following[len(call)], self._preceding[0] = 0, len(call)
+        self._is_used, self._guesses_reads = full(len(call), 0), True
+        for operation in range(len(call)):
+            self._guesses_reads = self._guesses_reads and is_pure[kind[operation]] == 0
+            if ret[operation] == NEVER:
+                self._infos.append(operation)
+                self._unlink(operation)
+
+    def run(self, configurations_max: int, is_late: Any) -> bool:
+        """Search from the state 0, and return whether `order` has all completed operations."""
+        turns = 0
+        while self._following[len(self._call)] != len(self._call):
+            turns += 1
+            if self.configurations >= configurations_max or (
+                turns % _CONFIGURATIONS_PER_CLOCK_READ == 0 and is_late()
+            ):
+                return False
+            if not self._advance():
+                if self.order.size == 0:
+                    return False
+                self._undo()
+        return True
+
+    def _find_ready(self) -> int:
+        """Sort the completed operations that may come next by their returns, and return the earliest of those."""
+        self._ready.size, horizon, operation = 0, NEVER, self._following[len(self._call)]
+        while operation < len(self._call) and self._call[operation] < horizon:
+            horizon, at = min(horizon, self._ret[operation]), self._ready.size
+            self._ready.append(operation)
+            while at > 0 and self._ret[self._ready.items[at - 1]] > self._ret[operation]:
+                self._ready.items[at] = self._ready.items[at - 1]
+                at -= 1
+            self._ready.items[at] = operation
+            operation = self._following[operation]
+        return horizon
+
+    def _advance(self) -> bool:
+        """Make the next move that leads to a new configuration; False if there is none."""
+        horizon = self._find_ready()
+        count = self._ready.size
+        while self._cursor < 2 * count:
+            is_guess: bool = self._cursor < count
+            operation = self._ready.items[self._cursor % count]
+            is_pure: bool = self._is_pure[self._kind[operation]] == 1
+            self._cursor += 1
+            if is_guess and not is_pure and (count == 1 or not self._guesses_reads):
+                continue
+            state = self._step(self._kind[operation], self._state)
+            if state < 0 or (is_guess and state != self._state):
+                continue
+            if is_pure:  # a declared read loses nothing by going first
+                self._cursor = NEVER
+            if self._lowers_cost(self._digest ^ mix(1, operation + 2), state, self._cost):
+                self._enter(operation, state)
+                return True
+        return self._advance_by_info(horizon, 2 * count)
+
+    def _advance_by_info(self, horizon: int, first_cursor: int) -> bool:
+        """The first pass only marks the targets, so that none is entered by a longer chain of such operations."""
+        count = 0
+        while count < self._infos.size and self._call[self._infos.items[count]] < horizon:
+            count += 1
+        if self._cursor == first_cursor:
+            self.configurations += count // _INFOS_PER_CONFIGURATION
+        while self._cursor < first_cursor + 2 * count:
+            is_marking: bool = self._cursor < first_cursor + count
+            operation = self._infos.items[(self._cursor - first_cursor) % count]
+            self._cursor += 1
+            state = -1 if self._is_used[operation] else self._step(self._kind[operation], self._state)
+            if state < 0 or state == self._state:
+                continue
+            if (
+                self._lowers_cost(self._digest, state, self._cost + (3 if is_marking else 2))
+                and not is_marking
+            ):
+                self._enter(operation, state)
+                return True
+        return False
+
+    def _lowers_cost(self, digest: int, state: int, cost: int) -> bool:
+        number = self._seen.number(state, digest)
+        if number == self._least_cost.size:
+            self._least_cost.append(NEVER)
+        if cost >= self._least_cost.items[number]:
+            return False
+        self._least_cost.items[number] = cost
+        return True
+
+    def _enter(self, operation: int, state: int) -> None:
+        self.configurations += 1
+        self.order.append(operation)
+        self._states.append(self._state)
+        self._cursors.append(self._cursor)
+        self._state, self._cursor, self._is_used[operation] = state, 0, 1
+        if self._ret[operation] == NEVER:
+            self._cost += 2
+        else:
+            self._digest ^= mix(1, operation + 2)
+            self._unlink(operation)
+
+    def _undo(self) -> None:
+        depth = self.order.size - 1
+        self.order.size = self._states.size = self._cursors.size = depth
+        operation = self.order.items[depth]
+        self._state, self._cursor, self._is_used[operation] = (
+            self._states.items[depth],
+            self._cursors.items[depth],
+            0,
+        )
+        if self._ret[operation] == NEVER:
+            self._cost -= 2
+        else:
+            self._digest ^= mix(1, operation + 2)
+            self._following[self._preceding[operation]] = self._preceding[self._following[operation]] = (
+                operation
+            )
+
+    def _unlink(self, operation: int) -> None:
+        self._following[self._preceding[operation]] = self._following[operation]
+        self._preceding[self._following[operation]] = self._preceding[operation]
+
+
+use_compiled(globals())

@@ -1,0 +1,147 @@
+"""Extra fields, mappings, decimals and users' models need no general reader, and give the history that it gives."""
+
+import pytest
+
+from splitbrain.checkers import check_linearizable, fast, formats
+from splitbrain.checkers.events import Events
+from splitbrain.checkers.formats import parse_history, sampling, scanning
+from splitbrain.checkers.formats.fields import mapping_of
+from splitbrain.checkers.history import ModelTerms
+from tests.unit.checkers.formats.test_scanned_records import WRITERS, flat_record, porcupine_record, records
+
+pytestmark = pytest.mark.skipif(not fast.installed(), reason="the kernels are not compiled")
+COUNT = 60
+
+
+@pytest.fixture(autouse=True)
+def small_samples(monkeypatch):
+    monkeypatch.setattr(sampling, "FIRST_OPERATIONS", 2)
+
+
+def events(change):
+    """Writes and reads in turn. `change` takes the number of an operation and one of its events, and returns fields."""
+    rows = []
+    for n in range(COUNT):
+        f, value = ("write", "read")[n % 2], 1000 + n // 2
+        for kind in ("invoke", "ok"):
+            row = {
+                "process": n % 3,
+                "type": kind,
+                "f": f,
+                "value": None if (kind, f) == ("invoke", "read") else value,
+            }
+            changes = change(n, row)
+            rows.append(row | changes)
+    return rows
+
+
+def on_completions(change):
+    return lambda n, row: change(n, row) if row["type"] == "ok" else {}
+
+
+def facts(history):
+    others = [history.reinterpret([option]) for unused in history.unused for option in unused.mappings]
+    return repr([one.lines for one in (history, *others)]), history.notes, history.unused, history.timed
+
+
+def scanned(text, form, fields, monkeypatch):
+    """Read a text without the general reader, and compare the result with that reader's."""
+    with monkeypatch.context() as patch:
+        patch.setattr(scanning, "scan", lambda *_: None)
+        expected = facts(parse_history(text.encode(), form, fields=fields))
+    monkeypatch.setitem(formats._READERS, form, lambda *_: pytest.fail("the general reader was needed"))
+    history = parse_history(text.encode(), form, fields=fields)
+    assert facts(history) == expected
+    return history
+
+
+IN_COLUMNS = {
+    "a late false flag": (on_completions(lambda n, _: {"ok": n != 58}), []),
+    "a late status": (on_completions(lambda n, _: {"rc": "timeout" if n == 58 else "ok"}), []),
+    "a rare code": (on_completions(lambda n, _: {"via": "b" if n in {56, 58} else "a"}), []),
+    "a frequent code": (on_completions(lambda n, _: {"via": None if n < 20 else "a"}), []),
+    "identifiers": (lambda n, _: {"id": n}, []),
+    "identifiers with one late repeat": (lambda n, _: {"id": min(n, 58)}, []),
+    "results": (on_completions(lambda n, row: {"result": "timeout" if n == 59 else row.pop("value")}), []),
+    "decimals": (lambda _, row: {"value": row["value"] and row["value"] / 4}, []),
+    "64-bit values": (lambda _, row: {"value": row["value"] and (1 << 63) + row["value"]}, []),
+    "seconds": (lambda n, _: {"time": n / 4}, []),
+    "named clients": (lambda _, row: {"process": f"c{row['process']}"}, []),
+    "mapped names": (
+        lambda n, row: {"verb": row.pop("f")[0], "path": n},
+        ["f=verb:r=read,w=write", "key=path"],
+    ),
+    "a mapped outcome": (lambda n, _: {"meta": {"code": n // 58}}, ["outcome=meta.code:0=ok,1=info"]),
+    "a mapped old value": (lambda n, _: {"prev": n or None}, ["old=prev"]),
+}
+#: The fields of these have too many values for a sample to show what they mean.
+AS_OBJECTS = {
+    "errors": (on_completions(lambda n, _: {"err": "not found" if n == 59 else f"e{n}"}), []),
+    "one result unlike its value": (on_completions(lambda n, row: {"result": row["value"] + (n == 59)}), []),
+    "translations": (lambda n, _: {"path": n}, ["key=path:59=last"]),
+    "messages": (
+        on_completions(lambda n, _: {"why": None if n % 2 else "denied" if n == 58 else f"m{n}"}),
+        [],
+    ),
+}
+
+
+@pytest.mark.parametrize("form", WRITERS)
+@pytest.mark.parametrize("name", IN_COLUMNS | AS_OBJECTS)
+def test_events_are_scanned(form, name, monkeypatch):
+    change, fields = (IN_COLUMNS | AS_OBJECTS)[name]
+    history = scanned(WRITERS[form](events(change)), form, fields, monkeypatch)
+    assert isinstance(history.lines, Events) == (name in IN_COLUMNS)
+
+
+@pytest.mark.parametrize("form", WRITERS)
+def test_records_with_flags_stay_in_columns(form, monkeypatch):
+    rows = [porcupine_record(n, ("put", "get")[n % 2], f"v{n // 2}") for n in range(COUNT)]
+    for n, row in enumerate(rows):
+        row["Output"]["Ok"] = n != 58
+    history = scanned(WRITERS[form](rows), form, [], monkeypatch)
+    assert isinstance(history.lines, Events)
+    assert check_linearizable(history, "string-kv").valid == "invalid"
+
+
+@pytest.mark.parametrize("form", WRITERS)
+@pytest.mark.parametrize("layout", [porcupine_record, flat_record])
+@pytest.mark.parametrize("words", [("get", "put"), ("Op", "Value")])
+def test_records_are_scanned_for_a_users_model(form, layout, words, monkeypatch):
+    fields = mapping_of((), ModelTerms(frozenset(words)))
+    assert len(scanned(WRITERS[form](records(layout, "é")), form, fields, monkeypatch)) == 6
+
+
+@pytest.mark.parametrize(
+    ("written", "read", "expected"),
+    [
+        ("1", "1.0", "valid"),
+        ("0.50", "5e-1", "valid"),
+        ("1e19", "10000000000000000000", "valid"),
+        ("0.1", "0.10000000000000000001", "invalid"),
+        ("0.5", '"0.5"', "invalid"),
+        ("1.0", "true", "invalid"),
+    ],
+)
+def test_numbers_are_compared_by_value(written, read, expected):
+    text = (
+        WRITERS["jsonl"](events(lambda *_: {})[:4])
+        .replace("1000", "A", 2)
+        .replace("1000", read)
+        .replace("A", written)
+    )
+    history = parse_history(text.encode())
+    assert not history.lines.encoded
+    assert check_linearizable(history, "register").valid == expected
+
+
+def test_a_users_model_gets_the_keys_of_operations_with_its_own_names(monkeypatch):
+    text = WRITERS["jsonl"](events(lambda _, row: {"f": row["f"][0], "value": ["x", row["value"]]}))
+    terms = ModelTerms(frozenset(), uses_keys=True)
+    assert scanned(text, "jsonl", mapping_of((), terms), monkeypatch).lines[0].key == "x"
+    assert parse_history(text.encode()).reread(terms).lines[0].key == "x"
+
+
+def test_a_map_under_the_name_of_a_time_is_reported():
+    text = WRITERS["jsonl"](events(lambda n, _: {"time": n, "time_ms": {"a": 1}}))
+    assert [one.subject for one in parse_history(text.encode()).unused] == ['the field "time_ms.a"']
