@@ -168,10 +168,11 @@ def _filled(body: bytes) -> int:
 
 
 def _as_elsewhere(lines: Sequence[Op | _Line]) -> bool:
-    """Whether a process is a number in quotes, which is no name, or an f a keyword of EDN."""
+    """Whether a process is a number in quotes, which is no name, or a word is padded or a keyword of EDN."""
+    words = {word for line in lines for word in (line.process, line.f, line.error, line.node)}
     return any(
         type(process) is str and process.isdecimal() for process in {line.process for line in lines}
-    ) or any(f.startswith(":") for f in {line.f for line in lines})
+    ) or any(word != word_of(word) for word in words if isinstance(word, str))
 
 
 def _op_of(line: _Line, place: int) -> Op:
@@ -420,12 +421,7 @@ def decode_usual_line(
         line, record = _line_decoder.decode(raw), _any_decoder.decode(raw)
     except _UNREADABLE:
         return None
-    words = (word for word in (line.process, line.f, line.error, line.node) if isinstance(word, str))
-    if (
-        not has_only(record, FIELDS - {"time"}, annotations)
-        or _as_elsewhere([line])
-        or any(word != word_of(word) for word in words)
-    ):
+    if not has_only(record, FIELDS - {"time"}, annotations) or _as_elsewhere([line]):
         return None
     return _op_of(line, place), line.index is not None, line.time_ns is not None
 

@@ -70,7 +70,10 @@ def is_row(line: str) -> bool:
 def _names(line: str, separator: str) -> list[str]:
     if separator not in line:
         return []
-    return [field_of(name) for name in next(csv.reader([line], delimiter=separator), [])]
+    try:
+        return [field_of(name) for name in next(csv.reader([line], delimiter=separator), [])]
+    except csv.Error:  # as in a binary file
+        return []
 
 
 def read_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:

@@ -66,6 +66,15 @@ IN_COLUMNS = {
     "decimals": (lambda _, row: {"value": row["value"] and row["value"] / 4}, []),
     "64-bit values": (lambda _, row: {"value": row["value"] and (1 << 63) + row["value"]}, []),
     "seconds": (lambda n, _: {"time": n / 4}, []),
+    "keywords as errors": (
+        lambda n, row: {
+            "index": 2 * n + (row["type"] == "ok"),
+            "time_ns": n,
+            "type": "info" if row["type"] == "ok" else "invoke",
+            "error": ":late",
+        },
+        [],
+    ),
     "named clients": (lambda _, row: {"process": f"c{row['process']}"}, []),
     "mapped names": (
         lambda n, row: {"verb": row.pop("f")[0], "path": n},

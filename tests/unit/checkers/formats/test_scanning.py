@@ -141,3 +141,10 @@ def test_other_names_are_not_taken_for_ours(name):
 def test_another_order_is_not_ignored():
     lines = [Op(0, 9, 0, "invoke", "write", None, 1), Op(1, 5, 1, "invoke", "write", None, 2)]
     assert [op.process for op in parse_history(b"".join(map(encode_op, lines)), order="time").lines] == [1, 0]
+
+
+@pytest.mark.parametrize("data", [b"a\rb\0\n", b"a,b\rc,d\n"])
+def test_a_carriage_return_in_the_first_line_is_no_internal_error(tmp_path, data):
+    (tmp_path / "h").write_bytes(data)
+    with pytest.raises(HistoryError):
+        read_history(tmp_path / "h")
