@@ -32,7 +32,7 @@ MACHINE_VARIABLES = re.compile(r"PATH|HOME|PWD|TMPDIR|HOSTNAME|_|PYTHON.*|LD_.*"
 
 
 class Imports(msgspec.Struct):
-    """What clients use, besides the standard library and splitbrain.
+    """The code that clients use, besides the standard library and splitbrain.
 
     Attributes:
         requirements: installed distributions with their versions, and all that those depend on.

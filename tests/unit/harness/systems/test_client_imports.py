@@ -1,4 +1,4 @@
-"""What an adapter's clients need in a container."""
+"""The code that an adapter's clients need in a container."""
 
 from splitbrain.harness.clusters.docker.client_container import _imports_of
 
