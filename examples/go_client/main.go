@@ -39,6 +39,10 @@ type object = map[string]any
 type etcdReply struct {
 	Kvs       []struct{ Value []byte }
 	Succeeded bool
+	Leader    string
+	Header    struct {
+		MemberID string `json:"member_id"`
+	}
 }
 
 type client struct {
@@ -74,6 +78,9 @@ func (c *client) perform(r request) (any, error) {
 		c.endpoint = "http://" + net.JoinHostPort(r.Address, strconv.Itoa(r.Port)) + "/v3/"
 		_, err := c.call("maintenance/status", object{})
 		return nil, err
+	case "leads":
+		reply, err := c.call("maintenance/status", object{})
+		return reply.Leader == reply.Header.MemberID, err
 	case "read":
 		reply, err := c.call("kv/range", object{"key": key, "serializable": c.staleReads})
 		if err != nil || len(reply.Kvs) == 0 {
