@@ -36,7 +36,9 @@ def test_a_seeded_bug_is_found_and_explained(run, bug):
     )
     assert (code, result["valid"]) == (1, False)
     explanation = result["explanation"]
-    assert len(explanation) <= 20
+    events = [line for line in explanation if re.match(r"preceding events:|  [\d.]+ s: ", line)]
+    assert len(explanation) - len(events) <= 20
+    assert len(events) <= 13, "those before a violated invariant"
     text = "\n".join(explanation)
     assert 'key "k' in text
     named = re.findall(r"\[\d+\.\.\d*\]\s+process \d+\s+(read|write|cas)\b", text)
