@@ -90,6 +90,7 @@ class VirtualCluster(RealCluster):
     async def set_clock(self, node: str, rule: ClockRule) -> None:
         self.machines.hosts[node].clock.set_rule(rule)
         self.machines.hosts[node].wake(0)
+        await super().set_clock(node, rule)
 
     async def probe_clock(self, node: str) -> float:
         return (self.machines.hosts[node].clock.wall_us() - self.machines.loop.now_us) / 1000
