@@ -45,11 +45,9 @@ TRANSACTION_LOADS: Mapping[str, Mapping[str, Any]] = {
     "fresh, hot keys": {"keys": 2, "ops_per_key": 6, "rate_hz": SATURATING_HZ},
     "steady": {},
 }
-#: These let a lease expire while its holder lives on, so every other seed of a workload with leases takes them.
-DELAYS = ("pause", "latency")
 #: Seeds take these after the default faults; with those, their number is coprime to that of the loads. A restart of
 #: all nodes during a partition shows what they had stored: no running node can remind the others.
-FAULT_MIXES = (("partition", "kill-all"), DELAYS, ("kill",))
+FAULT_MIXES = (("partition", "kill-all"), ("pause", "latency"), ("kill",))
 MIX_INTENSITY = 1.5
 
 
@@ -67,10 +65,7 @@ def _with_faults(config: Config, seed: int, stated: Collection[str]) -> Config:
         or config.upgrade_to
         or not {"faults", "fault_interval_s", "fault_intensity"}.isdisjoint(stated)
     )
-    mixes = [config.faults, *FAULT_MIXES]
-    if workloads.has_leases(config):
-        mixes = [mix for other in mixes if other != DELAYS for mix in (DELAYS, other)]
-    mix = mixes[seed % len(mixes)]
+    mix = (config.faults, *FAULT_MIXES)[seed % (len(FAULT_MIXES) + 1)]
     families = {name.partition("-")[0] for name in mix}
     if is_fixed or config.restart_s is None or not families < set(config.faults) <= FAULTS.keys():
         return config

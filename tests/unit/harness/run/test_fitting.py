@@ -120,12 +120,6 @@ def test_calibration_does_not_add_up_the_latencies_of_its_keys():
     assert (probes, max(peak)) == (["unserved"], 3)
 
 
-def test_half_of_the_seeds_let_leases_expire():
-    config = Config(cluster="local", workload="lock-set", restart_s=1.0)
-    mixes = [profiled(config, seed, ()).faults for seed in range(6)]
-    assert (mixes.count(("pause", "latency")), len(set(mixes))) == (3, 4)
-
-
 def test_the_printed_command_draws_the_same_plan(of):
     task = Task(fitted(of("Slow", workload="append", rate_hz=2.0), ["rate_hz"]), 1, stated=("rate_hz",))
     plan = plans.draw(config_of(task), task.seed)
