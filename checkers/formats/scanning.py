@@ -41,7 +41,7 @@ from splitbrain.checkers.formats.reading import Metadata, Reading
 from splitbrain.checkers.formats.records import FIELDS, field_of, is_client, operation, plain
 from splitbrain.checkers.formats.spans import is_known, is_span
 from splitbrain.checkers.formats.times import column_of
-from splitbrain.checkers.formats.unpack import LINE_BYTES_MAX
+from splitbrain.checkers.formats.unpack import LINE_BYTES_MAX, has_line_limit
 from splitbrain.checkers.formats.vocabulary import is_annotation
 from splitbrain.checkers.history import Op, Unused
 from splitbrain.checkers.values import number
@@ -120,12 +120,20 @@ class _Reader:
         self.encoded: dict[int, Op] = {}
 
     def read(self, file: IO[bytes]) -> Reading:
-        rest, is_last = b"", False
+        head, rest, is_last = b"", b"", False
+        line_bytes = (
+            0  # the scanner consumes blanks and whole records, so `rest` may be shorter than the line
+        )
         while not is_last:
             if len(rest) > LINE_BYTES_MAX:
                 raise UnusualError
             chunk = file.read(max(BUFFER_BYTES, len(rest)))
-            is_last = not chunk
+            head, is_last, newline = head or chunk, not chunk, chunk.find(b"\n")
+            line_bytes += len(chunk) if newline < 0 else newline
+            if line_bytes > LINE_BYTES_MAX and has_line_limit(head):
+                raise UnusualError
+            if newline >= 0:
+                line_bytes = len(chunk) - 1 - chunk.rfind(b"\n")
             data = b"".join((rest, chunk or b"\n", b"\0"))
             at = self.scan(data, 0)
             while (end := self.read_record(data, at)) >= 0:

@@ -371,7 +371,9 @@ def _chunks(file: IO[bytes], source: str) -> Iterator[bytes]:
         head = head or chunk[:_HEAD_BYTES]
         size += len(chunk)
         newline = chunk.find(b"\n")
-        if since_newline + (newline if newline >= 0 else len(chunk)) > LINE_BYTES_MAX and _by_lines(head):
+        if since_newline + (newline if newline >= 0 else len(chunk)) > LINE_BYTES_MAX and has_line_limit(
+            head
+        ):
             raise _long_line(source)
         since_newline = since_newline + len(chunk) if newline < 0 else len(chunk) - 1 - chunk.rfind(b"\n")
         if size > TEXT_BYTES_MAX:
@@ -387,7 +389,7 @@ def check_limits(data: Any, size: int, source: str) -> None:
     """
     if size > TEXT_BYTES_MAX:
         raise long_text(source)
-    if size <= LINE_BYTES_MAX or not _by_lines(data[:_HEAD_BYTES]):
+    if size <= LINE_BYTES_MAX or not has_line_limit(data[:_HEAD_BYTES]):
         return
     start = 0
     while size - start > LINE_BYTES_MAX:
@@ -397,7 +399,7 @@ def check_limits(data: Any, size: int, source: str) -> None:
         start = newline + 1
 
 
-def _by_lines(head: bytes) -> bool:
+def has_line_limit(head: bytes) -> bool:
     """Whether the text is made of lines, and is not one value with brackets around it."""
     return decode(head[:_HEAD_BYTES]).data.lstrip()[:1] not in {b"[", b"("}
 
