@@ -256,7 +256,13 @@ class LinkWrongDirectory(Link):
 class CreateWithoutDirectorySync(Link):
     def add(self, item):
         self.next_path().write_text(json.dumps(item))
-        sync(self.next_path())
+        try:
+            sync(self.next_path())
+        except (
+            OSError
+        ):  # else the next incarnation would build on a file that was never synced, a second defect
+            self.next_path().unlink()
+            raise
 
 
 class SqliteJournal:
