@@ -31,7 +31,7 @@ PREFIX_CHECKERS = frozenset(
 INTERVAL_S = 0.5
 PAUSE_FACTOR = 2  # a pause is at least this many times the CPU time of the check before it
 CHECK_S_MAX = 10.0
-NICENESS = 15
+NICENESS = 10
 MESSAGE_CHARS = 500  # fits into a pipe, so the process can exit before it is read
 
 
