@@ -23,7 +23,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - run: |
           sudo apt-get update
-          sudo apt-get install -y etcd-server haproxy nats-server postgresql redis-server zookeeper
+          sudo apt-get install -y etcd-server haproxy postgresql redis-server zookeeper
           PATH="$HOME/micromamba-bin:$PATH" .ci/prepare servers consul
           .venv/bin/splitbrain images build
       - run: sudo env "PATH=$PATH" CI=true make test-long # the tests of real clusters need root

@@ -84,6 +84,7 @@ async def client(sim: Sim, number: int) -> None:
 def scenario(sim: Sim) -> Callable[[], Awaitable[Any]]:
     """Run three clients for 25 seconds."""
     sim.model = "etcd-register"
+    sim.expect_crash(ValueError)  # a second bug: raftos cannot read a log that has lost unsynced writes
     logs = tempfile.mkdtemp()
 
     async def serve(host: Host) -> None:
