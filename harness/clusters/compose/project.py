@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.clusters.docker.containers import this_host
-from splitbrain.harness.clusters.docker_context import context_name
+from splitbrain.harness.clusters.real.docker_context import context_name
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.nemesis.linux import owners
 

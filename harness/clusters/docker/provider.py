@@ -17,7 +17,6 @@ from splitbrain.harness.clusters.docker import containers, images, promised, sys
 from splitbrain.harness.clusters.docker.containers import Box, engine, short
 from splitbrain.harness.clusters.docker.machines import DockerMachines, installations
 from splitbrain.harness.clusters.docker.user_image import UserImage
-from splitbrain.harness.clusters.docker_context import engine_address
 from splitbrain.harness.clusters.real import (
     fuse_disks,
     remembered,
@@ -26,6 +25,7 @@ from splitbrain.harness.clusters.real import (
 )
 from splitbrain.harness.clusters.real.cgroups import limits_of
 from splitbrain.harness.clusters.real.cluster import RealCluster
+from splitbrain.harness.clusters.real.docker_context import engine_address
 from splitbrain.harness.clusters.real.examination import with_fuse
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, SetupError, SplitbrainError
