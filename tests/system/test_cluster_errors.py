@@ -14,7 +14,7 @@ import pytest
 
 from splitbrain.harness import config, plan
 from splitbrain.harness.clusters import make_cluster
-from splitbrain.harness.clusters.docker import containers, images
+from splitbrain.harness.clusters.docker import containers
 from splitbrain.harness.clusters.docker import provider as docker
 from splitbrain.harness.clusters.local import provider as local
 from splitbrain.harness.errors import SetupError, SplitbrainError
@@ -135,7 +135,7 @@ def test_an_image_cannot_be_built(tmp_path):
         [sys.executable, "-m", "splitbrain", "images", "build", "--base", "splitbrain-no-such-base"],
         capture_output=True, text=True, check=False,
     )  # fmt: skip
-    one_sentence(done, f"image {images.node_image()}: ", "docker/make-base")
+    one_sentence(done, "no image splitbrain-no-such-base", "docker/make-base")
 
 
 @pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("unshare"), reason="mounting needs root")

@@ -155,7 +155,7 @@ def _make_base() -> None:
         raise SetupError(f"image {BASE}: {words[0]}")
 
 
-def pulled(client: Any, name: str, say: Say) -> Any:
+def pulled(client: Any, name: str, say: Say, remedy: str = "build it first") -> Any:
     """Return an image, after pulling it if the engine lacks it; or raise `SetupError`."""
     try:
         if problem(client, name) is not None:
@@ -164,7 +164,7 @@ def pulled(client: Any, name: str, say: Say) -> Any:
         return client.images.get(name)
     except Exception as error:  # noqa: BLE001 - as above
         raise SetupError(
-            f"there is no image {name}, and it cannot be pulled ({short(error)}); build it first"
+            f"there is no image {name}, and it cannot be pulled ({short(error)}); {remedy}"
         ) from None
 
 
@@ -230,7 +230,7 @@ def build_all(base: str | None, say: Say) -> list[str]:
     """Build both images; returns their names."""
     with contextlib.closing(engine()) as client:
         on = find_base(client, base, say)
-        pulled(client, on, say)
+        pulled(client, on, say, "where no registry is reachable, make a base with docker/make-base")
         for image in (node_image(), LB_IMAGE):
             with progress(say, f"building {image} on {on}"):
                 build(client, image, on)
