@@ -126,7 +126,7 @@ class _Steps:
         finally:
             if self._container is not None:
                 with contextlib.suppress(Exception):  # it removes itself
-                    self._container.remove(force=True)
+                    self._container.remove(force=True, v=True)
 
     def _begin(self, base: str) -> None:
         made_of = self._client.images.get(base).attrs["Config"]
