@@ -9,6 +9,7 @@ from splitbrain.harness.systems import by_name
 from splitbrain.nemesis.linux.netns import Netns, NetnsError
 from tests.system.test_found import install
 from tests.system.test_systems_etcd import left_by, run
+from tests.system.verdicts import PLANNED, one_after_another
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 
@@ -57,18 +58,18 @@ def judged(tmp_path, system, *options):
 
 
 def test_postgresql_with_standbys_is_strictly_serializable(tmp_path, until_all_was_seen):
+    """Without failover, drawn faults can keep the primary down for most of a short run; so the faults are planned."""
+
     def once():
+        faults = [PLANNED[0] | {"nodes": ["n2"]}, *PLANNED[1:]]
         load = (
             "--workload",
             "append",
-            "--time-limit",
-            "20",
-            "--rate",
-            "50",
-            "--fault-interval",
-            "6",
             "--restart",
             "2",
+            *one_after_another(tmp_path, faults),
+            "--time-limit",
+            "20",
         )
         summary = judged(tmp_path, "postgresql", *load)
         assert summary["valid"] is not False, results(summary)
@@ -82,7 +83,7 @@ def test_postgresql_with_standbys_is_strictly_serializable(tmp_path, until_all_w
             "faults": {"partition", "kill", "pause"} <= proved,
         }
 
-    until_all_was_seen(once, seen, random="the seed, and which node is the primary when a fault begins")
+    until_all_was_seen(once, seen, random="deadlocks between transactions")
 
 
 @pytest.mark.long
