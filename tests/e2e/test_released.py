@@ -31,7 +31,8 @@ def stored(tmp_path):
 
     def unpack(name):
         with tarfile.open(RELEASED / f"{name}.tar.gz") as packed:
-            packed.extractall(tmp_path, filter="data")
+            packed.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
+            packed.extractall(tmp_path)
         return tmp_path
 
     return unpack

@@ -139,7 +139,8 @@ def write_inputs(folder):
     events = ({"process": 0, "type": kind, "f": f, "value": value} for kind, f, value in STALE_READ)
     (folder / "histories/stale.jsonl").write_text("".join(f"{json.dumps(event)}\n" for event in events))
     with tarfile.open(RELEASED / "5c7fc1b/runs.tar.gz") as archive:
-        archive.extractall(folder, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
+        archive.extractall(folder)
     max((folder / "runs").iterdir()).rename(folder / "failing")
 
 
