@@ -110,6 +110,10 @@ pool = Pool({"n1": parse_host(f"user@127.0.0.1:{port}")}, "key", "known")
 assert pool.connect("n1").get_transport().is_authenticated()
 pool.close()
 """,
+    "fuse": """
+tests = ["tests/system/test_nemesis_fuse.py", "-k", "sync and not store"]
+python("-m", "pytest", "-q", "-p", "no:cacheprovider", *tests, cwd=ROOT)
+""",
     "databases": """
 import struct
 import fakeredis, kazoo.handlers.threading, pika.exceptions, psycopg, pymongo.errors, pysyncobj
@@ -198,12 +202,17 @@ simulator_tests("libraries", "claims")
 python("-m", "ruff", "check", "--no-cache", "--select", "F,E", cwd=ROOT)
 subprocess.run([pathlib.Path(sys.executable).with_name("lint-imports"), "--no-cache"], check=True, cwd=ROOT)
 # Older annotations differ, but every name and argument that the source uses has to exist.
-argv = [sys.executable, "-m", "mypy", "--cache-dir", os.path.abspath("mypy")]
+argv = [sys.executable, "-m", "mypy", "--implicit-reexport", "--cache-dir", os.path.abspath("mypy")]
 report = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True).stdout.splitlines()
 assert "source files" in report[-1], report
-assert [line for line in report if line.endswith(("[attr-defined]", "[call-arg]", "[import-not-found]"))] == []
+missing = [line for line in report if line.endswith(("[attr-defined]", "[call-arg]", "[import-not-found]"))]
+assert not missing, missing
 """,
 }
+# At import, so that `make test` notices it too.
+assert USES.keys() == {"dependencies", *EXTRAS} - {APART}, (
+    "give each extra of pyproject.toml an entry in USES"
+)
 
 
 def call(*argv, cwd, **env):
@@ -245,7 +254,7 @@ def python(install):
     return install([extra for extra in EXTRAS if extra != APART])
 
 
-@pytest.mark.parametrize("extra", ["dependencies", *(extra for extra in EXTRAS if extra != APART)])
+@pytest.mark.parametrize("extra", USES)
 def test_the_lowest_versions_work(python, extra, tmp_path):
     call(python, "-c", PROLOGUE + USES[extra], cwd=tmp_path)
 
