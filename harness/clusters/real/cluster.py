@@ -49,11 +49,13 @@ class RealCluster(RealTarget):
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
         try:
-            return self._loop.run(main, self.close)
+            result = self._loop.run(main, self.close)
         finally:
             self.access.abort()
             self._loop.final_step(self.machines.remove)
             self._loop.final_step(self.machines.fuse.close)
+        self._loop.raise_if_interrupted()  # Ctrl-C during the cleanup must end a series of runs too
+        return result
 
     def interrupt(self) -> None:
         self._loop.interrupt()

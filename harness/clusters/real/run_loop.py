@@ -101,6 +101,11 @@ class RunLoop:
         if (main := self._main) is not None:
             main.get_loop().call_soon_threadsafe(main.cancel)
 
+    def raise_if_interrupted(self) -> None:
+        """Raise `Interrupted` if `interrupt` was called, even after the coroutine had ended."""
+        if self._is_interrupted:
+            raise Interrupted("interrupted")
+
     async def close_step(self, step: Awaitable[object]) -> None:
         """Await one step of closing; its error does not prevent the next step."""
         try:

@@ -42,6 +42,9 @@ class _VirtualRunLoop(RunLoop):
     def interrupt(self) -> None:
         self._sim.interrupt()
 
+    def raise_if_interrupted(self) -> None:
+        self._sim.raise_if_halted()
+
 
 class VirtualCluster(RealCluster):
     """A `harness.clusters.base.Cluster` for one run. Digests of `programs` let a replay notice a change."""
@@ -56,7 +59,7 @@ class VirtualCluster(RealCluster):
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
         machines = self.machines
         try:
-            result = super().run(main)
+            return super().run(main)
         except CutShort:
             self._is_cut_short = True
             raise
@@ -64,8 +67,6 @@ class VirtualCluster(RealCluster):
             self._loop.final_step(
                 lambda: machines.traffic.save(machines.directory, self._loop.opened_ns // 1000)
             )
-        machines.loop.raise_if_halted()  # Ctrl-C during the cleanup must end a series of runs too
-        return result
 
     async def open(self) -> None:
         await super().open()
