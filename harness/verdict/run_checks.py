@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from splitbrain.checkers.history import History, Op
+from splitbrain.checkers.words import counted
 from splitbrain.checkers.workloads.stats import check_stats
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.record.facts import RunRecord
@@ -31,9 +32,9 @@ def check_faults(missing: Mapping[str, FaultWithoutEffect], *, is_required: bool
 
 def check_harness(record: RunRecord) -> Check:
     """Did the harness do all that it was asked to?"""
-    problems = record.problems[:PROBLEMS_SHOWN]
-    if len(record.problems) > PROBLEMS_SHOWN:
-        problems.append(f"and {len(record.problems) - PROBLEMS_SHOWN} more such problems")
+    problems = [*dict.fromkeys(record.problems)][:PROBLEMS_SHOWN]
+    if omitted := len(record.problems) - len(problems):
+        problems.append(f"and {counted(omitted, 'more such problem')}")
     if record.interrupted:
         problems.insert(
             0, f"interrupted at {record.end_ns / 1e9:.1f} s; what was recorded up to there was checked"

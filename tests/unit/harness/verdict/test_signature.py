@@ -100,6 +100,11 @@ def test_a_crash_comes_before_what_it_caused():
     assert signature(checks, "db.py:Toy") == "harness: crash: assertion failed: log is corrupt (Toy)"
 
 
+def test_a_repeated_problem_does_not_hide_the_others():
+    check = check_harness(RunRecord(problems=["n1 ended"] * 30 + ["n2 ended"]))
+    assert check.lines == ("n1 ended", "n2 ended", "and 29 more such problems")
+
+
 def test_a_seeded_bug_is_named_by_its_anomaly():
     config = Config(bug="stale-read", faults=("partition-leader",), time_limit_s=10, nodes=3)
     found = (signature(run_in_memory(draw_plan(config, seed)).checks(), "raft") for seed in range(10))
