@@ -59,7 +59,7 @@ def test_the_container_of_a_node_is_removed_in_the_middle(engine, tmp_path):
     with start(tmp_path, "--time-limit", "4") as process:
         run_dir = wait_for_load(tmp_path)
         (victim,) = [name for name in left_by(engine, process.pid) if name.endswith("-n2")]
-        engine.containers.get(victim).remove(force=True)
+        engine.containers.get(victim).remove(force=True, v=True)
         said, _ = process.communicate(timeout=100)
     assert process.returncode == 2, said
     results = json.loads((run_dir / "results.json").read_text())
