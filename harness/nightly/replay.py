@@ -159,12 +159,14 @@ class Replay:
 
     @property
     def conclusion(self) -> str:
-        """The count of reproductions, in words."""
+        """The count of reproductions in words, or of failures if the source had none."""
+        tries, others = counted(self.tries, "try", "tries"), self.tries - self.clean - self.reproduced
+        if self.saved is None:
+            return f"{self.reproduced} of {tries} failed" + (f"; {others} had no verdict" if others else "")
         if self.reproduced:
-            return f"the failure was reproduced in {self.reproduced} of {counted(self.tries, 'try', 'tries')}"
-        others = self.tries - self.clean
+            return f"the failure was reproduced in {self.reproduced} of {tries}"
         remark = f"; {others} of them had no verdict, or failed in a different way" if others else ""
-        return f"the failure was not reproduced in {counted(self.tries, 'try', 'tries')}{remark}"
+        return f"the failure was not reproduced in {tries}{remark}"
 
 
 def _read_plan(source: Path) -> tuple[Plan, Saved | None]:

@@ -143,6 +143,16 @@ def test_a_saved_failure_replays_in_another_checkout_with_the_code_there(cli, mo
     assert replay("--tries", "5")[0] == 1, "the saved plan passes, and other tries fail in another way"
 
 
+def test_the_replay_of_a_valid_run_has_no_failure_to_reproduce(cli, tmp_path):
+    (tmp_path / "mine.py").write_text("async def test(sim):\n    pass\n")
+    run_dir = cli("run", "--scenario", "mine.py:test", "--json", cwd=tmp_path).json["run_dir"]
+    done = cli("replay", run_dir, "--tries", 2, cwd=tmp_path)
+    assert (done.returncode, done.stdout.splitlines()[-1]) == (0, "replay: 0 of 2 tries failed")
+    (tmp_path / "mine.py").write_text("async def test(sim):\n    assert False\n")
+    done = cli("replay", run_dir, "--tries", 2, cwd=tmp_path)
+    assert (done.returncode, done.stdout.splitlines()[-1]) == (1, "replay: 2 of 2 tries failed")
+
+
 def test_the_command_beside_a_seed_of_a_sweep_repeats_its_history(cli, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     result = cli("sweep", "--bug", "guards-unchecked", "--seeds", "8:9", "--jobs", "1", "--json")
