@@ -24,7 +24,11 @@ PAGES = (
     ),
 )  # fmt: skip
 #: The extra or the package that a page tells its reader to install.
-INSTALLS = {"docs/sweeps.md": "{wheel}[dask]", "docs/simulator.md": "pytest"}
+INSTALLS = {
+    "README.md": "{wheel}[databases]",
+    "docs/sweeps.md": "{wheel}[dask]",
+    "docs/simulator.md": "pytest",
+}
 #: Options that are appended to keep a command short; the last occurrence of an option wins.
 SHORTER = {
     "sweep --until": "--until 2s --jobs 1",
@@ -34,7 +38,7 @@ SHORTER = {
     "--test-count": "--test-count 1 --time-limit 20",
 }
 #: The commands that end with exit code 1; all others must end with 0.
-INVALID = re.compile(r"--bug |splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log")
+INVALID = re.compile(r"--bug |--system redis |splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log")
 TRANSACTION = "{{:process 0, :type :{}, :f :txn, :value [[:append 1 1]]}}\n"
 STALE_READ = (("write", 1, 1), ("write", 2, 2), ("read", "nil", 1))
 
@@ -68,8 +72,8 @@ def files(page):
             found["history.jsonl"] = blocks(page, "json")[0]
         case "own-workload":
             found["mine.py"] = "\n".join(python)
-        case "own-system":
-            found["mydb.py"] = python[0]
+        case "own-system" | "docker":
+            found["mydb.py"] = blocks("docs/own-system.md", "python")[0]
         case "simulator":
             found["test_values.py"] = python[0]
         case "own-model":
@@ -104,6 +108,9 @@ def servers(page, cwd, scripts):
         case "own-system":
             with mydb.installed(cwd, scripts) as prefix:
                 yield {"shop-": f"{prefix}-"}
+        case "docker":
+            with mydb.image(cwd, scripts) as name:
+                yield {"registry.example.com/mydb:1.4": name}
         case "sweeps":
             with dask_cluster(cwd, workers=1, threads=1, python=scripts / "python") as (address, _):
                 yield {"tcp://scheduler:8786": address}

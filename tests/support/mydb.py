@@ -1,4 +1,4 @@
-"""The database that `docs/own-system.md` assumes its reader has. Here it is the Raft store under another name."""
+"""The database that the manual assumes its reader has. Here it is the Raft store under another name."""
 
 import contextlib
 import json
@@ -94,3 +94,19 @@ def installed(folder, scripts):
         yield prefix
     finally:
         subprocess.run([*project, "down", "--volumes", "--timeout", "0"], check=True, capture_output=True)
+
+
+@contextlib.contextmanager
+def image(folder, scripts):
+    """Write the driver, and build an image that holds the server; yield its name."""
+    (folder / "mydb_driver.py").write_text(DRIVER)
+    subprocess.run([scripts / "splitbrain", "images", "build"], check=True, capture_output=True)
+    (folder / "mydb-server").write_text(SERVER.format(python="/usr/bin/env python3"))
+    (folder / "mydb-server").chmod(0o755)
+    (folder / "Dockerfile").write_text("FROM splitbrain-node\nCOPY mydb-server /usr/local/bin/\n")
+    name = f"splitbrain-test-mydb:{os.getpid()}"
+    subprocess.run(["docker", "build", "--tag", name, folder], check=True, capture_output=True)
+    try:
+        yield name
+    finally:
+        subprocess.run(["docker", "image", "rm", name], check=True, capture_output=True)
