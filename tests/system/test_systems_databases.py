@@ -166,7 +166,9 @@ def test_a_correct_system_is_not_blamed_under_faults_that_outlast_its_failover(t
 @pytest.mark.long
 def test_mongodb_rolls_back_writes_of_one_copy(tmp_path, until_all_was_seen):
     until_all_was_seen(
-        lambda: judged(tmp_path, "mongodb:OneCopy", "--workload", "set", "--fault", "partition"),
+        lambda: judged(
+            tmp_path, "mongodb:OneCopy", "--workload", "set", "--fault", "partition", "--time-limit", "90"
+        ),
         lambda summary: {"lost writes": summary["signature"].startswith("set: lost")},
         random="the seed, and MongoDB's election timeouts",
     )
