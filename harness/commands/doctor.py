@@ -11,6 +11,7 @@ removed.
 from __future__ import annotations
 
 import argparse
+import functools
 import itertools
 import json
 import sys
@@ -181,6 +182,13 @@ def by_ability(refusals: Mapping[str, str]) -> dict[str, str]:
     return {name: refusals[kind] for name, kind in kinds.items() if kind is not None and kind in refusals}
 
 
+@functools.cache
+def _needs_of(name: str) -> tuple[str, ...]:
+    """Return the abilities that a kind of fault needs, judged by a sample of its faults."""
+    drawn = itertools.islice(FAULTS[name].draw(NODES, Random(1)), FAULTS_DRAWN)
+    return tuple(sorted({need for fault in drawn for need in backends.needs(fault, NODES)}))
+
+
 def fault_report(
     name: str, found: Abilities | None, others: Mapping[str, str], refusals: Mapping[str, str]
 ) -> FaultReport:
@@ -193,8 +201,7 @@ def fault_report(
         refusals: why some of those do not work.
     """
     backend = None if found is None else backends.choose(found)
-    drawn = itertools.islice(FAULTS[name].draw(NODES, Random(1)), FAULTS_DRAWN)
-    needs = sorted({need for fault in drawn for need in backends.needs(fault, NODES)})
+    needs = _needs_of(name)
     by: list[str] = []
     means: str | None
     for need in needs:

@@ -221,7 +221,7 @@ class _AliasIndex:
     """The aliases in all loaded modules. A module is searched again only when its number of variables changes."""
 
     def __init__(self) -> None:
-        self._known: dict[str, tuple[Any, int, list[_Alias]]] = {}
+        self._known: dict[str, tuple[Any, dict[str, Any], int, list[_Alias]]] = {}
         self._mark: Bookmark | None = None
         self._before_mark: list[_Alias] = []
 
@@ -237,12 +237,12 @@ class _AliasIndex:
     def _search(self, names: list[str], patch_of: Mapping[int, Patch]) -> list[_Alias]:
         aliases: list[_Alias] = []
         for name in names:
-            module = sys.modules.get(name)
-            variables, known = _variables(module), self._known.get(name)
-            if known is None or known[0] is not module or known[1] != len(variables):
+            module, known = sys.modules.get(name), self._known.get(name)
+            if known is None or known[0] is not module or len(known[1]) != known[2]:
+                variables = _variables(module)
                 in_module = [_Alias(module, variables, alias) for alias in _alias_names(variables, patch_of)]
-                known = self._known[name] = module, len(variables), in_module
-            aliases += known[2]
+                known = self._known[name] = module, variables, len(variables), in_module
+            aliases += known[3]
         return aliases
 
 
