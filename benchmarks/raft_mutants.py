@@ -27,6 +27,7 @@ import argparse
 import ast
 import contextlib
 import copy
+import functools
 import gc
 import hashlib
 import importlib
@@ -41,7 +42,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from types import CodeType, FunctionType
+from types import CodeType, FunctionType, ModuleType
 from typing import Any, TypeVar
 
 import msgspec
@@ -228,19 +229,25 @@ def _code_objects(code: CodeType) -> Iterator[CodeType]:
             yield from _code_objects(constant)
 
 
+@functools.cache
+def _functions_of(module: ModuleType) -> list[FunctionType]:
+    """Find the functions and methods of a module, by a search of the whole heap."""
+    return [
+        function
+        for function in gc.get_referrers(vars(module))
+        if isinstance(function, FunctionType)
+        and function.__code__.co_filename == module.__file__
+        and "<" not in function.__code__.co_qualname
+    ]
+
+
 @contextlib.contextmanager
 def _installed(module: str, tree: ast.Module, edits: Mapping[ast.AST, Sequence[Edit]]) -> Iterator[None]:
     """Give the module's functions the code of the edited tree; subclasses and imported names see it too."""
     namespace = vars(sys.modules[module])
     compiled = compile(ast.fix_missing_locations(_edited(tree, edits)), namespace["__file__"], "exec")
     codes = {(code.co_qualname, code.co_firstlineno): code for code in _code_objects(compiled)}
-    originals = {
-        function: function.__code__
-        for function in gc.get_referrers(namespace)
-        if isinstance(function, FunctionType)
-        and function.__code__.co_filename == compiled.co_filename
-        and "<" not in function.__code__.co_qualname
-    }
+    originals = {function: function.__code__ for function in _functions_of(sys.modules[module])}
     try:
         for function, code in originals.items():
             function.__code__ = codes[code.co_qualname, code.co_firstlineno]

@@ -33,7 +33,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 # The collected tests are a large heap that never becomes garbage; Python and the simulator would scan it very often.
 gc.set_threshold(50_000)
-gc_control.GROWTH_MIN = 1_000_000
+gc_control.GROWTH_MIN = 2_000_000
 
 # The simulator guards every module of a loaded package in each run. No simulated test uses these packages.
 global_state.TOOLS |= {

@@ -99,7 +99,7 @@ def test_a_failed_run_that_lost_its_history_is_not_skipped(cli, valid_run, tmp_p
 
 
 @pytest.fixture
-def night(cli, monkeypatch):
+def night(cli, inline_workers, monkeypatch):
     """Run a night of one scenario with this source, and return the result of the command."""
     monkeypatch.setattr(evidence.Evidence, "needed", lambda self, is_deterministic: 2)
     monkeypatch.setitem(recheck.MEASURED_TIMES, True, 1)

@@ -57,7 +57,7 @@ def states(summary):
     return [finding["state"] for finding in summary["findings"]]
 
 
-def test_three_nights_and_a_mended_bug(night, tmp_path):
+def test_a_bug_is_new_then_known_then_fixed_then_back(night, tmp_path, monkeypatch):
     code, summary, page = night(1, "", 1)
     assert (code, summary["valid"], summary["findings"]) == (0, True, [])
     assert page.startswith("# Valid")
@@ -75,6 +75,7 @@ def test_three_nights_and_a_mended_bug(night, tmp_path):
     assert len(told.splitlines()) <= 20
     assert all(part in told for part in ("is cut off from", "<== violation", "A read must see every write"))
 
+    monkeypatch.setattr(nights, "SHRINK_S_MAX", 0.1)  # only states matter from here on
     code, summary, page = night(3, 'bug = "stale-read"', 1)
     assert (code, states(summary)[0]) == (1, "known")
     assert len(list((tmp_path / "failures").iterdir())) == 1

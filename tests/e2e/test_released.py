@@ -141,6 +141,7 @@ def everything(port):
             time.sleep(0.05)
 
 
+@pytest.mark.usefixtures("inline_workers")
 def test_a_project_of_f992f12_has_its_failures_rechecked_and_its_runs_replayed(cli, stored, monkeypatch):
     monkeypatch.setitem(recheck.MEASURED_TIMES, True, 2)  # a rough reproduction rate is enough here
     place = stored("f992f12/project")
@@ -167,6 +168,7 @@ def test_compressed_runs_an_export_and_saved_seeds_of_f992f12_are_read(cli, stor
     assert "--splitbrain-seed=7" in tests.stdout
 
 
+@pytest.mark.usefixtures("inline_workers")
 def test_a_project_of_15cecb8b_has_its_failure_rechecked(cli, stored):
     place = stored("15cecb8b/project")
     settings = place / "splitbrain.toml"

@@ -1,5 +1,7 @@
 """Violated invariants in a short form, for assertions."""
 
+from msgspec.structs import replace
+
 from splitbrain.harness.plan import draw
 from splitbrain.harness.run.in_memory import run_in_memory
 
@@ -10,7 +12,7 @@ def brief(violation):
 
 
 def violated_in(config, seed):
-    """Run a seed in the simulator, and return the findings that make its check `invariants` invalid."""
-    checks = run_in_memory(draw(config, seed)).checks()
+    """Simulate a seed up to its first violation; return the findings that make its check `invariants` invalid."""
+    checks = run_in_memory(draw(replace(config, stop_when_broken=True), seed)).checks()
     failed = [check for check in checks if (check.name, check.valid) == ("invariants", "invalid")]
     return [brief(finding) for check in failed for finding in check.findings]

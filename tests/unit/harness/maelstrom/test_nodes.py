@@ -1,5 +1,6 @@
 """Maelstrom's nodes on the simulated network: the core, with small nodes that are written for each test."""
 
+import contextlib
 import os
 import re
 import signal
@@ -375,5 +376,7 @@ def test_nodes_die_with_a_harness_that_is_killed(node, tmp_path, clock):
             assert harness.poll() is None
             time.sleep(0.02)
         harness.kill()
-    while Path(f"/proc/{pids.read_text().strip()}/cmdline").exists():
-        time.sleep(0.02)  # the limit of the test ends it if nobody does
+    command_line = Path(f"/proc/{pids.read_text().strip()}/cmdline")
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        while command_line.read_bytes():  # empty once it has exited, even if init has not reaped it
+            time.sleep(0.02)  # the limit of the test ends it if nobody does

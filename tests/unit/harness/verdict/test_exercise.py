@@ -98,7 +98,7 @@ def test_a_short_run_needs_a_failover_if_its_time_is_known():
 
 
 def test_defaults_from_which_one_was_left_out_do_not_count_as_named():
-    plan = single_run.prepare(single_run.draw(Config(seed=1, nodes=1)))
+    plan = single_run.prepare(single_run.draw(Config(seed=1, nodes=1, rate_hz=20)))
     assert "partition" not in plan.config.faults
     assert not plan.config.require_effect
     assert splitbrain.run(plan).valid == "valid"  # a single node has no failover
