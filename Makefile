@@ -107,10 +107,13 @@ $(VENV)/.kernels: $(VENV)/.run $(KERNELS)
 	@MAKEFLAGS= $(BIN)/python hatch_build.py
 	@touch $@
 
-# The constraints list everything that the extra `dev` needs, so there is nothing to resolve.
+# The constraints list everything that the extra `dev` needs, so there is nothing to resolve. uv is many times faster
+# than pip, but ignores pip's settings; so pip does the job where it has an index or a proxy of its own, or where uv fails.
+TOOLS := --no-deps --requirement constraints.txt
 $(VENV)/.tools: $(VENV)/.run
 	@echo "Installing the development tools into $(VENV) ..." >&2
-	@$(INSTALL) --no-compile --no-deps --requirement constraints.txt
+	@{ ! $(BIN)/python -m pip config list | grep -Eq 'index|proxy' && $(INSTALL) uv && \
+	  $(BIN)/uv pip install --quiet --python $(BIN)/python $(TOOLS); } || $(INSTALL) --no-compile $(TOOLS)
 	@touch $@
 
 $(VENV)/.dev: $(VENV)/.run $(KERNELS)

@@ -3,6 +3,7 @@
 import gc
 import itertools
 import os
+import random
 import re
 import signal
 import time
@@ -56,6 +57,30 @@ def pytest_addoption(parser):
     parser.addoption(
         "--corpus", type=Path, metavar="DIR", help="other projects' histories, for `make test-corpus`"
     )
+
+
+def pytest_configure(config):
+    if hasattr(config, "workerinput"):
+        config.pluginmanager.register(StaggeredCollection(config.workerinput["workerid"]))
+
+
+class StaggeredCollection:
+    """Each xdist worker imports the files in its own order, and so reuses the bytecode that the others have written."""
+
+    def __init__(self, worker):
+        self.order = random.Random(worker)
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_make_collect_report(self, collector):
+        report = yield
+        if isinstance(collector, pytest.Directory):
+            self.order.shuffle(report.result)
+        return report
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_collection_modifyitems(self, items):
+        """All workers must list the tests in one order."""
+        items.sort(key=lambda item: (item.path, isinstance(item, pytest.DoctestItem)))
 
 
 def pytest_collection_modifyitems(config, items):

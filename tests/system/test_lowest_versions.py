@@ -10,6 +10,7 @@ import tomllib
 from pathlib import Path
 
 import pytest
+from uv import find_uv_bin
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(1800)]
 
@@ -230,10 +231,9 @@ def install(tmp_path_factory):
     if sys.version_info >= (3, 12):
         pytest.skip("the lowest versions are those for Python 3.11")
     tools = tmp_path_factory.mktemp("uv")
-    call(sys.executable, "-m", "pip", "install", "-q", "--target", tools, "uv", cwd=tools)
 
     def make(extras):
-        place, uv = tmp_path_factory.mktemp("lowest"), tools / "bin" / "uv"
+        place, uv = tmp_path_factory.mktemp("lowest"), find_uv_bin()
         call(uv, "venv", "--python", sys.executable, place, cwd=tools)
         wanted = f"{ROOT}[{','.join(extras)}]"
         call(
