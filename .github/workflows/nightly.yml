@@ -16,6 +16,9 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 120
     permissions: { contents: read }
+    strategy:
+      fail-fast: false
+      matrix: { part: [1/3, 2/3, 3/3] }
     steps:
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v7
@@ -23,7 +26,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - run: |
           sudo apt-get update
-          sudo apt-get install -y etcd-server haproxy postgresql redis-server zookeeper
+          sudo apt-get install -y etcd-server fuse3 haproxy postgresql redis-server zookeeper
           PATH="$HOME/micromamba-bin:$PATH" .ci/prepare servers consul
           .venv/bin/splitbrain images build
-      - run: sudo env "PATH=$PATH" CI=true make test-long # the tests of real clusters need root
+      - run: sudo env "PATH=$PATH" CI=true make test-long PART=${{ matrix.part }} # the tests of real clusters need root
