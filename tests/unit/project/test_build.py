@@ -1,6 +1,8 @@
 """The pins that the Makefile installs, and its compilation of the kernels."""
 
+import os
 import shutil
+import subprocess
 import tomllib
 from pathlib import Path
 
@@ -12,6 +14,12 @@ import hatch_build
 from splitbrain.checkers import compiled
 
 ROOT = Path(__file__).parents[3]
+INSTALLER = """#!/bin/sh
+case "$*" in
+  *"config list") echo "{settings}";;
+  *--requirement*) echo {name} >> tried; exit {code};;
+esac
+"""
 BUILD = """
 import pathlib, sys
 HAS_STABLE_ABI = True
@@ -35,6 +43,31 @@ def test_each_requirement_of_development_is_pinned_within_its_range():
         else:
             fits = {pin in needed.specifier for name, pin in pins if name == canonicalize_name(needed.name)}
             assert fits == {True}, f"{needed} is not pinned; run `make constraints`"
+
+
+@pytest.mark.skipif(shutil.which("make") is None, reason="no make")
+@pytest.mark.parametrize(
+    ("pip_settings", "failing", "tried", "succeeds"),
+    [
+        ("global.timeout='60'", [], ["uv"], True),
+        ("global.index-url='https://mirror.example/simple'", [], ["python"], True),
+        (":env:.no-index='1'", [], ["python"], True),
+        ("", ["uv"], ["uv", "python"], True),
+        ("", ["uv", "python"], ["uv", "python"], False),
+    ],
+)
+def test_pip_installs_the_tools_where_uv_cannot(tmp_path, pip_settings, failing, tried, succeeds):
+    (tmp_path / ".venv/bin").mkdir(parents=True)
+    for name in ("python", "uv"):
+        program = tmp_path / ".venv/bin" / name
+        program.write_text(INSTALLER.format(name=name, settings=pip_settings, code=int(name in failing)))
+        program.chmod(0o755)
+    command = ["make", "--file", ROOT / "Makefile", "--old-file", ".venv/.run", ".venv/.tools"]
+    done = subprocess.run(
+        command, cwd=tmp_path, env=os.environ | {"MAKEFLAGS": ""}, capture_output=True, check=False
+    )
+    assert (tmp_path / "tried").read_text().split() == tried
+    assert (done.returncode == 0, (tmp_path / ".venv/.tools").exists()) == (succeeds, succeeds)
 
 
 @pytest.fixture

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import random
 import re
-import subprocess
-import sys
 
 import msgspec
 import pytest
@@ -145,23 +143,15 @@ def test_a_replay_says_the_same_as_a_version_that_gave_one_time_to_a_microsecond
     assert not same_values(b'{"time_ns":2001}\n', b'{"time_ns":2002}\n')
 
 
-def test_the_verdict_of_a_run_can_be_repeated(tmp_path):
-    command = [sys.executable, "-m", "splitbrain"]
-    options = ["--workload", "set-full", "--time-limit", "3", "--seed", "1", "--store", str(tmp_path)]
-    subprocess.run([*command, "run", *options], check=True, capture_output=True, timeout=120)
+def test_the_verdict_of_a_run_can_be_repeated(cli, tmp_path):
+    options = ["--workload", "set-full", "--time-limit", 3, "--seed", 1, "--store", tmp_path]
+    assert cli("run", *options).returncode == 0
     latest = tmp_path / "latest"
-    done = subprocess.run(
-        [*command, "check", latest], check=True, capture_output=True, text=True, timeout=120
-    )
+    done = cli("check", latest)
+    assert done.returncode == 0
     assert done.stdout.startswith("valid: set-full")  # and no more, where the revisions are right
     lines = (latest / "history.jsonl").read_text()
     (tmp_path / "wrong.jsonl").write_text(re.sub(r'"revision":\d+', '"revision":7', lines))
-    done = subprocess.run(
-        [*command, "check", tmp_path / "wrong.jsonl"],
-        check=False,
-        capture_output=True,
-        text=True,
-        timeout=120,
-    )
+    done = cli("check", tmp_path / "wrong.jsonl")
     assert done.returncode == 1
     assert "invalid: revisions" in done.stdout
